@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 import msgspec
@@ -13,8 +13,9 @@ import msgspec
 from stackd.engine.state.node_routes import routes_feature
 from stackd.engine.state.values import NodeDescription, NodeWarning
 from stackd.net.firewall.commands import Firewall
-from stackd.net.firewall.reconciler import FirewallReconciler
+from stackd.net.firewall.reconciler import FirewallReconciler, HostRuleset
 from stackd.net.kernel.host_interfaces import HostInterfaces
+from stackd.net.kernel.link_cache import LinkCache
 from stackd.net.probes.paths import PROBES_FEATURE, ProbePeers
 from stackd.net.probes.prober import Prober
 from stackd.util.reconciler import ReconcilerThread
@@ -50,7 +51,10 @@ class HostMonitor:
         self._more_warnings = more_warnings
         self._firewall = FirewallReconciler()
         self._state = _HostState()
-        self._dropped: tuple[NodeWarning, ...] = ()
+        self._interfaces = LinkCache(HostInterfaces.read)
+        self._judged: tuple[HostInterfaces, HostRuleset] | None = None
+        self._findings = _HostState()
+        """What follows from the `_judged` interfaces and rules, including the warnings that may not last."""
         self._notify: Callable[[], object] = lambda: None
         self._prober = Prober(self._changed)
         self._thread = ReconcilerThread[None]("host", lambda _is_requested: self._check(), lambda: CHECK_INTERVAL_SECONDS)
@@ -89,15 +93,20 @@ class HostMonitor:
         """Stop watching and probing. The firewall rules stay, as the tasks do."""
         await asyncio.to_thread(self._thread.close)
         await asyncio.to_thread(self._prober.close)
+        self._interfaces.close()
 
     def _check(self) -> None:
-        host = HostInterfaces.read()
+        host = self._interfaces.get()
         self.repair_count += self._firewall.sync(host, uses_docker=self._uses_docker)
         ruleset = self._firewall.ruleset
-        before, self._dropped = self._dropped, tuple(ruleset.warnings(host, uses_docker=self._uses_docker))
-        lasting = (one for one in self._dropped if one in before)  # a firewall that is just loading drops packets briefly
+        before = self._findings.warnings
+        if (host, ruleset) != self._judged:
+            dropped = tuple(ruleset.warnings(host, uses_docker=self._uses_docker))
+            self._findings = _HostState(routes_feature(host.site_routes), ruleset.firewall, dropped, len(ruleset.base_chains))
+            self._judged = host, ruleset
+        lasting = (one for one in self._findings.warnings if one in before)  # a firewall that is loading drops packets briefly
         warnings = (*lasting, *self._more_warnings())
-        state = _HostState(routes_feature(host.site_routes), ruleset.firewall, warnings, len(ruleset.base_chains))
+        state = replace(self._findings, warnings=warnings)
         for warning in set(warnings) - set(self._state.warnings):
             log.warning("%s: cause=%s", warning.effect, warning.cause)
         if state != self._state:

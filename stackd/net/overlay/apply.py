@@ -11,6 +11,7 @@ import hashlib
 import os
 from collections.abc import Iterable, Mapping
 from contextlib import closing, suppress
+from functools import partial
 from ipaddress import ip_interface
 from pathlib import Path
 from typing import assert_never
@@ -19,6 +20,7 @@ from stackd.base.ids import NetworkId
 from stackd.net.constants import vxlan_port
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU
+from stackd.net.kernel.link_cache import LinkCache
 from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
 from stackd.net.overlay import wireguard
 from stackd.net.overlay.endpoint import OverlayEndpoint
@@ -76,12 +78,12 @@ class OverlayKernel:
         self.has_tunnels = False
         """True if the kernel supports VXLAN, so that networks can span nodes. Set by `check_support`."""
         self._sockets: dict[NetworkId, VxlanNetlink] = {}
+        self._bridges: dict[NetworkId, LinkCache[BridgeState]] = {}
 
     def close(self) -> None:
         """Close the netlink sockets and leave the kernel state unchanged."""
-        for netlink in self._sockets.values():
-            netlink.close()
-        self._sockets.clear()
+        for network in {*self._sockets, *self._bridges}:
+            self._close_netlink(network)
 
     def check_support(self) -> None:
         """Check that this host supports overlay networks. Raises OSError or NftFailed if it doesn't."""
@@ -152,8 +154,14 @@ class OverlayKernel:
         return inside.update_entries(inside.index(TUNNEL), before, after)
 
     def _bridge(self, network: NetworkId) -> BridgeState:
-        if not namespaces.is_namespace(self.directory / network):
+        path = self.directory / network
+        if not namespaces.is_namespace(path):
             return BridgeState()
+        if network not in self._bridges:
+            self._bridges[network] = LinkCache(partial(self._read_bridge, network), str(path))
+        return self._bridges[network].get()
+
+    def _read_bridge(self, network: NetworkId) -> BridgeState:
         links = self._netlink(network).links()
         bridge = next((link for link in links if link.name == _BRIDGE), None)
         if bridge is None:
@@ -242,6 +250,8 @@ class OverlayKernel:
     def _close_netlink(self, network: NetworkId) -> None:
         if netlink := self._sockets.pop(network, None):
             netlink.close()
+        if bridge := self._bridges.pop(network, None):
+            bridge.close()
 
 
 def _skip_bridge_netfilter() -> None:

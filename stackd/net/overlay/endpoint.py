@@ -12,6 +12,7 @@ from ipaddress import ip_interface
 from pathlib import Path
 
 from stackd.net.kernel import namespaces
+from stackd.net.kernel.link_cache import LinkCache
 from stackd.net.kernel.netlink import Netlink
 from stackd.net.overlay.plan import ConfigureInterface, InterfaceState, subnet_of
 
@@ -29,16 +30,21 @@ class OverlayEndpoint:
         self.path = f"/proc/self/fd/{self.descriptor}"
         """A path of the namespace that is valid until `close`, even if the task exits."""
         self._netlink = Netlink.inside(self.path)
+        self._interfaces = LinkCache(self._read_interfaces, self.path)
 
     def close(self) -> None:
         """Close the handle on the namespace, and leave its interfaces and rules in place."""
         self._netlink.close()
+        self._interfaces.close()
         os.close(self.descriptor)
 
     def interfaces(self) -> dict[str, InterfaceState]:
         """Return the state of the task's overlay network interfaces by name: all of its interfaces except `lo` and `eth0`,
         which carries outbound traffic.
         """
+        return self._interfaces.get()
+
+    def _read_interfaces(self) -> dict[str, InterfaceState]:
         links = {link.index: link for link in self._netlink.links() if link.name not in ("lo", GATEWAY_INTERFACE)}
         addresses, subnets = self._netlink.addresses(), self._netlink.subnets()
         return {

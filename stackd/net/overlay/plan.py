@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from ipaddress import ip_interface
 from types import MappingProxyType
 from typing import assert_never
@@ -230,5 +231,6 @@ def describe_drift(operation: Operation, names: Mapping[str, str] = MappingProxy
             assert_never(unknown)
 
 
+@lru_cache(maxsize=4096)
 def subnet_of(address: str) -> str:
     return str(ip_interface(address).network)

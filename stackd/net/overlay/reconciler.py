@@ -29,6 +29,7 @@ from stackd.net.desired_state import (
     merge_update,
 )
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU, HostInterfaces
+from stackd.net.kernel.link_cache import LinkCache
 from stackd.net.kernel.nftables import NftFailed
 from stackd.net.kernel.programs import find_program
 from stackd.net.overlay import isolation
@@ -105,6 +106,7 @@ class OverlayReconciler:
         self._balancer = LoadBalancer()
         self._next_check_at = 0.0
         self._host_mtu = 0
+        self._current_host_mtu = LinkCache(lambda: HostInterfaces.read().mtu)
         self._thread = ReconcilerThread[NodeNetworks]("networks", self._reconcile, self._idle)
 
     @property
@@ -176,6 +178,7 @@ class OverlayReconciler:
             self._endpoints.clear()
             self._kernel.close()
             self._filter.close()
+            self._current_host_mtu.close()
 
     def submit(self, message: NodeNetworks) -> None:
         """Queue a network update from a manager, without blocking."""
@@ -457,7 +460,7 @@ class OverlayReconciler:
         self._vxlan.sync(self._used())
         if self._vxlan.measure_mtu():
             self._update_mtu()
-        if (mtu := HostInterfaces.read().mtu) != self._host_mtu:
+        if (mtu := self._current_host_mtu.get()) != self._host_mtu:
             self._host_mtu = mtu
             self._follow_host_mtu(self._members.values())
         for what in self._repair_others():

@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from ipaddress import IPv4Address, IPv4Network, ip_interface
 from pathlib import Path
 
@@ -18,6 +19,7 @@ import pytest
 from stackd.net.kernel import masquerade, namespaces, sock_diag
 from stackd.net.kernel.conntrack import UdpFlow, delete_flows
 from stackd.net.kernel.host_interfaces import HostInterfaces
+from stackd.net.kernel.link_cache import LinkCache
 from stackd.net.kernel.netlink import Link, Netlink, NetlinkSocket
 from stackd.net.kernel.nftables import OwnedTable
 from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink
@@ -171,3 +173,26 @@ with socket.create_server(("", 8080)):
     print(*open_ports("/proc/self/ns/net"))
 """
     assert subprocess.check_output(["nsenter", f"--net={namespace}", sys.executable, "-c", program], text=True) == "8080\n"
+
+
+@pytest.mark.parametrize(
+    "change",
+    ["link set lo down", "address del 10.9.0.1/24 dev lo", "route del 10.8.0.0/24", "route add fd08::/64 dev lo"],
+)
+def test_link_cache_reads_again_after_a_change_and_not_at_rest(namespace: str, change: str) -> None:
+    for setup in ("link set lo up", "address add 10.9.0.1/24 dev lo", "route add 10.8.0.0/24 dev lo"):
+        run(namespace, f"ip {setup}")
+    with closing(LinkCache(object, namespace)) as cache:
+        readings = [cache.get() for _ in range(100)]
+        assert len(set(readings)) < 20  # the kernel may still be setting up IPv6
+        run(namespace, f"ip {change}")
+        assert cache.get() not in readings
+
+
+def test_link_cache_is_current_after_more_changes_than_its_socket_holds(namespace: str) -> None:
+    with Netlink.inside(namespace) as netlink, closing(LinkCache(lambda: netlink.links()[0].mtu, namespace)) as cache:
+        assert cache.get() == cache.get()
+        for first in (2000, 3000):
+            for mtu in range(first, first + 100):
+                netlink.set_mtu(1, mtu)
+            assert [cache.get() for _ in range(3)] == [first + 99] * 3
