@@ -35,6 +35,7 @@ _WILDCARD = "_"
 """Replaces the `*` of a wildcard host in certificate names, where HAProxy doesn't allow it."""
 
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----(.*?)-----END CERTIFICATE-----", re.DOTALL)
+_EMPTY_LINE = re.compile(r"^\n", re.MULTILINE)
 _FINGERPRINT = re.compile(r"SHA1 FingerPrint: ([0-9A-F]+)")
 
 _LINE_BYTES = 12_000
@@ -90,6 +91,8 @@ class HaproxyRuntime:
         self._has_lua = has_lua
         self._version: tuple[int, ...] = ()
         self._tables = Tables()
+        self._planned_for: object = None
+        """The arguments from which `_tables` were planned."""
         self._unused_since: dict[str, float] = {}
         self._idle_since: dict[tuple[str, str], float] = {}
         self._folder = folder
@@ -117,10 +120,12 @@ class HaproxyRuntime:
         certificates, which take one command each.
         """
         known = self._state.fingerprints
-        self._version = tuple(map(int, re.findall(r"\d+", self.info()["Version"])[:2]))
+        if chains or not self._version:
+            self._version = tuple(map(int, re.findall(r"\d+", self.info()["Version"])[:2]))
         self._pems = {}
-        self._state = HaproxyState({name: _parse_map(self._send(f"show map {self._folder}/{name}")) for name in config.MAPS})
-        for backend_id, name, is_draining in _parse_servers(self._send("show servers state")):
+        *maps, servers = self._query([*(f"show map {self._folder}/{name}" for name in config.MAPS), "show servers state"])
+        self._state = HaproxyState(dict(zip(config.MAPS, map(_parse_map, maps), strict=True)))
+        for backend_id, name, is_draining in _parse_servers(servers):
             if is_draining:
                 self._state.draining.add((backend_id, name))
             else:
@@ -146,7 +151,8 @@ class HaproxyRuntime:
         state = self._state
         busy = {*(backend for backend, names in state.servers.items() if names), *(backend for backend, _ in state.draining)}
         certified = state.fingerprints.keys() & chains.keys()
-        tables = plan_tables(wanted, state.maps[config.BACKEND_MAP], busy, certified, has_lua=self._has_lua)
+        arguments = (wanted, dict(state.maps[config.BACKEND_MAP]), busy, certified)
+        tables = self._tables if arguments == self._planned_for else plan_tables(*arguments, has_lua=self._has_lua)
         # The choice between versions is in place before the first request can reach a new one.
         changes = list(self._add_servers(config.SECOND_TRIES, tables.servers.get(config.SECOND_TRIES, {})))
         changes += self._set_entries(config.VERSION_MAP, tables.maps[config.VERSION_MAP])
@@ -155,6 +161,7 @@ class HaproxyRuntime:
         changes += self._update_maps(tables.maps, kept)
         changes += self._drain_servers(tables.servers, kept)
         self._tables = tables
+        self._planned_for = arguments
         if rejection := self._run_commands(changes):
             self.read(chains=False)
         self._sync_challenge_certificates({one.token: one for one in wanted.answers if one.host and is_word(one.token)})
@@ -178,8 +185,8 @@ class HaproxyRuntime:
 
     def measure(self, meter: TrafficMeter) -> None:
         """Read HAProxy's request counters into `meter`."""
-        routes = parse_route_counters(self._send(f"show table {config.COUNTERS}"))
-        meter.record(routes, parse_server_counters(self._send("show stat -1 4 -1")), self._tables.route_names)
+        routes, servers = self._query([f"show table {config.COUNTERS}", "show stat -1 4 -1"])
+        meter.record(parse_route_counters(routes), parse_server_counters(servers), self._tables.route_names)
 
     def measure_canaries(self, meter: TrafficMeter) -> bool:
         """Read HAProxy's request counters into `meter`, for the backends that have canary tasks. Return True if the meter has
@@ -393,6 +400,13 @@ class HaproxyRuntime:
         response = self._send(command).strip()
         if word not in response or (not word and response):
             raise CommandRejected(command.partition("\n")[0], response)
+
+    def _query(self, commands: Sequence[str]) -> list[str]:
+        """Send `show` commands over one connection, and return the response to each. An empty line ends a response."""
+        *responses, _ = _EMPTY_LINE.split(self._send("; ".join(commands)))
+        if len(responses) != len(commands):  # an error message may have empty lines of its own
+            return [self._send(command) for command in commands]
+        return responses
 
     def _send(self, command: str) -> str:
         """Send a command to HAProxy's runtime API socket and return the response. Raises OSError if HAProxy isn't listening."""

@@ -56,7 +56,8 @@ def parse_server_counters(stat: str) -> dict[tuple[str, str], Counts]:
     """Parse the servers in the output of `show stat` into the counters of each (backend, server)."""
     head, *lines = stat.removeprefix("# ").splitlines() or [""]
     columns = (("hrsp_1xx", "hrsp_2xx"), ("hrsp_3xx",), ("hrsp_4xx",), ("hrsp_5xx", "econ", "eresp"))
-    rows = (dict(zip(head.split(","), line.split(","), strict=False)) for line in lines if line)
+    header = head.split(",")
+    rows = (dict(zip(header, line.split(","), strict=False)) for line in lines if line)
     return {
         (row["pxname"], row["svname"]): tuple(sum(int(row.get(name) or 0) for name in names) for names in columns)
         for row in rows
