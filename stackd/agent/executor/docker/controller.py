@@ -207,7 +207,8 @@ class DockerController:
             await self._host.container_networks.wait_ready(self._context, container.pid)
         if until_listening is not None:
             listening = until_listening(container.handle, is_healthy=bool(container.health))
-            await self._wait_for_probe(self._host.watch.track(container.id), on_oom_kills, listening, or_healthy=False)
+            with self._host.container_networks.hiding_at_exit(self._context.id):  # it may be serving early
+                await self._wait_for_probe(self._host.watch.track(container.id), on_oom_kills, listening, or_healthy=False)
         await self._open(container)
         return replace(self._handle_of(container), is_early=is_early)
 
@@ -231,7 +232,7 @@ class DockerController:
     async def startup(self) -> Startup | None:
         if self._container.is_changing:  # an inspect would block until then, and hold a thread that other tasks need
             return None
-        if self._container.id and self._host.watch.track(self._container.id).health == "healthy":
+        if self._container.id and self._host.watch.track(self._container.id).has_no_failing_check:
             return None
         container = await self._container.find()
         if container is None or not container.running or container.health not in ("starting", "unhealthy"):

@@ -33,7 +33,8 @@ def oom_kills(path: str) -> int:
     """Return the `oom_kill` count from a memory cgroup's file or /proc/vmstat, or 0 if the file doesn't exist."""
     try:
         with open(path, "rb", buffering=0) as file:  # one read(2) returns only the first page of /proc/vmstat
-            lines = file.readall().decode().splitlines()
+            text = b"\n" + file.readall()
     except OSError:  # ENODEV while the cgroup is being removed
         return 0
-    return sum(int(line.split()[1]) for line in lines if line.startswith("oom_kill "))
+    _, _, rest = text.partition(b"\noom_kill ")
+    return int(rest.partition(b"\n")[0] or 0)

@@ -164,6 +164,7 @@ class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
         self._components: set[str] = set()
         """The names of all components (containerd, runc) that dockerd has reported so far."""
         super().__init__(base_url=base_url, version="auto", timeout=timeout_seconds)
+        self.trust_env = not base_url.startswith("unix:")  # looking for a proxy is a quarter of the work of a call
 
     def check_alive(self) -> None:
         """Ping dockerd with a short timeout."""

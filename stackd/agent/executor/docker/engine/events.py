@@ -45,6 +45,11 @@ class WatchedContainer:
     def oom(self) -> bool:
         return self.oom_kills > 0
 
+    @property
+    def has_no_failing_check(self) -> bool:
+        """Return True if the container is healthy, or was seen running without a health check."""
+        return self.health == "healthy" or (bool(self.pid) and not self.health)
+
     def next_change(self) -> asyncio.Event:
         """Return an event that is set when the container's state next changes. Call it before reading the state, to miss
         nothing.
