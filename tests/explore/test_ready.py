@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from functools import partial
 from unittest import mock
 
 import pytest
@@ -12,7 +13,7 @@ from tests.released.untidy.cluster import Program, ProgramCluster
 from tests.support.simulator.loop import run
 
 PROGRAMS = {
-    **dict.fromkeys(("app", "errors", "hangs", "warms", "proxy"), Program(ports=(8000,))),
+    **dict.fromkeys(("app", "errors", "hangs", "warms", "relapses", "proxy"), Program(ports=(8000,))),
     "slow": Program(ports=(8000,), load_seconds=100),
     "worker": Program(),
 }
@@ -21,7 +22,7 @@ CAUSE = "shop_web.1 answers GET /up with status 500"
 
 
 class Site(ProgramCluster):
-    """`errors` answers 500, `warms` does so at first, and `proxy` answers 502 unless a task of `back` works."""
+    """`errors` answers 500, `warms` at first, and `relapses` after 2 s. `proxy` answers 502 unless a task of `back` works."""
 
     def __init__(self):
         super().__init__(PROGRAMS, nodes=1)
@@ -36,6 +37,8 @@ class Site(ProgramCluster):
             return 0
         if program == "proxy":
             return 200 if 200 in map(self.status_of, self.serving("back")) else 502
+        if program == "relapses" and self.now() > process.started_at + 2:
+            return 500
         is_cold = program == "warms" and self.now() < process.started_at + WARM_UP_SECONDS
         return 500 if program == "errors" or is_cold or self.has_outage else 200
 
@@ -57,6 +60,12 @@ class Site(ProgramCluster):
     def serving(self, name):
         view = self.simulated.view
         return [process for process in self.of(name) if serves(view, view.tasks.get(process.container.task_id))]
+
+    async def until_serving(self, name, image):
+        async with asyncio.timeout(60):
+            while not (found := [process for process in self.serving(name) if process.container.image == image]):
+                await asyncio.sleep(0.05)
+        return found[0]
 
     async def visit(self):
         while True:
@@ -162,6 +171,58 @@ def test_a_good_release_takes_as_long_as_without_the_key_and_the_requests_end_wi
         assert site.requests == []
 
     play(stack("app:1", ready=None), story)
+
+
+@pytest.mark.parametrize(
+    ("release", "name", "seconds"),
+    [
+        (stack, "web", 0),
+        (partial(tiers, ready={"path": "/up", "port": 8000}), "back", 0),
+        (partial(stack, ready=None), "web", 3),
+        (partial(stack, keys={"ports": ["8080:8000"]}), "web", 3),
+    ],
+    ids=["routed", "inner", "undeclared", "published"],
+)
+def test_a_passing_answer_brings_visitors_before_the_loading_time_is_over(release, name, seconds):
+    async def story(site):
+        releasing = asyncio.create_task(site.apply(release("app:2")))
+        new = await site.until_serving(name, "app:2")
+        assert site.now() - new.started_at - new.program.load_seconds == pytest.approx(seconds, abs=0.5)
+        await asyncio.sleep(new.started_at + 8.5 - site.now())
+        assert len(site.serving(name)) == 2
+        await releasing
+
+    play(release("app:1"), story)
+
+
+@pytest.mark.parametrize("seconds", [2, 8, 13])
+def test_an_early_answer_does_not_shorten_the_time_in_which_a_crash_fails_the_release(seconds):
+    async def story(site):
+        old = site.of("web")
+        releasing = asyncio.create_task(site.apply(stack("app:2"), code=6))
+        while not releasing.done():
+            for process in site.of("web"):
+                if process.container.image == "app:2" and site.now() >= process.started_at + seconds:
+                    process.host.end(process.container, 1)
+            await asyncio.sleep(0.1)
+        await releasing
+        assert site.images() == ["app:1"]
+        assert (site.of("web") == old) is (seconds < 9)
+
+    play(stack("app:1"), story)
+
+
+def test_a_task_that_passes_only_at_first_loses_its_visitors_after_the_loading_time():
+    async def story(site):
+        old = site.of("web")
+        releasing = asyncio.create_task(site.apply(stack("relapses:2"), code=6))
+        await site.until_serving("web", "relapses:2")
+        await asyncio.sleep(3.5)
+        site.seen.clear()
+        assert CAUSE in (await releasing).output
+        assert (site.of("web"), site.seen) == (old, {200})
+
+    play(stack("app:1"), story)
 
 
 def test_a_plan_foresees_no_wait_for_answers():

@@ -26,7 +26,7 @@ class ListenerWait:
 
     def __init__(self, task: TaskProgress, controller: Controller, observer: TaskObserver, probe: ReadyProbe) -> None:
         self.is_partial = False
-        """True once the wait has ended early, so that a service's only task serves the ports that it can."""
+        """True once the wait has ended early, so that the task gets traffic while it is still STARTING."""
         self._task = task
         self._controller = controller
         self._observer = observer
@@ -37,6 +37,8 @@ class ListenerWait:
         """The awaited sockets that it has had at any time. A server may close its socket between two clients."""
         self._unreachable_at: float | None = None
         self._has_listened = False
+        self._loaded_at: float | None = None
+        """The end of the time for which the task must stay up after it has listened, while that wait is due."""
 
     async def until_ready(self, handle: TaskHandle, *, is_healthy: bool) -> bool:
         """Wait until the task may get traffic, and return True. If that sets `is_partial`, another call waits for the rest."""
@@ -46,6 +48,14 @@ class ListenerWait:
         if self.is_partial and not was_partial:
             return True
         self._has_listened = True
+        if self._loaded_at is not None:
+            if not was_partial and await self._probe.passes_early(handle, self._loaded_at):
+                self.is_partial = True
+                return True
+            await asyncio.sleep(self._loaded_at - self._now())
+            self._loaded_at = None
+            await self._probe.confirm_early_answer(handle)
+            await self._wait_while_closed(handle)
         if not await self._probe.until_passing(handle):
             self.is_partial = True
         return True
@@ -58,9 +68,9 @@ class ListenerWait:
             sockets = self._controller.listeners(handle.pid)
             missing = self._still_awaited(awaited, sockets or (), is_healthy=is_healthy)
             if not missing or (awaited.is_restart and waited >= RESTART_SECONDS):
-                await asyncio.sleep(0 if is_healthy else awaited.loading_ns / SECOND)
                 if awaited.loading_ns and not is_healthy:
-                    await self._wait_while_closed(handle)
+                    self._loaded_at = self._now() + awaited.loading_ns / SECOND
+                await asyncio.sleep(0)
                 break
             if sockets is not None:
                 readable_at = self._now()
