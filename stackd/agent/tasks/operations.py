@@ -73,7 +73,7 @@ class TaskOperations:
         if is_terminal(state):
             return
         if found is not None and found.exit is not None:
-            await self._finish(found.exit, found.handle)
+            await self._finish(found.exit, found.handle, is_adopted=True)
         elif _is_lost(state, found):
             self._task.transition(TaskState.FAILED, "adopted", error="the task no longer exists on the host")
         elif found is None and state == TaskState.READY:
@@ -222,7 +222,7 @@ class TaskOperations:
         await self._controller.remove()
         self.presence = Presence.REMOVED
 
-    async def _finish(self, ended: ExitStatus, handle: TaskHandle | None = None) -> None:
+    async def _finish(self, ended: ExitStatus, handle: TaskHandle | None = None, *, is_adopted: bool = False) -> None:
         has_failed = ended.code != 0 or bool(ended.error)
         state = TaskState.FAILED if has_failed else TaskState.COMPLETE
         lines = await self._observer.last_lines() if has_failed or not self._task.is_job else ()  # only a job is meant to exit
@@ -236,6 +236,7 @@ class TaskOperations:
             handle=handle,
             last_lines=lines,
             is_interrupted=ended.is_interrupted,
+            is_adopted=is_adopted,
         )
 
     def _report_checking(self, interval: Duration) -> None:

@@ -100,9 +100,11 @@ class TaskProgress:
         handle: TaskHandle | None = None,
         last_lines: tuple[str, ...] = (),
         is_interrupted: bool = False,
+        is_adopted: bool = False,
     ) -> None:
-        """Advance the task to a later state."""
+        """Advance the task to a later state. With `is_adopted`, it has reached that state while no agent was watching."""
         status = self._next_status(state, message, exit_code, handle)
+        status = msgspec.structs.replace(status, was_found_interrupted=is_interrupted and is_adopted)
         self._advance(msgspec.structs.replace(status, error=error, last_lines=last_lines, is_interrupted=is_interrupted))
 
     def fail(self, fault: TaskFault) -> None:

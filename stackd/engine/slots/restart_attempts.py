@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
-from stackd.base.time import Duration, Instant
+from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.slots import Slot
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.restart_rules import count_short_runs, counted_restarts, restart_delay
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.view import View
+
+BOOT_TIME = Duration(5 * SECOND)
+"""The part of a restart delay that counts as over once a host has booted (design/087)."""
 
 
 def failure_count(view: View, service: Service, task: Task) -> int:
@@ -24,7 +27,10 @@ def short_runs_after(view: View, service: Service, task: Task) -> int:
 def delay_after(view: View, service: Service, task: Task) -> Duration:
     """Return how long the replacement of `task` waits before it starts."""
     limit = service.settings.max_restart_delay_ns
-    return restart_delay(restart_policy_of(view, task), limit, short_runs_after(view, service, task))
+    delay = restart_delay(restart_policy_of(view, task), limit, short_runs_after(view, service, task))
+    if view.status_of(task.id).was_found_interrupted and not task.network_task:  # that one's end may not be reported yet
+        return Duration(max(0, delay - BOOT_TIME))
+    return delay
 
 
 def attempts_after(view: View, service: Service, task: Task) -> tuple[Instant, ...]:

@@ -167,6 +167,8 @@ class TaskStatus(Record, tag="task-status"):
     """True if the task has FAILED at its start, and its node knows that the program was never executed."""
     answer: Annotated[ReadyAnswer | None, since(READY_LEVEL)] = None
     """The last result of the request of `x-stackd.ready`."""
+    was_found_interrupted: Annotated[bool, since(10)] = False
+    """True if the task `is_interrupted`, and its daemon has only found that out at its own start, as after a power cut."""
 
     @property
     def has_failed(self) -> bool:

@@ -25,6 +25,15 @@ def reboot(cluster):
         cluster.report(task, TaskState.FAILED, is_interrupted=True)
 
 
+@pytest.mark.parametrize(("was_found", "delay", "left"), [(True, 5, 0), (True, 60, 55), (False, 5, 5)])
+def test_a_boot_counts_toward_the_restart_delay(was_found, delay, left):
+    cluster = running(a_spec(restart=RestartPolicy(delay_ns=delay * SECOND)))
+    (old,) = cluster.live()
+    cluster.report(old, TaskState.FAILED, is_interrupted=True, was_found_interrupted=was_found)
+    events = [event.message for event in cluster.view.events.values() if event.kind == "task.restarted"]
+    assert [message.partition(":")[0] for message in events] == [f"restarting in {left} s"]
+
+
 @pytest.mark.parametrize("mode", [ServiceMode.REPLICATED, ServiceMode.GLOBAL])
 def test_reboots_neither_use_up_nor_reset_max_attempts(mode):
     cluster = running(a_spec(restart=RestartPolicy(max_attempts=1, delay_ns=0)), settings(mode=mode))

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from stackd.agent.executor.exit_status import exit_of
 from stackd.api.agent.messages import LogLine
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant
@@ -282,6 +283,21 @@ def test_restarted_agent_resumes_managing_a_running_task() -> None:
     scenario(main)
 
 
+@pytest.mark.parametrize("is_interrupted", [True, False])
+def test_only_an_interruption_while_the_agent_was_down_is_marked_as_found(monkeypatch, is_interrupted: bool) -> None:
+    ended = exit_of(255, at=0, is_interrupted=is_interrupted)
+
+    async def main(host: FakeHost) -> None:
+        async with working(host) as bench:
+            await bench.reach(TaskState.RUNNING)
+        monkeypatch.setattr("tests.support.simulator.executor._exit", lambda _container: ended)
+        async with working(host, state=TaskState.RUNNING) as bench:
+            await bench.reach(TaskState.FAILED)
+            assert bench.runner.status.was_found_interrupted is is_interrupted
+
+    scenario(main)
+
+
 def test_exit_while_the_agent_was_down_is_reported_with_its_code() -> None:
     async def main(host: FakeHost) -> None:
         async with working(host, "img:exits-5-after-10s") as bench:
@@ -396,6 +412,7 @@ def test_task_that_is_stopped_for_a_host_shutdown_has_failed() -> None:
             await bench.reach(TaskState.FAILED)
             assert bench.runner.status.error == "stopped because the host shut down"
             assert bench.runner.status.is_interrupted
+            assert not bench.runner.status.was_found_interrupted
 
     scenario(main)
 
