@@ -124,6 +124,17 @@ async def release_code_that_cannot_be_built(run):
     await release(run, "unbuildable")
 
 
+@listed_operation("registry-outage")
+async def release_while_builds_fail(run):
+    """Commit good code whose first build fails. Nobody retries it, and it must go live all the same."""
+    run.world.obstructed.add(("builder", Build(run.next_number())))
+    await release(run, "good")
+    run.commits_during_outage.add(run.newest_commit)
+    await run.wait(5)
+    run.world.obstructed.clear()
+    await run.wait(25)
+
+
 @listed_operation("crash-loop")
 async def release_crash_loop(run):
     """Commit a build that passes for good, and let it crash several times."""

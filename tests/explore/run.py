@@ -75,6 +75,7 @@ class Run:
         self.drained, self.lost, self.retired = set(), set(), set()
         self.pushes = {}
         self.files = {}
+        self.commits_during_outage = set()
         self.manual_builds = []
         self.rejected = {}
         """The release from which a person has rolled each stack back, until its files change or somebody retries it."""

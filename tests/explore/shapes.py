@@ -461,7 +461,7 @@ SHAPES = {
         ),
         _small(
             "built",
-            "crash both-crash only-partner-crash broken-build git-revert partner-good retry stack-rollback",
+            "crash both-crash only-partner-crash broken-build registry-outage git-revert partner-good retry stack-rollback",
             is_built=True,
             has_migration=True,
             has_partner=True,

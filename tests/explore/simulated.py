@@ -19,16 +19,18 @@ from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
 from stackd.engine.admit.inputs import RecordBuild, RecordBuildFailure, RemoveNode, UpdateNode
 from stackd.engine.state.builds import Build as BuildRow
+from stackd.engine.state.builds import FailureKind
 from stackd.engine.state.model import Service, Source
 from stackd.engine.state.ready_checks import ReadyAnswer
 from stackd.engine.state.routes import ENTRY_LABEL
-from stackd.engine.state.source_builds import wanted_builds
 from stackd.engine.state.status import ListeningSocket, SourceStatus
 from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.values import ACTIVE, Availability, Principal, PrincipalKind, PushedImage, RevisionState
 from stackd.gitops.reader import StackReader
 from stackd.gitops.snapshot import Preview, SourceSnapshot
 from stackd.ingress.traffic import TrafficReport
+from stackd.manager.builds.builders import runnable_builds
+from stackd.manager.builds.retries import retry_jobs
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.core.controller import Controller
@@ -219,17 +221,21 @@ class SimulatedWorld:
         self._routes = RouteTable(writer.view, key.open_blob)
         writer.listen(lambda changes: self._on_entry(writer, changes))
         if self._shape.is_built:
-            return sources.controller, Controller("builder", partial(self._build, writer), (BuildRow, Source, SourceStatus))
+            self._builder = Controller("builder", partial(self._build, writer), (BuildRow, Source, SourceStatus))
+            return sources.controller, self._builder
         return (sources.controller,)
 
     async def _build(self, writer):
         """Act as the sources' builder, which takes no time. An image's name says which program it has."""
+        self._builder.keep_jobs(retry_jobs(writer, measure_room=None))
         for source in list(writer.view.sources.values()):
-            for build in wanted_builds(writer.view, source):
+            for build in runnable_builds(writer.view, source):
                 program = self._git.file(build.commit, build.recipe.dockerfile)
                 if not self._can_build(program):
                     await writer.submit(
-                        RecordBuildFailure(build=build.key, attempt=build.attempt, error="failed", principal=_BUILDER)
+                        RecordBuildFailure(
+                            build=build.key, attempt=build.attempt, error="failed", kind=FailureKind.PASSING, principal=_BUILDER
+                        )
                     )
                     continue
                 name = built_name(build.stack, program.replace(":", "."))
@@ -237,7 +243,8 @@ class SimulatedWorld:
                 await writer.submit(RecordBuild(build=build.key, image=image, principal=_BUILDER))
 
     def _can_build(self, program):
-        return _parse_image(program)[1].kind != "unbuildable"
+        _, build = _parse_image(program)
+        return build.kind != "unbuildable" and ("builder", build) not in self.obstructed
 
     def _on_entry(self, writer, changes):
         has_new_routes = self._shape.has_route and self._routes.notice(changes)

@@ -107,6 +107,7 @@ SCENARIOS = {
     "pausing crash-loop crash stack-rollback": "a rollback skips a version that only ever crash-looped",
     "pausing good update-crash stack-rollback": "the rollback of a bad manual change doesn't go one release too far",
     "applying good service-rollback git-revert": "applying the file that a service was rolled back to ends its drift",
+    "built registry-outage": "a build that an outage has failed is retried without a person",
     "pair both-crash good": "stacks that were reverted together return together",
     "pair-staged both-crash good": "the repair of one stack frees the promotion of both",
     "pair-staged good partner-crash staging-only": "a change of another environment's file is judged by its stack",

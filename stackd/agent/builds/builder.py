@@ -40,9 +40,9 @@ class NodeBuilder:
         try:
             return await self._take(request)
         except StackdError as error:
-            return BuildReport(phase=BuildPhase.FAILED, error=error.message, hint=error.hint or "")
+            return BuildReport(phase=BuildPhase.FAILED, error=error.message, hint=error.hint or "", code=error.code)
         except OSError as error:
-            return BuildReport(phase=BuildPhase.FAILED, error=str(error))
+            return BuildReport(phase=BuildPhase.FAILED, error=str(error), code="build.failed")
         except Exception as error:
             log.exception("failed to take a step of a build: request=%r", request)
             return BuildReport(phase=BuildPhase.FAILED, error=f"internal error: {error!r}")
@@ -50,6 +50,8 @@ class NodeBuilder:
     async def _take(self, request: BuildRequest) -> BuildReport:
         step = request.step
         if isinstance(step, CheckBuilder):
+            if step.only_room:
+                return BuildReport(room_bytes=self._workshop.room_bytes())
             await asyncio.to_thread(check_client)
             return BuildReport()
         if isinstance(step, BeginBuild):

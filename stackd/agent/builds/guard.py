@@ -60,6 +60,13 @@ class HostGuard:
                 return path
         return None
 
+    def room_bytes(self) -> int:
+        """Return the free space on the fullest disk. One that lacks inodes has none."""
+        disks = [os.statvfs(path) for path in self._disks]
+        if any(disk.f_files > 0 and disk.f_favail < RESERVED_INODES for disk in disks):
+            return 0
+        return min((disk.f_bavail * disk.f_frsize for disk in disks), default=0)
+
     def expose_steps(self) -> None:
         """Make the processes of BuildKit's steps the first to be killed. They inherit dockerd's score, which protects them."""
         present = {int(name) for name in os.listdir(self._proc) if name.isdigit()}

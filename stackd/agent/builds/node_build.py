@@ -56,6 +56,14 @@ class Workshop:
     layer_digests: LayerDigests = field(default_factory=LayerDigests)
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
+    def room_bytes(self) -> int:
+        """Return the free space for builds, or 0 if it can't be measured."""
+        try:
+            self.directory.mkdir(mode=0o700, exist_ok=True)
+            return HostGuard(self.directory, self.images.data_root).room_bytes()
+        except OSError:
+            return 0
+
 
 class NodeBuild:
     """One build. `run` does the work, and the other methods answer the leader meanwhile."""
@@ -72,6 +80,7 @@ class NodeBuild:
         self._lines: deque[str] = deque(maxlen=KEPT_LINES)
         self._line_count = 0
         self._deadline = 0.0
+        self._room_bytes = workshop.room_bytes()
         self._image: ExportedImage | None = None
         self._error: StackdError | None = None
         self._wants_files = asyncio.Event()
@@ -136,6 +145,8 @@ class NodeBuild:
             contents=self._image.contents if self._image else (),
             error=self._error.message if self._error else "",
             hint=(self._error.hint or "") if self._error else "",
+            code=self._error.code if self._error else "",
+            room_bytes=self._room_bytes,
         )
 
     async def run(self) -> None:
@@ -168,6 +179,7 @@ class NodeBuild:
             log.exception("failed to build: services=%s", self._order.subject)
             self._error = StackdError("build.failed", f"internal error: {error!r}")
         if self._error is not None:
+            self._room_bytes = min(self._room_bytes, self._workshop.room_bytes())
             log.info("build failed: services=%s reason=%s", self._order.subject, self._error.message)
         self._enter(BuildPhase.BUILT if self._error is None else BuildPhase.FAILED)
 

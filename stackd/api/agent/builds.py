@@ -22,7 +22,9 @@ WATCH_SECONDS = 2.0
 
 
 class CheckBuilder(Record, tag="check"):
-    """Asks whether the node can build. The report has an error if it can't."""
+    """Asks whether the node can build. The report has an error if it can't. With `only_room`, it has just `room_bytes`."""
+
+    only_room: bool = False
 
 
 class BeginBuild(Record, tag="begin"):
@@ -107,6 +109,8 @@ class BuildReport(QueryResponse, tag="build-report"):
     - `missing`: the indexes of the files to send.
     - `lines`, `next_line`: new output, and the number of the line after it.
     - `contents`: the image's layers, and last its layout or whole archive.
+    - `code`: that of the `error`, or "" if trying again can't help or the node has 1.3.
+    - `room_bytes`: the free space on its fullest disk. For a failed build, the lesser of that before and after it.
     """
 
     phase: BuildPhase = BuildPhase.UNKNOWN
@@ -118,6 +122,8 @@ class BuildReport(QueryResponse, tag="build-report"):
     data: bytes = b""
     error: str = ""
     hint: str = ""
+    code: str = ""
+    room_bytes: int = 0
 
     def __repr__(self) -> str:
         return f"BuildReport(phase={self.phase}, error={self.error!r})"

@@ -26,6 +26,7 @@ from stackd.engine.admit.commands.builds import (
     report_builds,
     request_builds,
     request_hotfix_builds,
+    retry_build,
 )
 from stackd.engine.admit.commands.ca import create_authority, extend_roots, finish_root_rotation, rotate_root, rotate_token
 from stackd.engine.admit.commands.canary import judge_canary
@@ -170,6 +171,7 @@ from stackd.engine.admit.inputs import (
     RestartVolumeUsers,
     RestoreStacks,
     ResumeBackups,
+    RetryBuild,
     RetryServices,
     RevokeSignIns,
     RollbackService,
@@ -431,6 +433,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return record_build(draft, given)
         case RecordBuildFailure():
             return record_build_failure(draft, given)
+        case RetryBuild():
+            return retry_build(draft, given)
         case RequestBuilds():
             return request_builds(draft, given)
         case RequestHotfixBuilds():

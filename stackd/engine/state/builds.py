@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import enum
-from typing import ClassVar
+from typing import Annotated, ClassVar
 
+from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.engine.state.values import BUILDS_LEVEL, Principal
@@ -15,6 +16,29 @@ class BuildState(enum.StrEnum):
     WANTED = "wanted"
     BUILT = "built"
     FAILED = "failed"
+
+
+class FailureKind(enum.StrEnum):
+    """What may end a build's failure: time, more room on the builder or in the leader's content store, or only a person."""
+
+    PASSING = "passing"
+    BUILDER_FULL = "builder-full"
+    STORE_FULL = "store-full"
+    FINAL = "final"
+
+
+class BuildFailure(Record):
+    """A build's latest failure, after a number of `retries`. `room_bytes` is the free space that wasn't enough."""
+
+    kind: FailureKind
+    at: Instant
+    retries: int = 0
+    room_bytes: int = 0
+    is_retrying: bool = False
+
+    @property
+    def lacks_room(self) -> bool:
+        return self.kind in (FailureKind.BUILDER_FULL, FailureKind.STORE_FULL)
 
 
 class BuiltImage(Record):
@@ -36,6 +60,7 @@ class Build(Record, tag="build"):
     - `attempt`: the number of retries and rebuilds, so that a builder's late failure is not taken for theirs.
     - `images`: its image, after those that a rebuild has replaced.
     - `hotfix`: the commit of an admin's hotfix that has asked for it. A day later, the request is forgotten.
+    - `failure`: None unless it has failed, or if 1.3 has recorded that. It stays FAILED during an automatic retry.
     """
 
     needs_level: ClassVar[int] = BUILDS_LEVEL
@@ -56,6 +81,7 @@ class Build(Record, tag="build"):
     error: str = ""
     last_lines: tuple[str, ...] = ()
     hotfix: str = ""
+    failure: Annotated[BuildFailure | None, since(10)] = None
 
     @property
     def key(self) -> str:
@@ -68,6 +94,10 @@ class Build(Record, tag="build"):
     @property
     def is_wanted_by_hotfix(self) -> bool:
         return bool(self.hotfix) and self.state is BuildState.WANTED
+
+    @property
+    def is_retrying(self) -> bool:
+        return self.failure is not None and self.failure.is_retrying
 
     @property
     def is_rebuild(self) -> bool:

@@ -8,7 +8,9 @@ from typing import NamedTuple
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.state.build_bases import awaited_bases, base_image
+from stackd.engine.state.build_retries import retryable_builds
 from stackd.engine.state.builds import Build
+from stackd.engine.state.model import Source
 from stackd.engine.state.source_builds import wanted_builds
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
@@ -32,14 +34,23 @@ class BuildQueue(NamedTuple):
     waits: dict[str, str]
 
 
+def runnable_builds(view: View, source: Source) -> list[Build]:
+    """Return a source's wanted builds, and the failed ones whose retry is due."""
+    retries = (build for build in retryable_builds(view, source) if build.is_retrying)
+    return [*wanted_builds(view, source), *retries]
+
+
 def plan_builds(view: View, running: Container[str]) -> BuildQueue:
-    """Give each builder one job: the one among the IDs `running`, or else the one that has waited longest."""
+    """Give each builder one job: the one among the IDs `running`, or else the one that has waited longest.
+
+    An automatic retry gives way to every other build, even once it runs.
+    """
     queue = BuildQueue([], {})
     wanted = []
     for source in view.sources.values():
         if not source.builder:
             continue
-        for build in wanted_builds(view, source):
+        for build in runnable_builds(view, source):
             if awaited := awaited_bases(view, build):
                 queue.waits[build.key] = f"waiting for the image of {', '.join(awaited)}"
                 continue
@@ -48,7 +59,7 @@ def plan_builds(view: View, running: Container[str]) -> BuildQueue:
             except StackdError as error:
                 queue.waits[build.key] = f"waiting for the builder: {error.message}"
     busy = set()
-    for job in sorted(wanted, key=lambda job: (job.id not in running, job.build.requested_at, job.id)):
+    for job in sorted(wanted, key=lambda job: (job.build.is_retrying, job.id not in running, job.build.requested_at, job.id)):
         if job.node in busy:
             queue.waits[job.build.key] = f"waiting for another build on {node_name(view, job.node)}"
         else:

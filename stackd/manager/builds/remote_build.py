@@ -31,6 +31,7 @@ from stackd.gitops.git_tree import Blobs, GitTree
 from stackd.gitops.snapshot import OpenCommit
 from stackd.images.logins import RegistryLogin
 from stackd.manager.builds.progress import BuildLog
+from stackd.manager.builds.retries import FailedOnNode
 
 MAX_LISTING_BYTES = MAX_MESSAGE_BYTES // 2
 """Size of the list of a context's files, which is one message. It holds about 100,000 of them."""
@@ -77,7 +78,7 @@ class RemoteBuild:
         if report.lines:
             self.log.add(report.lines, report.next_line)
         if report.phase is BuildPhase.FAILED:
-            raise StackdError("build.failed", f"on {self.node}: {report.error}", hint=report.hint or None)
+            raise FailedOnNode(self.node, report)
         if report.phase is BuildPhase.UNKNOWN:
             raise Unavailable("build.interrupted", f"the build on {self.node} was interrupted")
         return report

@@ -4,25 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import shutil
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
-from stackd.api.agent.builds import BuildReport, BuildRequest, BuildStep, EndBuild
+from stackd.api.agent.builds import BuildReport, BuildRequest, BuildStep, CheckBuilder, EndBuild
 from stackd.api.agent.messages import BUILD_STEP
 from stackd.base.errors import StackdError, Unavailable
 from stackd.engine.admit.commands.builds import LAST_LINES
 from stackd.engine.admit.inputs import RecordBuildFailure
-from stackd.engine.state.builds import Build
+from stackd.engine.state.builds import Build, FailureKind
 from stackd.engine.state.model import Cluster, Node, Source
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.gitops.snapshot import OpenCommit, Preview, SourceSnapshot
 from stackd.manager.builds.builders import BuildJob, base_images_of, plan_builds
 from stackd.manager.builds.progress import BuildLog, BuildProgress
+from stackd.manager.builds.retries import FailedOnNode, failure_kind, retry_jobs
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import OpenBlob
-from stackd.manager.core.lookup import node_name
+from stackd.manager.core.lookup import find_builder, node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.images.built import record_image
@@ -79,7 +81,8 @@ class BuildRunner:
                 self._end(job)
         self._jobs = jobs
         self.progress.waits = queue.waits
-        self.controller.keep_jobs({job.id: partial(self._run, job) for job in queue.jobs})
+        builds = {job.id: partial(self._run, job) for job in queue.jobs}
+        self.controller.keep_jobs({**builds, **retry_jobs(self._writer, self._measure_room)})
 
     def _end(self, job: BuildJob) -> None:
         """Tell the node that a build is over. A leader that only steps down doesn't, so that the next one can continue."""
@@ -161,14 +164,33 @@ class BuildRunner:
 
     async def _record_failure(self, job: BuildJob, error: StackdError, output: BuildLog) -> None:
         log.info("build failed: services=%s code=%s reason=%s", job.build.subject, error.code, error.message)
+        kind = failure_kind(error)
+        room_bytes = 0
+        if isinstance(error, FailedOnNode):
+            room_bytes = error.report.room_bytes
+        elif kind is FailureKind.STORE_FULL:
+            room_bytes = await self._measure_room(job.build, kind)
         failure = RecordBuildFailure(
             build=job.build.key,
             attempt=job.build.attempt,
             error=f"{error.message} ({error.hint})" if error.hint else error.message,
             last_lines=tuple(filter(None, output.lines))[-LAST_LINES:],
             principal=self._principal(job),
+            kind=kind,
+            room_bytes=room_bytes,
         )
         await self._writer.submit(failure)  # which is refused if a newer commit has come
+
+    async def _measure_room(self, build: Build, kind: FailureKind) -> int:
+        view = self._writer.view
+        with suppress(StackdError, OSError):  # it is measured again soon
+            if kind is FailureKind.STORE_FULL:
+                return shutil.disk_usage(self._contents.store.directory).free
+            if (source := view.sources.get(build.source)) is not None:
+                session = self._session_of(find_builder(view, source.builder))
+                request = BuildRequest(build="", step=CheckBuilder(only_room=True))
+                return (await session.queries.ask(BUILD_STEP, request, STEP_SECONDS)).room_bytes
+        return 0
 
     def _node_name(self, job: BuildJob) -> str:
         return node_name(self._writer.view, job.node)

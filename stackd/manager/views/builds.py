@@ -8,6 +8,7 @@ from stackd.api.control.commits import CommitState
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
+from stackd.engine.state.build_retries import RETRY_PAUSES_NS, will_retry
 from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.model import Source
 from stackd.engine.state.source_builds import awaited_builds, wanted_builds
@@ -32,12 +33,26 @@ def build_finding(view: View, source: Source, waits: Iterable[Wait]) -> Finding 
         return None
     builds = list(filter(None, (view.builds.get(wait.build) for wait in waits)))
     if failed := [build for build in builds if build.state is BuildState.FAILED]:
-        message = f"the build of {failed[0].subject} has failed: {failed[0].error}"
+        message = f"the build of {failed[0].subject} has failed: {describe_failure(view, source, failed[0])}"
         return Finding(CommitState.FAILED, message, tuple(map(build_evidence, failed)), failed_build=failed[0].subject)
     message = "; ".join(f"{wait.stack} is waiting for {wait.awaited}" for wait in waits)
     if source.builder or all(build.state is BuildState.BUILT for build in builds):
         return Finding(CommitState.PENDING, message)
     return Finding(CommitState.BLOCKED, f"{message}; {build_hint(source)}")
+
+
+def describe_failure(view: View, source: Source, build: Build) -> str:
+    """Return a failed build's error, and whether it is tried again by itself."""
+    failure = build.failure
+    if failure is None:
+        return build.error
+    if not will_retry(view, source, build):
+        return f"{build.error}; it won't be retried automatically"
+    if failure.is_retrying:
+        return f"{build.error}; it is being retried"
+    if failure.lacks_room:
+        return f"{build.error}; it will be retried once there is more room"
+    return f"{build.error}; it will be retried automatically (retry {failure.retries + 1} of {len(RETRY_PAUSES_NS)})"
 
 
 def build_evidence(build: Build) -> FailureEvidence:
@@ -85,7 +100,7 @@ def _problem(view: View, source: Source, build: Build) -> ProblemView:
     is_underway = False
     if has_failed:
         what = f"the build of {build.subject} has failed for {commit}"
-        why = build.error
+        why = describe_failure(view, source, build)
         step = f"push a fix, or run `stackd sync {source.name} {'--retry' if source.builder else '--build'}`"
     elif obstacle := _builder_obstacle(view, source):
         what = f"{commit} is waiting for the build of {build.subject}"

@@ -62,7 +62,7 @@ class Verdicts(Check):
             self._check_in_effect("the exit code", suffix)
         elif command.exit_code == EXIT_CODES["rolled_back"]:
             self.require(not self._works(suffix) or self._is_rejected(), "a release that runs is called rolled back", command)
-        elif self._works(suffix) and not self._may_have_recovered():
+        elif self._works(suffix) and not (self._may_have_recovered() or self.has_met_outage(command)):
             self.require(False, "false failure in the exit code", command, command.exit_code, command.output[-300:])
 
     def _is_rejected(self):

@@ -17,9 +17,11 @@ from stackd.engine.admit.inputs import (
     ReportBuilds,
     RequestBuilds,
     RequestHotfixBuilds,
+    RetryBuild,
     SetImages,
 )
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.build_retries import failure_after
 from stackd.engine.state.builds import Build, BuildState, BuiltImage
 from stackd.engine.state.built_images import available_images, usable_images
 from stackd.engine.state.candidates import candidate_key
@@ -110,16 +112,21 @@ def _as_asked(asked: Build, before: Build | None, images: tuple[BuiltImage, ...]
         build = replace(build, is_current=True, requested_at=now)
     if asked.is_promoted:
         return _with_image(build, asked.images[-1])
-    has_given_up = before.state is BuildState.FAILED and before.commit != asked.commit
-    if images and (before.state is BuildState.BUILT or has_given_up):
+    is_new_commit = before.commit != asked.commit or not before.is_current
+    has_failed_earlier = before.state is BuildState.FAILED and is_new_commit
+    if images and (before.state is BuildState.BUILT or has_failed_earlier):
         return _settled(build)  # a failed rebuild doesn't hold up the next commit
-    if before.state is BuildState.BUILT:
-        build = replace(build, state=BuildState.WANTED, attempt=before.attempt + 1, requested_at=now, hotfix="")
+    if before.state is BuildState.BUILT or has_failed_earlier:
+        build = _wanted_again(build, now)
     return replace(build, commit=asked.commit)
 
 
 def _settled(build: Build) -> Build:
-    return replace(build, state=BuildState.BUILT, error="", last_lines=())
+    return replace(build, state=BuildState.BUILT, error="", last_lines=(), failure=None)
+
+
+def _wanted_again(build: Build, now: Instant) -> Build:
+    return replace(_settled(build), state=BuildState.WANTED, attempt=build.attempt + 1, requested_at=now, hotfix="")
 
 
 def _with_image(build: Build, image: BuiltImage) -> Build:
@@ -176,9 +183,21 @@ def record_build_failure(draft: Draft, given: RecordBuildFailure) -> Applied:
         return Applied(changed=False)
     error = given.error[:LINE_LENGTH]
     last_lines = tuple(line[:LINE_LENGTH] for line in given.last_lines[-LAST_LINES:])
-    draft.put(replace(build, state=BuildState.FAILED, error=error, last_lines=last_lines))
+    failure = failure_after(build.failure, given.kind, given.room_bytes, draft.now)
+    draft.put(replace(build, state=BuildState.FAILED, error=error, last_lines=last_lines, failure=failure))
     draft.event("build.failed", build.subject, error, stack=build.stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def retry_build(draft: Draft, given: RetryBuild) -> Applied:
+    """Give a failed build another attempt. Its failure stands meanwhile, so that nobody is alerted twice."""
+    build = draft.builds.get(given.build)
+    if build is None or build.failure is None or build.attempt != given.attempt:
+        return Applied(changed=False)
+    failure = replace(build.failure, is_retrying=True, room_bytes=given.room_bytes)
+    draft.put(replace(build, attempt=build.attempt + 1, failure=failure))
+    draft.event("build.requested", build.subject, "the failed build is retried automatically", stack=build.stack)
+    return Applied(changed=True)
 
 
 def build_for_result(view: View, key: str, principal: Principal, role: UserRole) -> tuple[Source, Build]:
@@ -223,8 +242,8 @@ def request_builds(draft: Draft, given: RequestBuilds) -> Applied:
     if chosen and not own:
         check_not_promoted(source, chosen[0])
     for build in own:
-        wanted = replace(build, state=BuildState.WANTED, error="", last_lines=(), commit=_newest_commit(draft, build))
-        draft.put(replace(wanted, attempt=build.attempt + 1, requested_at=draft.now, hotfix=""))
+        wanted = replace(_wanted_again(build, draft.now), commit=_newest_commit(draft, build))
+        draft.put(wanted)
         message = "rebuild requested" if wanted.is_rebuild else "the failed build is tried again"
         draft.event("build.requested", build.subject, message, stack=build.stack, principal=given.principal)
     return Applied(changed=bool(own), version=draft.next_version)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from stackd.base.records import Record
-from stackd.engine.state.builds import Build
+from stackd.engine.state.builds import Build, FailureKind
 from stackd.engine.state.values import BUILDS_LEVEL, Principal, PushedImage, UserRole
 
 
@@ -51,6 +51,16 @@ class RecordBuildFailure(Record):
     principal: Principal
     role: UserRole = UserRole.ADMIN
     last_lines: tuple[str, ...] = ()
+    kind: FailureKind = FailureKind.FINAL
+    room_bytes: int = 0
+
+
+class RetryBuild(Record):
+    """Report that the retry of a failed `attempt` is due. After a full disk, `room_bytes` are free now."""
+
+    build: str
+    attempt: int
+    room_bytes: int = 0
 
 
 class RequestBuilds(Record):

@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from stackd.engine.admit.inputs.audit import RecordAction, RecordTaskAction
 from stackd.engine.admit.inputs.backups import RecordRestore, ReportBackup, ResumeBackups, SetBackupTarget
-from stackd.engine.admit.inputs.builds import RecordBuild, RecordBuildFailure, ReportBuilds, RequestBuilds, RequestHotfixBuilds
+from stackd.engine.admit.inputs.builds import (
+    RecordBuild,
+    RecordBuildFailure,
+    ReportBuilds,
+    RequestBuilds,
+    RequestHotfixBuilds,
+    RetryBuild,
+)
 from stackd.engine.admit.inputs.canary import JudgeCanary
 from stackd.engine.admit.inputs.certificates import (
     CreateAuthority,
@@ -151,6 +158,7 @@ Input = (
     | SetLogin
     | SetImages
     | ReportBuilds
+    | RetryBuild
     | RecordBuild
     | RecordBuildFailure
     | RequestBuilds
@@ -191,6 +199,7 @@ OBSERVATIONS = (
     ReportManagers,
     ReportSource,
     ReportBuilds,
+    RetryBuild,
     ReportNotifications,
     ReportTagLookups,
     ReportAgreement,
