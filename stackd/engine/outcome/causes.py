@@ -11,10 +11,8 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.outcomes import UNREACHABLE_LEVEL, Cause, CauseKind
 from stackd.engine.state.route_obstacles import added_impossible_routes, describe_impossible
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.values import RolloutState
+from stackd.engine.state.values import ROLLBACK_STATES, RolloutState
 from stackd.engine.state.view import View
-
-_ROLLBACK_STATES = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
 
 _KIND_OF_CONDITION = {
     ConditionKind.FROZEN: CauseKind.FROZEN,
@@ -28,7 +26,7 @@ _KIND_OF_CONDITION = {
 def current_rollback(view: View, service: Service) -> Rollout | None:
     """Return the rollback, finished or not, that restored the service's present version, or None."""
     rollout = view.rollouts.get(service.id)
-    is_current = rollout is not None and rollout.state in _ROLLBACK_STATES and rollout.spec_version == service.spec_version
+    is_current = rollout is not None and rollout.state in ROLLBACK_STATES and rollout.spec_version == service.spec_version
     return rollout if is_current else None
 
 

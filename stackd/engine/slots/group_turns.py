@@ -13,10 +13,8 @@ from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.state.groups import group_name, peers_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.task_state import is_terminal
-from stackd.engine.state.values import PAUSED, NextVersion, RolloutState
+from stackd.engine.state.values import PAUSED, ROLLBACK_STATES, NextVersion
 from stackd.engine.state.view import View
-
-_ROLLBACKS = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
 
 
 class GroupWait(NamedTuple):
@@ -54,7 +52,7 @@ def _stopped_peers(view: View, version: NextVersion, peers: list[Service]) -> It
         rollout = view.rollouts.get(peer.id)
         if rollout is None or rollout.spec_version != peer.submitted.spec_version or rollout.started_at < version.at:
             continue
-        if rollout.cause or rollout.state in _ROLLBACKS:
+        if rollout.cause or rollout.state in ROLLBACK_STATES:
             yield GroupWait(f"waits for a working version of {peer.name}", rollout.message)
         elif rollout.state in PAUSED:
             yield GroupWait(f"waits for `stackd service resume {peer.name}`")

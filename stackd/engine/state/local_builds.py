@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from stackd.base.ids import SpecDigest
 from stackd.base.records import Pairs, Record
 from stackd.engine.state.model import Service
-from stackd.engine.state.values import RolloutState
+from stackd.engine.state.values import ROLLBACK_STATES
 from stackd.engine.state.view import View
 from stackd.spec.image_pin import ImagePin, pin_of, with_pin
 from stackd.spec.loose_pins import PIN_IMAGE
@@ -23,8 +23,6 @@ UNDONE_BUILDS_LEVEL = 10
 
 UNDONE_BUILDS_KEPT = 64
 """Number of image IDs that a service remembers from its rollbacks. A build has one for each node that made it itself."""
-
-_ROLLBACK_STATES = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
 
 
 class LocalBuild(Record):
@@ -98,7 +96,7 @@ def _later_specs(view: View, service: Service) -> list[SpecDigest]:
     present = _image_ids(view, [service.spec])
     later = []
     rollout = view.rollouts.get(service.id)
-    if service.previous is not None and rollout is not None and rollout.state in _ROLLBACK_STATES:
+    if service.previous is not None and rollout is not None and rollout.state in ROLLBACK_STATES:
         later.append(service.previous.spec)
     released = list(_released_specs(view, service))
     for index, spec in enumerate(released):

@@ -18,11 +18,9 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service, Stack
 from stackd.engine.state.ready_checks import CheckPhase, Rejection, ReleaseCheck
-from stackd.engine.state.values import PAUSED, RolloutState
+from stackd.engine.state.values import PAUSED, ROLLBACK_STATES
 from stackd.engine.state.view import View
 from stackd.spec.image_pin import NO_PIN, with_pin
-
-_ROLLBACK_STATES = (RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED)
 
 
 class _Change(enum.Enum):
@@ -83,7 +81,7 @@ def begin_check(view: View, earlier: ReleaseCheck | None, released: Set[ServiceI
 def is_rolled_back(view: View, service: Service) -> bool:
     """Return True if a service's latest change is its own rollback, by hand or by its failure action."""
     rollout = view.rollouts.get(service.id)
-    return rollout is not None and rollout.state in _ROLLBACK_STATES and rollout.spec_version == service.submitted.spec_version
+    return rollout is not None and rollout.state in ROLLBACK_STATES and rollout.spec_version == service.submitted.spec_version
 
 
 def _change_of(draft: Draft, stack: Stack, service: Service) -> _Change | None:

@@ -67,6 +67,7 @@ class RolloutState(enum.StrEnum):
 
 ACTIVE = frozenset({RolloutState.UPDATING, RolloutState.ROLLBACK_STARTED})
 PAUSED = frozenset({RolloutState.PAUSED, RolloutState.ROLLBACK_PAUSED})
+ROLLBACK_STATES = frozenset({RolloutState.ROLLBACK_STARTED, RolloutState.ROLLBACK_PAUSED, RolloutState.ROLLBACK_COMPLETED})
 
 
 class StartGate(Record):
