@@ -28,11 +28,12 @@ def descends_from(graph: CommitGraph, later: str, commit: str) -> bool:
 
 class Inheritance(NamedTuple):
     """A descendant's part of a commit. `lost` are the stacks in which it lacks one of the commit's changes, or None if errors
-    hide that. `removed` are those that the commit removed.
+    hide that. `removed` are those that the commit removed, and `untouched` those that are the same in both.
     """
 
     lost: frozenset[str] | None
     removed: frozenset[str] = frozenset()
+    untouched: frozenset[str] = frozenset()
 
     def keeps(self, stacks: Set[str]) -> bool:
         """Return True if the descendant has the commit's version of `stacks`."""
@@ -57,7 +58,8 @@ def inheritance_of(parent: SourceSnapshot, commit: SourceSnapshot, later: Source
         old, new = before.get(name), after.get(name)
         if new != last.get(name) and (old == new or not _keeps(old, new, last.get(name))):
             lost.add(name)
-    return Inheritance(frozenset(lost), frozenset(before.keys() - after.keys()))
+    untouched = frozenset(name for name in before | after if after.get(name) == last.get(name))
+    return Inheritance(frozenset(lost), frozenset(before.keys() - after.keys()), untouched)
 
 
 def _definitions(snapshot: SourceSnapshot) -> dict[str, object]:

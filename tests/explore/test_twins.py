@@ -15,6 +15,7 @@ SCENARIOS = {
     "twin blog-stop good": "a stopped neighbour fails no later commit",
     "twin good stack-rollback blog-good": "a rollback holds through a neighbour's release",
     "twin-staged blog-crash good": "a neighbour that fails on staging holds up no promotion",
+    "twin-window crash blog-good open-window good": "a bad commit that has waited keeps its own result, even after its fix",
 }
 
 

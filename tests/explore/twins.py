@@ -31,8 +31,8 @@ TWIN_SPREAD = 4
 HISTORIES = ("good crash", "crash good", "good stack-rollback", "crash stack-rollback", "good service-rollback")
 
 GATED_HISTORIES = {
-    "window": ("good open-window", "crash open-window"),
-    "approval": ("good approve", "crash approve"),
+    "window": ("good open-window", "crash open-window", "crash open-window good"),
+    "approval": ("good approve", "crash approve", "crash approve good"),
 }
 
 
@@ -148,6 +148,7 @@ class _Owner:
     def perform(self, step):
         run, before, self._has_begun = self._run, len(self._run.commands), True
         if step.name in EVENTS:
+            run.world.commit_statuses()  # the git host hears of a commit before the next one arrives
             self._advance(run.perform(step))
             return
         self._seen.append(self._look())
@@ -179,7 +180,8 @@ class _Owner:
         reports = {"the sync state": stack.sync}
         if self._run.shape.gate and self._commands:
             own = CommitResultRequest(source=SOURCE, commit=self._commands[0].commit)
-            reports["whether a commit succeeds"] = (await world.call(COMMIT_RESULT, own)).state == "converged"
+            reports["the result of a commit"] = (await world.call(COMMIT_RESULT, own)).state
+            reports["the status of a commit"] = world.commit_statuses().get(own.commit)
             releases = await world.call(RELEASES, ReleasesRequest(stack=STACK))
             reports["the results of releases"] = [release.result for release in releases.items]
         return reports

@@ -67,6 +67,11 @@ class CommitChanges:
             return change.commit
         return self._commit.snapshot.label
 
+    def origins(self) -> tuple[tuple[str, str], ...]:
+        """Return each stack whose definition has waited since an earlier commit, with that commit."""
+        label = self._commit.snapshot.label
+        return tuple((stack, change.commit) for stack, change in self.unchanged.items() if change.commit != label)
+
     def is_approved(self, stack: str) -> bool:
         return stack in self.earlier and self.earlier[stack].approved == self.digest_of(stack)
 

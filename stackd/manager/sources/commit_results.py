@@ -173,20 +173,30 @@ class CommitHandlers:
             return self._not_polled(source, own)
         changed = search.changed | changed_stacks(self._writer.view, source, own.commit)
         focus = focus_on(changed) if asked.stacks else Focus(changed, is_inherited=True)
+        carried = self._result(source, own.commit, focus)  # the source may have forgotten which stacks the commit changed
+        if carried.included_in and carried.state is not CommitState.SUPERSEDED:
+            return carried
         return self._of_descendants(source, own, search, focus)
 
     def _of_descendants(self, source: Source, own: CommitResultView, search: _Search, focus: Focus) -> CommitResultView:
-        """Return the state of the first descendant that has the commit's changes, and has converged or still may."""
+        """Return the state of the first descendant that has the commit's changes, and has converged or still may.
+
+        A descendant's failure is the commit's only if it has added nothing to the commit's stacks.
+        """
+        failure = None
         for later, inheritance in search.descendants.items():
             has_changes = inheritance.keeps(focus.stacks)
             result = self._result(source, later, focus._replace(removed=inheritance.removed))
             if has_changes and result.state not in (*UNSUCCESSFUL, CommitState.SUPERSEDED):
                 return replace(result, commit=own.commit, included_in=later)
+            is_same = has_changes and bool(focus.stacks) and focus.stacks <= inheritance.untouched
+            if is_same and result.state in (CommitState.FAILED, CommitState.ROLLED_BACK):
+                failure = replace(result, commit=own.commit, included_in=later)
             why = f"did not converge: {result.message}" if has_changes else "has undone or replaced its changes"
             own = replace(
                 own, message=f"superseded by {later[:12]}, which {why}", evidence=result.evidence if has_changes else ()
             )
-        return own
+        return failure or own
 
     def _not_polled(self, source: Source, own: CommitResultView) -> CommitResultView:
         for one in source_chain(self._writer.view, source):

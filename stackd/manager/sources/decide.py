@@ -262,7 +262,7 @@ class _DraftedCommit:
             ignored_keys=tuple(keys for keys in self._whole.ignored_keys if keys.stack not in waiting),
         )
         command = with_adoption(view, command, self._drafted.changed, self._changes, self._options)
-        return structs.replace(command, groups=self._groups(command))
+        return structs.replace(command, groups=self._groups(command), origins=self._changes.origins())
 
     def _groups(self, command: DeployCommit) -> tuple[tuple[str, str], ...]:
         if not self._changes.earlier:

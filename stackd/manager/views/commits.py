@@ -5,6 +5,7 @@ A message has no countdown, because it is posted to the forge whenever it change
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 from itertools import takewhile
 from typing import NamedTuple
@@ -27,7 +28,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.builds import build_finding
 from stackd.manager.views.promotion import promotion_view
-from stackd.manager.views.results import changed_stacks, deployment_result, stacks_changed_elsewhere
+from stackd.manager.views.results import carriers_of, changed_stacks, deployment_result, stacks_changed_elsewhere
 from stackd.manager.views.revisions import evidence_view
 from stackd.manager.views.stack_results import CONVERGED, OVERTAKEN, Finding, progress, stack_result, worst_finding
 
@@ -64,13 +65,18 @@ _CHANGED_STACKS = Focus()
 
 
 def commit_result(view: View, source: Source, commit: str, now: Instant, focus: Focus = _CHANGED_STACKS) -> CommitResultView:
-    """Return a commit's own state in a source. A commit that the source doesn't know counts as superseded."""
+    """Return a commit's state in a source. A commit that the source doesn't know counts as superseded."""
     judged = _Commit(view, source, commit, now, focus)
     found = judged.result()
+    carrier = commit
+    if found.state is CommitState.SUPERSEDED and (carried := judged.carried_results()):
+        found = worst_finding(carried)
+        carrier = carried[found]
     return CommitResultView(
         commit=commit,
         state=found.state,
         message=found.message,
+        included_in="" if carrier == commit else carrier,
         stacks=tuple(sorted(judged.stacks)),
         services=found.services,
         evidence=tuple(evidence_view(view, one) for one in found.evidence),
@@ -132,6 +138,22 @@ class _Commit:
         if found.state is CommitState.PENDING and self._source.suspension is not None:
             return Finding(CommitState.BLOCKED, RESUMPTION.describe("the commit", self._source.name))
         return found
+
+    def carried_results(self) -> dict[Finding, str]:
+        """Return the results of `stacks`, each with the commit that has taken over its waiting change, or else this one."""
+        carriers = carriers_of(self._view, self._source.name, self._commit)
+        if self.stacks.isdisjoint(carriers):
+            return {}
+        parts: defaultdict[str, set[str]] = defaultdict(set)
+        for stack in sorted(self.stacks):
+            parts[carriers.get(stack, self._commit)].add(stack)
+        is_inherited = self._focus.is_inherited or not self._focus.stacks
+        results = {}
+        for carrier, stacks in parts.items():
+            # A carrier lacks a stack only if the change was its removal.
+            focus = self._focus._replace(stacks=frozenset(stacks), removed=frozenset(carriers), is_inherited=is_inherited)
+            results[_Commit(self._view, self._source, carrier, self._now, focus).result()] = carrier
+        return results
 
     def _find(self) -> Finding:
         own = [row for row in self._history if row.label == self._commit]

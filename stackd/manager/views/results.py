@@ -13,6 +13,7 @@ from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.promotion import revisions_of
 from stackd.engine.state.release_history import release_histories
 from stackd.engine.state.revision_kind import RevisionKind
+from stackd.engine.state.source_progress import progress_of
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 from stackd.manager.views.drift import requested_release
@@ -80,3 +81,16 @@ def changed_stacks(view: View, source: Source, commit: str) -> set[str]:
     if deferred is None:
         return deployed.union(*(row.left for row in own if not row.is_hotfix))
     return deployed.union(deferred.stacks).difference(deferred.inherited)
+
+
+def carriers_of(view: View, source: str, commit: str) -> dict[str, str]:
+    """Return, by stack, the later commit with which a change of `commit` was deployed or still waits."""
+    carriers = {}
+    status = view.source_statuses.get(source)
+    if status is not None and status.seen != commit:
+        for change in progress_of(status).pending:
+            if change.commit == commit and not change.is_interrupted:
+                carriers[change.stack] = status.seen
+    for revision in revisions_of(view, source):
+        carriers |= {stack: revision.label for stack, origin in revision.origins if origin == commit}
+    return carriers

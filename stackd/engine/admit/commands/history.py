@@ -52,6 +52,8 @@ def record_revision(
         revision = _with_other_stacks(draft, source, revision)
     if isinstance(given, DeployCommit) and len(groups := _groups_of(draft, given, changed)) > 1:
         revision = replace(revision, groups=groups)
+    if isinstance(given, DeployCommit):
+        revision = replace(revision, origins=tuple((stack, commit) for stack, commit in given.origins if stack in changed))
     draft.put(replace(revision, changed=tuple(sorted(changed)), reverts_services=_reverts_services(draft, given, changed)))
 
 

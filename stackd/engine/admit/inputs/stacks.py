@@ -110,6 +110,7 @@ class DeployCommit(DeployRevision):
     - `concerns`: the stacks that it changes in other environments, if it may change none here.
     - `hotfix_by`: for a hotfix, the user who deploys it.
     - `groups`: the group of each stack whose definition an earlier push has brought. The others go with this commit.
+    - `origins`: each stack whose definition has waited since an earlier commit, with that commit.
     - `repeats`: for an empty commit, the rolled back commit that has the same files.
 
     Admission fills in the rest:
@@ -134,6 +135,7 @@ class DeployCommit(DeployRevision):
     held: Annotated[tuple[str, ...], since(8)] = ()
     drifted: tuple[str, ...] = ()
     all_stacks: dict[str, ManifestDigest] | None = None
+    origins: tuple[tuple[str, str], ...] = ()
 
     def leaves(self, stack: str) -> bool:
         return stack in self.left or stack in self.held

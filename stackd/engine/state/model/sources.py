@@ -150,6 +150,8 @@ class Revision(Record, tag="revision"):
     """If it has changed no stack, those that its commit changes in other environments, or whose wait for a build it ends."""
     reverts_services: Annotated[bool, since(9)] = False
     """On failure, revert the services that have `on_failure: revert-unless-data`."""
+    origins: Annotated[tuple[tuple[str, str], ...], since(10)] = ()
+    """Each `changed` stack whose definition has waited since an earlier commit, with that commit."""
 
     @property
     def kind(self) -> RevisionKind:

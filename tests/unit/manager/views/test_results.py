@@ -3,6 +3,7 @@
 import pytest
 
 from stackd.engine.slots import manifest_retention
+from stackd.engine.state.deferred_changes import COMMITS_KEPT
 from stackd.manager.notify.pending import statuses_due
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import ROLLS_BACK
@@ -198,3 +199,41 @@ def test_expired_failure_is_not_blamed_on_a_stack_with_a_similar_name(tell, monk
         await team.wait(commit, 7, "--stack shop_eu")
 
     tell(story)
+
+
+@pytest.mark.parametrize(("image", "code"), [("app:2", 0), ("bad", 6)])
+@pytest.mark.parametrize("neighbours", [1, COMMITS_KEPT + 1])
+def test_waiting_commit_keeps_its_result_when_a_neighbour_deploys_it(tell, image, code, neighbours):
+    async def story(team):
+        ours = await team.push(shop=app(image))
+        for number in range(neighbours):
+            theirs = await team.push(blog=app(f"blog:{number}"))
+        await team.wait(ours, 3)
+        await team.run("approve main --yes")
+        assert f"as part of {theirs[:12]}" in await team.wait(ours, code)
+        await team.push(shop=app("app:3"))
+        await team.run("approve main --yes", 0)
+        await team.wait(ours, code)
+
+    tell(story, "{approval: manual, on_failure: revert}")
+
+
+def test_waiting_commit_is_superseded_if_one_of_its_stacks_is_replaced(tell):
+    async def story(team):
+        ours = await team.push(shop=app("app:2"), blog=app("app:2"))
+        await team.push(blog=app("app:3"))
+        await team.run("approve main --yes", 0)
+        await team.wait(ours, 7)
+        await team.wait(ours, 0, "--stack shop")
+
+    tell(story, "approval: manual")
+
+
+@pytest.mark.parametrize(("later", "code"), [({"blog": app("app:2")}, 6), ({"shop": app("bad", "user: ann")}, 7)])
+def test_skipped_commit_is_blamed_only_if_its_stack_has_failed_as_it_wrote_it(tell, later, code):
+    async def story(team):
+        ours = await team.commit(shop=app("bad"))
+        await team.push(**later)
+        await team.wait(ours, code)
+
+    tell(story, "on_failure: revert")
