@@ -11,9 +11,10 @@ from itertools import filterfalse
 
 import msgspec
 
-from stackd.base.ids import BlobDigest, ManifestDigest, SpecDigest
+from stackd.base.ids import BlobDigest, ManifestDigest, RevisionId, SpecDigest
 from stackd.engine.state.dirty import CONTENT
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.expired_releases import with_expired
 from stackd.engine.state.manifest import Manifest, StackManifest
 from stackd.engine.state.model import Revision
 from stackd.engine.state.release_history import needed_releases
@@ -117,12 +118,26 @@ def _retain_releases(draft: Draft, kept: _Retained, whole: Set[str]) -> None:
         else:
             by_age[age if exists else RELEASES_KEPT].append(one)
     kept.add(needed, is_needed=True, is_recent=False)
+    expired: dict[RevisionId, list[Release]] = defaultdict(list)
     for age, group in sorted(by_age.items()):
         digests = (digest for release in group for digest in release.manifests)
-        is_kept = kept.add(digests, is_needed=False, is_recent=age < RELEASES_KEPT)
-        for one in () if is_kept else group:
-            if entry_has_space(draft):
-                draft.delete(Release, one.key)
+        if not kept.add(digests, is_needed=False, is_recent=age < RELEASES_KEPT):
+            for release in group:
+                expired[release.revision].append(release)
+    for revision_id, group in expired.items():
+        _expire_releases(draft, revision_id, group)
+
+
+def _expire_releases(draft: Draft, revision_id: RevisionId, releases: Iterable[Release]) -> None:
+    """Delete as many releases of one revision as the log entry has room for, and leave their results with it."""
+    deleted = []
+    for release in releases:
+        if entry_has_space(draft):
+            draft.delete(Release, release.key)
+            deleted.append(release)
+    revision = draft.revisions.get(revision_id)
+    if deleted and revision is not None:
+        draft.put(with_expired(revision, deleted))
 
 
 def _needed_numbers(view: View, stack: str) -> set[int]:

@@ -135,6 +135,20 @@ class Release(Record, tag="release"):
         return {self.manifest, self.served.manifest}
 
 
+class ExpiredRelease(Record):
+    """The fields of a deleted `Release` that decide the results of commits. Its revision keeps them, but not its content."""
+
+    needs_level: ClassVar[int] = 10
+
+    stack: str
+    number: int
+    manifest: ManifestDigest
+    label: str
+    state: RevisionState
+    restores: int
+    replaced_at: Instant
+
+
 class StackHold(Record):
     """Keeps a source from deploying a stack for as long as it has the definition that was rolled back.
 

@@ -1,4 +1,4 @@
-"""The result of the definition that a commit gave to one stack, read from that stack's releases while they last. No I/O."""
+"""The result of the definition that a commit gave to one stack, read from that stack's releases. No I/O."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from stackd.engine.outcome.revert_extent import Extents
 from stackd.engine.outcome.revision_results import release_result
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.state.canary import CanaryPhase
+from stackd.engine.state.expired_releases import history_around
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.promotion import revisions_of
@@ -59,6 +60,9 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
     current one must work now, and not only have worked once.
     """
     wanted, rollback = _trace(history, revision)
+    if wanted is None or _has_gap_after(history, wanted):
+        history = history_around(view, stack, revision) or history
+        wanted, rollback = _trace(history, revision)
     if wanted is None:
         return _result_from_revisions(view, stack, revision)
     state, cause = wanted.state, wanted.cause
@@ -85,6 +89,12 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
     return found._replace(ended_at=wanted.finished_at)
 
 
+def _has_gap_after(history: Sequence[Release], release: Release) -> bool:
+    """Return True if a later release, which may have been a rollback, has expired before this one."""
+    later = history[history.index(release) + 1 :]
+    return len(later) < history[-1].number - release.number
+
+
 def _describe_rollback(history: Sequence[Release], rollback: Release) -> str:
     """Say where a rollback has led, after the releases that have corrected it."""
     for later in history[history.index(rollback) + 1 :]:
@@ -100,7 +110,7 @@ def _describe_rollback(history: Sequence[Release], rollback: Release) -> str:
 
 
 def _result_from_revisions(view: View, stack: str, revision: Revision) -> Finding:
-    """Return the result of a release that has expired, as far as the revisions that outlive it can tell."""
+    """Return the result of a release that has expired below feature level 10, as far as the revisions can tell."""
     rolled_back = Finding(CommitState.ROLLED_BACK, f"{stack} was rolled back")
     if stack in revision.held:
         return rolled_back

@@ -12,7 +12,7 @@ from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.candidates import STACK_PROMOTION_LEVEL
 from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause
-from stackd.engine.state.releases import GROUPS_LEVEL, RELEASES_LEVEL, StackHold
+from stackd.engine.state.releases import GROUPS_LEVEL, RELEASES_LEVEL, ExpiredRelease, StackHold
 from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.values import (
     SYSTEM,
@@ -152,6 +152,8 @@ class Revision(Record, tag="revision"):
     """On failure, revert the services that have `on_failure: revert-unless-data`."""
     origins: Annotated[tuple[tuple[str, str], ...], since(10)] = ()
     """Each `changed` stack whose definition has waited since an earlier commit, with that commit."""
+    expired: Annotated[tuple[ExpiredRelease, ...], since(10)] = ()
+    """The results of its releases that are no longer retained."""
 
     @property
     def kind(self) -> RevisionKind:

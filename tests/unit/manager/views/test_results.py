@@ -9,6 +9,14 @@ from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import ROLLS_BACK
 
 
+@pytest.fixture(params=[True, False], ids=["now", "before_level_10"])
+def keeps_results(request, monkeypatch):
+    """Run a test also with releases that expire without a record."""
+    if not request.param:
+        monkeypatch.setattr(manifest_retention, "with_expired", lambda revision, _releases: revision)
+    return request.param
+
+
 async def assert_result(team, commit, result):
     code, outcome = {"converged": (0, "DONE"), "failed": (5, "FAILED"), "rolled_back": (6, "FAILED")}[result]
     await team.wait(commit, code)
@@ -96,6 +104,7 @@ def test_commit_that_a_hold_kept_out_stays_rolled_back_after_the_releases_expire
         pytest.param("", app("app:2"), ["rollback shop --yes", "sync main --retry --wait"], 0, id="retried"),
     ],
 )
+@pytest.mark.usefixtures("keeps_results")
 def test_commit_keeps_its_result_after_its_release_expires(tell, monkeypatch, settings, file, commands, code):
     monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 1)
     monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 1)
@@ -112,7 +121,7 @@ def test_commit_keeps_its_result_after_its_release_expires(tell, monkeypatch, se
     tell(story, settings)
 
 
-def test_expired_commit_that_a_later_rollback_has_undone_never_succeeds(tell, monkeypatch):
+def test_expired_commit_that_a_later_rollback_has_undone_never_succeeds(tell, monkeypatch, keeps_results):
     async def story(team):
         commit = await team.push(shop=app("app:2"))
         await team.push(shop=app("app:3"))
@@ -122,7 +131,7 @@ def test_expired_commit_that_a_later_rollback_has_undone_never_succeeds(tell, mo
         monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 1)
         for version in range(4, 9):
             await team.push(shop=app(f"app:{version}"))
-        await team.wait(commit, 7)
+        await team.wait(commit, 6 if keeps_results else 7)
 
     tell(story)
 
@@ -184,7 +193,7 @@ def test_failure_names_the_fix_that_waits_for_its_promotion(tell):
     tell(story)
 
 
-def test_expired_failure_is_not_blamed_on_a_stack_with_a_similar_name(tell, monkeypatch):
+def test_expired_failure_is_not_blamed_on_a_stack_with_a_similar_name(tell, monkeypatch, keeps_results):
     async def story(team):
         def push(image, other):
             return team.push(shop=app(image).replace("web:", "eu_api:"), shop_eu=app(other))
@@ -196,7 +205,7 @@ def test_expired_failure_is_not_blamed_on_a_stack_with_a_similar_name(tell, monk
         for version in range(3, 8):
             await push(f"app:{version}", f"app:{version}")
         await team.wait(commit, 5, "--stack shop")
-        await team.wait(commit, 7, "--stack shop_eu")
+        await team.wait(commit, 0 if keeps_results else 7, "--stack shop_eu")
 
     tell(story)
 
@@ -235,5 +244,21 @@ def test_skipped_commit_is_blamed_only_if_its_stack_has_failed_as_it_wrote_it(te
         ours = await team.commit(shop=app("bad"))
         await team.push(**later)
         await team.wait(ours, code)
+
+    tell(story, "on_failure: revert")
+
+
+def test_expired_commit_stays_converged_if_only_a_later_one_was_rolled_back(tell, monkeypatch):
+    monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 1)
+    monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 1)
+
+    async def story(team):
+        good = await team.push(shop=app("app:2"))
+        bad = await team.push(shop=app("bad"))
+        for version in range(3, 8):
+            await team.push(shop=app(f"app:{version}"))
+        assert good not in {release.label for release in team.manager.view.stored_releases("shop")}
+        await team.wait(good, 0)
+        await team.wait(bad, 6)
 
     tell(story, "on_failure: revert")
