@@ -50,6 +50,7 @@ def deployment_warnings(status: StatusView, stacks: Set[str], urls: Sequence[Url
         "backup-folder",
         "backup-writers",
         "release-errors",
+        "old-version",
     )
     return [one for one in status.problems or () if one.kind in kinds and one.stack in concerned]
 

@@ -15,6 +15,7 @@ from stackd.base.ids import ServiceId
 from stackd.engine.outcome.causes import awaited_services, completed_rollback, failed_dependency, find_failure, impossible_route
 from stackd.engine.outcome.deadlines import describe_missed_deadline, next_deadline, with_time_to_recover
 from stackd.engine.outcome.first_crashes import count_crashes, with_crashes_excused
+from stackd.engine.outcome.silent_nodes import nodes_awaited_until
 from stackd.engine.schedule.scheduler import Guard
 from stackd.engine.slots.dependencies import reachable
 from stackd.engine.slots.health import ConditionKind, ServiceCondition, service_condition
@@ -49,6 +50,8 @@ def judge_service(view: View, service: Service, stored: ServiceOutcome | None, m
     if cause is None and condition is None and not _is_starting(view, service):
         if not stored.has_converged and (cause := impossible_route(view, service)):
             return replace(outcome, state=OutcomeState.FAILED, cause=cause)
+        if not stored.has_converged and not view.has_passed(nodes_awaited_until(view, service)):
+            return replace(outcome, state=OutcomeState.ROLLING)
         return replace(outcome, state=OutcomeState.CONVERGED, has_converged=True)
     if stored.state is OutcomeState.CONVERGED:
         outcome = replace(outcome, since=view.now)
@@ -142,6 +145,8 @@ def _record(draft: Draft, key: ServiceId, earlier: ServiceOutcome | None, marked
         return
     draft.put(outcome)
     draft.wake(outcome.deadline.at, key)
+    if not outcome.has_converged:
+        draft.wake(nodes_awaited_until(draft, service), key)
 
 
 def _reopen_neighbours(view: View, changed: Service) -> dict[ServiceId, ServiceOutcome]:

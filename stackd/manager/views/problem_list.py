@@ -36,6 +36,7 @@ from stackd.manager.views.network_problems import network_problems
 from stackd.manager.views.node_problems import node_problems
 from stackd.manager.views.oom_kills import oom_kill_problems
 from stackd.manager.views.outages import lead_with_outages
+from stackd.manager.views.outdated_nodes import outdated_node_problems
 from stackd.manager.views.overview import Overview, overview_of
 from stackd.manager.views.ports import port_problems
 from stackd.manager.views.problems import (
@@ -68,6 +69,7 @@ class Finder(NamedTuple):
 FINDERS = (
     Finder("declared requests", answer_problems),
     Finder("nodes", lambda view, _now: node_problems(view)),
+    Finder("global services", lambda view, _now: outdated_node_problems(view)),
     Finder("disks", disk_problems),
     Finder("networks", lambda view, _now: network_problems(view)),
     Finder("encryption", lambda view, _now: encryption_problems(view)),

@@ -24,6 +24,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.core.canary_counts import CanaryCounts
 from stackd.manager.views.canaries import canary_progress, canary_view
+from stackd.manager.views.outdated_nodes import describe_outdated_nodes
 from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.runs import runs_view
@@ -63,7 +64,7 @@ def service_view(
         updated=sum(task.spec == service.spec and not task.is_canary for task in running),
         converged=is_converged(view, service, trouble),
         health=health,
-        message=message,
+        message=message or describe_outdated_nodes(view, service),
         ports=tuple(_ports(view, row.spec, running)) if row else (),
         version=service.version,
         spec_version=service.submitted.spec_version,

@@ -16,7 +16,7 @@ FOLLOWED_ELSEWHERE = {
 }
 
 WITHOUT_STORY = {
-    "it takes several nodes": {"duplicate-node", "members", "network", "restore", "unreachable"},
+    "it takes several nodes": {"duplicate-node", "members", "network", "old-version", "restore", "unreachable"},
     "it takes a bug, a wrong clock or several teams": {"backup-writers", "fault", "frozen", "schedule-late", "user"},
     "the remedy is outside of stackd": {"backup-pointer", "backup-retention", "limits", "news", "node", "schedule", "underway"},
     "the remedy is in the user's program or file": {
