@@ -60,6 +60,8 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
     current one must work now, and not only have worked once.
     """
     wanted, rollback = _trace(history, revision)
+    if wanted is None and stack in revision.held:
+        return _rolled_back(stack)
     if wanted is None or _has_gap_after(history, wanted):
         history = history_around(view, stack, revision) or history
         wanted, rollback = _trace(history, revision)
@@ -89,6 +91,10 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
     return found._replace(ended_at=wanted.finished_at)
 
 
+def _rolled_back(stack: str) -> Finding:
+    return Finding(CommitState.ROLLED_BACK, f"{stack} was rolled back")
+
+
 def _has_gap_after(history: Sequence[Release], release: Release) -> bool:
     """Return True if a later release, which may have been a rollback, has expired before this one."""
     later = history[history.index(release) + 1 :]
@@ -111,9 +117,6 @@ def _describe_rollback(history: Sequence[Release], rollback: Release) -> str:
 
 def _result_from_revisions(view: View, stack: str, revision: Revision) -> Finding:
     """Return the result of a release that has expired below feature level 10, as far as the revisions can tell."""
-    rolled_back = Finding(CommitState.ROLLED_BACK, f"{stack} was rolled back")
-    if stack in revision.held:
-        return rolled_back
     changes = [row for row in revisions_of(view, revision.source) if stack in (row.changed or ())]
     attempts = [row for row in changes if row.label == revision.label and not row.kind.is_rollback]
     if revision.kind.is_rollback or not attempts:
@@ -121,7 +124,7 @@ def _result_from_revisions(view: View, stack: str, revision: Revision) -> Findin
     attempt = attempts[-1]
     later = changes[changes.index(attempt) + 1 :]
     if later and later[0].kind.is_rollback:
-        return rolled_back
+        return _rolled_back(stack)
     if stack == _failed_stack(view, attempt):
         return Finding(CommitState(attempt.state.value), f"{stack} did not converge")
     may_be_undone = any(row.kind.is_rollback for row in later)  # only releases record how far a rollback went
