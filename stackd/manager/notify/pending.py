@@ -5,12 +5,16 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterable
 
-from stackd.api.control.commits import CommitState
+from stackd.api.control.commits import CommitResultView, CommitState
+from stackd.api.views import ProblemView
 from stackd.base.time import Instant
 from stackd.engine.state.model import Source
+from stackd.engine.state.release_history import current_release
 from stackd.engine.state.values import SentNotification, SourceKind
 from stackd.engine.state.view import View
 from stackd.manager.views.commits import commit_result, current_commits
+from stackd.manager.views.outdated_nodes import OLD_VERSION
+from stackd.manager.views.release_errors import RELEASE_ERRORS
 from stackd.notify.commit_status import CommitStatus, Outcome
 
 COMMITS_REMEMBERED = 10
@@ -32,18 +36,26 @@ _OUTCOMES = {
 
 
 def statuses_due(
-    view: View, source: Source, sent: Iterable[SentNotification], now: Instant
+    view: View, source: Source, sent: Iterable[SentNotification], now: Instant, problems: Iterable[ProblemView] = ()
 ) -> tuple[tuple[CommitStatus, SentNotification], ...]:
     """Return the deployment statuses of commits that still have to be posted to the git forge (such as GitHub), each with the
-    record that marks it as posted.
+    record that marks it as posted. A success repeats a warning about its release from `problems`, and keeps it afterwards.
     """
     if source.kind is not SourceKind.GIT:
         return ()
     known = {one.subject: one for one in sent if one.key.startswith(_STATUS)}
     current, found = current_commits(view, source), []
+    warnings = [problem for problem in problems if problem.kind in (RELEASE_ERRORS, OLD_VERSION)]
     for commit in dict.fromkeys((*known, *current)):
         result = commit_result(view, source, commit, now)
         outcome, is_rolled_back = _OUTCOMES[result.state], result.state is CommitState.ROLLED_BACK
+        if outcome is Outcome.DONE:
+            if commit in known and known[commit].key == _WARNED:
+                continue
+            if warning := _warning_about(view, source, result, warnings):
+                record = SentNotification(key=_WARNED, subject=commit, at=Instant(0), is_over=True)
+                found.append((CommitStatus(commit, outcome, f"converged, but {warning}"), record))
+                continue
         if commit not in current and known[commit].is_over and not is_rolled_back:
             continue  # its revision may have left the history
         is_over = outcome not in (Outcome.WAITING, Outcome.ROLLING)
@@ -55,6 +67,18 @@ def statuses_due(
 
 
 _STATUS = "status:"
+_WARNED = f"{_STATUS}{Outcome.DONE}:warned"
+
+
+def _warning_about(view: View, source: Source, result: CommitResultView, warnings: Iterable[ProblemView]) -> str:
+    """Return the first warning about a release that this commit has brought, or ""."""
+    for warning in warnings:
+        release = current_release(view, warning.stack)
+        if release is None or warning.stack not in (result.stacks or ()):
+            continue
+        if release.source == source.name and release.label in (result.commit, result.included_in):
+            return warning.what
+    return ""
 
 
 def without_statuses(sent: Iterable[SentNotification]) -> tuple[SentNotification, ...]:

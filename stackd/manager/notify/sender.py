@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Container, Iterable
+from collections.abc import Awaitable, Callable, Container, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from typing import Protocol
@@ -176,7 +176,7 @@ class NotificationSender:
         ]
         return list(dict.fromkeys((*channels_of(self._view), *forges)))
 
-    async def _notify_channel(self, channel: str, current: Iterable[ProblemView], unsettled: Container[str]) -> None:
+    async def _notify_channel(self, channel: str, current: Sequence[ProblemView], unsettled: Container[str]) -> None:
         view, state, now = self._view, self._states[channel], self._clock.now()
         stored, former_error = stored_notifications(view, channel)
         before = state.unsaved.get(stored, stored)
@@ -187,7 +187,7 @@ class NotificationSender:
         found = state.schedule.due(own, unsettled, known, now)
         source, status = view.sources.get(channel), view.source_statuses.get(channel)
         has_forge = status is not None and status.outlets.forge is not None
-        statuses = statuses_due(view, source, before, self._writer.deadline_time()) if source and has_forge else ()
+        statuses = statuses_due(view, source, before, self._writer.deadline_time(), current) if source and has_forge else ()
         state.attempts.begin(_key(record) for _, record in (*found.news, *statuses))
         results = []
         if source is not None and status is not None:
