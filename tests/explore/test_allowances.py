@@ -6,6 +6,7 @@ from stackd.engine.update.rule import Allowance
 from tests.explore.search import parse_scenario, simulation
 
 TOO_MANY = "2: too many serving replicas are stopped"
+NO_EFFECT = "3: a good release doesn't reach every replica"
 
 
 def violations_after(scenario, plant):
@@ -59,3 +60,19 @@ def test_a_restart_and_a_later_crash_do_not_allow_false_alarms(monkeypatch):
         monkeypatch.setattr("stackd.manager.views.stacks.worst_health", lambda _: "degraded")
 
     assert "1: false alarm in status" in violations_after("usual restart kill-task", plant)
+
+
+def test_an_earlier_change_of_scale_does_not_excuse_a_release_without_effect(monkeypatch):
+    def plant():
+        monkeypatch.setattr("stackd.engine.update.updater.allowance_of", lambda *_, **__: Allowance(0, 0, 0))
+
+    assert NO_EFFECT in violations_after("web.reserve.revert scale-down scale-up drain good", plant)
+
+
+def test_an_earlier_update_does_not_excuse_a_new_replica_that_never_returns():
+    shape, (update, scale_up) = parse_scenario("web good scale-up")
+    with simulation(shape, seed=1) as (run, advance):
+        advance(run.play([update]))
+        run.world.obstructed.add(("web", run.release.build))
+        advance(run.play([scale_up]))
+        assert NO_EFFECT in run.violations

@@ -1,7 +1,7 @@
 """Guarantee 3: a corrected file takes effect on every replica that has a node, whatever state the service is in."""
 
 from tests.explore.checks.check import PLANNED_WORK, Check
-from tests.explore.shapes import STACK
+from tests.explore.shapes import STACK, WEB
 from tests.explore.world import KILLED
 
 ROLLBACKS = ("rollback", "stack-rollback", "service-rollback", "undo", "undo-failing-over")
@@ -15,6 +15,20 @@ class Corrections(Check):
         self._due = None
         """The release that must be in effect once the cluster has settled."""
         self._older_processes = 0
+        self._recent = []
+        """The releases of which tasks may exist: the one with which the cluster last recovered, and those asked for since."""
+
+    def recovered(self):
+        self._recent = [self.run.release]
+
+    def redefined(self, service, before, after):
+        if service == WEB and after:  # a rollback or a manual change brings a version without a commit
+            replicas = self.shape.replicas if self.shape.is_global else after.replicas
+            self._recent.append(self.run.release._replace(build=after.build, replicas=replicas))
+
+    def rolling_back(self, release):
+        if release:
+            self._recent.append(release)
 
     def step_began(self, step):
         if self.exempt(step.name in (*ROLLBACKS, "pause"), "A pause or a rollback stops it"):
@@ -31,12 +45,13 @@ class Corrections(Check):
     def exited(self, process):
         if self._due and (process.build, process.exit_code) == (self._due.build, KILLED):
             is_new = any(process is other for other in self.world.processes()[self._older_processes :])
-            is_update = len({(one.build, one.secret, self.has_members(one)) for one in self.run.commits.values()}) > 1
+            is_update = len({(one.build, one.secret, self.has_members(one)) for one in self._recent}) > 1
             fails_release = is_new and (is_update or self.shape.reverts)  # a mere change of scale recovers
             if self.exempt(fails_release and process.node not in self.run.away, "one of its new tasks is killed"):
                 self._due = None
 
     def committed(self, release):
+        self._recent.append(release)
         is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "It waits for its approval or window")
         stacks = self.run.pushes[self.run.newest_commit].stacks
         if is_gated:
@@ -70,7 +85,7 @@ class Corrections(Check):
         run = self.run
         builds = [one.build for one in run.serving()]
         placeable = self.exempt(run.placeable(release.replicas), "every replica that has a node")
-        is_added = placeable < release.replicas > min(one.replicas for one in run.commits.values())
+        is_added = placeable < release.replicas > min(one.replicas for one in self._recent)
         if self.exempt(self.shape.reverts and is_added, "A release that adds such a replica fails"):
             return
         self.require(builds == [release.build] * placeable, "a good release doesn't reach every replica", *builds)
