@@ -148,7 +148,7 @@ class _Owner:
     def perform(self, step):
         run, before, self._has_begun = self._run, len(self._run.commands), True
         if step.name in EVENTS:
-            run.world.commit_statuses()  # the git host hears of a commit before the next one arrives
+            self._advance(self._post_statuses())
             self._advance(run.perform(step))
             return
         self._seen.append(self._look())
@@ -158,6 +158,10 @@ class _Owner:
             run.log("refused:", refusal)
         # An approval is for all stacks that wait, and so is its exit code. The releases are compared instead.
         self._commands += [command for command in run.commands[before:] if "approve" not in command.arguments]
+
+    async def _post_statuses(self):
+        """Let the git host hear of a commit before the next one arrives."""
+        self._run.world.commit_statuses()
 
     def finish(self):
         self.wait(STEP_SECONDS)
