@@ -39,6 +39,10 @@ class Attempts:
         self._errors = {pair: error for pair, error in self._errors.items() if pair[1] in self._began}
         self._not_before = {pair: self._not_before[pair] for pair in self._errors}
 
+    def end_delays(self) -> None:
+        """Make every failed delivery due now."""
+        self._not_before = dict.fromkeys(self._not_before, self._clock.now())
+
     def lacks(self, target: str, key: str) -> bool:
         return (target, key) not in self._delivered
 

@@ -102,6 +102,7 @@ class _Channel:
     def __init__(self, attempts: Attempts) -> None:
         self.attempts = attempts
         self.schedule = NotificationSchedule()
+        self.has_stored_error = False
         self.unsaved: dict[tuple[SentNotification, ...], tuple[SentNotification, ...]] = {}
         """The records that could not be stored, as on a full disk, by the stored records that they replace."""
 
@@ -179,6 +180,9 @@ class NotificationSender:
     async def _notify_channel(self, channel: str, current: Sequence[ProblemView], unsettled: Container[str]) -> None:
         view, state, now = self._view, self._states[channel], self._clock.now()
         stored, former_error = stored_notifications(view, channel)
+        if state.has_stored_error and not former_error:  # a test message has arrived, so the remembered errors are outdated
+            state.attempts.end_delays()
+        state.has_stored_error = bool(former_error)
         before = state.unsaved.get(stored, stored)
         known = without_statuses(before)
         if view.nodes_in(NodeState.UNKNOWN):  # after an election, the nodes have yet to repeat what they had reported
@@ -209,6 +213,7 @@ class NotificationSender:
         if (set(sent), delivery_error) != (set(stored), former_error):
             try:
                 await self._writer.submit(ReportNotifications(name=channel, told=sent, untold=delivery_error))
+                state.has_stored_error = bool(delivery_error)
             except StackdError as error:
                 state.unsaved = {stored: sent}
                 log.info("failed to store sent notifications: source=%s reason=%s", label_of(channel), error.message)

@@ -9,6 +9,7 @@ from stackd.api.views import ProblemView, rfc3339
 from stackd.base.formatting import format_binary_size
 from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND, Instant
+from stackd.engine.state.model import Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
@@ -27,7 +28,8 @@ def oom_kill_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     for status in view.statuses.values():
         is_recent = status.oom_kills and now - status.oom_killed_at < SHOWN_FOR_NS
         if is_recent and status.state in (TaskState.RUNNING, TaskState.COMPLETE) and (task := view.tasks.get(status.id)):
-            affected[task.service_id].append(status)
+            if status.state is TaskState.RUNNING or not _has_new_limit(view, task):
+                affected[task.service_id].append(status)
     for service_id, statuses in affected.items():
         if (service := view.services.get(service_id)) is not None and not service.removing:
             latest = max(statuses, key=lambda status: status.oom_killed_at)
@@ -49,3 +51,13 @@ def oom_kill_problems(view: View, now: Instant) -> Iterator[ProblemView]:
                 if limit
                 else SET_MEMORY_LIMIT,
             )
+
+
+def _has_new_limit(view: View, task: Task) -> bool:
+    """Return True if a task's service has got another memory limit since, about which its kills say nothing."""
+    service = view.services.get(task.service_id)
+    if service is None:
+        return False
+    before = view.specs.get(task.spec)
+    present = view.specs.get(service.spec)
+    return before is not None and present is not None and before.spec.limits.memory_bytes != present.spec.limits.memory_bytes

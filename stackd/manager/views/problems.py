@@ -20,7 +20,6 @@ from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION,
 from stackd.engine.admit.commands.retries import is_retryable
 from stackd.engine.outcome.failure_evidence import find_witness
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
-from stackd.engine.schedule.writer_gate import VOLUME_SHARED
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition, crash_loop_condition
 from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.slots import is_live
@@ -31,7 +30,6 @@ from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.stops import Stop
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.task_waits import EXCUSED
 from stackd.engine.state.values import RevisionState, TrialState, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
@@ -55,7 +53,7 @@ from stackd.manager.views.hints import (
     undo_drift_step,
 )
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
-from stackd.manager.views.placement import change_for
+from stackd.manager.views.placement_advice import advice_on_placement
 from stackd.manager.views.ports import with_port_switch
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.revisions import change_position, revision_label
@@ -78,21 +76,8 @@ _CAUSES_FIRST = {"restore": -1, "volume": 0, "duplicate-node": 0, "node": 0, "di
 """Rank of the kinds of problems that tend to cause others, and are therefore listed above them."""
 
 
-_NEXT_FOR_NO_NODE = {
-    "schedule.constraints": "change the constraints, or label a node with `stackd node update --label-add KEY=VALUE NODE`",
-    "schedule.resources": "lower the service's resource reservations, or add a node",
-    "schedule.max_per_node": "raise `max_replicas_per_node`, or add a node",
-    "schedule.port_in_use": "publish another port, or add a node",
-    "schedule.network_owner": "get that service running, or move it with `stackd service update --force SERVICE`",
-    "schedule.volume_stale": "choose the data to keep: run `stackd volume ls`, then `stackd volume release --to NODE NAME`",
-}
-"""Generic fix for an unschedulable task, by reason code. Used when nodes are not compared individually."""
-
 _EXPECTED = ("suspended", "held", "window", "promotion", "image")
 """Kinds of warnings about a git source that only reflect an operator's decision."""
-
-_INSTEAD = {"schedule.constraints": "change the constraints", "schedule.volume_elsewhere": "", "schedule.volume_stale": ""}
-"""Alternative fix for an unschedulable task, by reason code. For other codes the alternative is to add a node."""
 
 
 def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
@@ -303,7 +288,7 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
     again = f"if the cause is gone, {retry_step(view, service)}"
     match trouble.kind:
         case ConditionKind.WAITING if trouble.task is not None:
-            return _next_for_no_node(view, service, trouble.task)
+            return advice_on_placement(view, service, trouble.task)
         case ConditionKind.PAUSED if trouble.health != FAILED:
             return f"run `stackd service resume {service.name}` to continue the update"
         case ConditionKind.PAUSED if is_retryable(view, service):
@@ -314,6 +299,8 @@ def _next_step(view: View, service: Service, trouble: ServiceCondition) -> str:
         case ConditionKind.PAUSED:
             hint = f"deploy a version that works, or roll back with `{rollback_command(view, service)}`"
             return with_port_switch(view, service, f"{hint}; {again}")
+        case ConditionKind.UNDERWAY:  # the task hasn't started, so it has no log
+            return "its node keeps trying; fix the reported error if it lasts"
         case ConditionKind.READY:
             return f"deploy a version that works, or roll back with `stackd rollback {service.stack}`"
         case ConditionKind.UNREACHABLE:
@@ -368,17 +355,6 @@ def _updated_at(view: View, service: Service) -> Instant:
     """Return when the service's tasks last got a new spec, which is now while an update is in progress."""
     rollout = view.rollouts.get(service.id)
     return service.updated_at if rollout is None else rollout.completed_at or view.now
-
-
-def _next_for_no_node(view: View, service: Service, task: Task) -> str:
-    code = view.status_of(task.id).reason
-    if code in (*EXCUSED, VOLUME_SHARED):
-        return ""  # no other node would help, and the reason or the missing node's problem has the commands
-    all_nodes = f"run `stackd why {service.name}` to compare the nodes"
-    if change := change_for(view, service, task):
-        instead = _INSTEAD.get(code, "add a node")
-        return f"{change}{f', or {instead}' if instead else ''}; {all_nodes}"
-    return f"{told}; {all_nodes}" if (told := _NEXT_FOR_NO_NODE.get(code)) else all_nodes
 
 
 def _drift_problem(view: View, service: Service) -> ProblemView | None:
@@ -541,7 +517,8 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         then = f"run `stackd sync {source.name} --approve-prune` to remove them, or restore their files to keep them"
         yield problem("held-back", ACT, what, f"the removal is {LOSS_APPROVAL.state}", then, effect="the stacks keep running")
     if source.untold:
-        yield problem("news", KNOW, f"notifications for source {source.name} are failing", source.untold)
+        then = f"correct the address or token; if the source has `notify` targets, run `stackd source notify {source.name}`"
+        yield problem("news", KNOW, f"notifications for source {source.name} are failing", source.untold, then)
     for warning in source.warnings:
         yield problem("source", KNOW, f"source {source.name}", warning)
 

@@ -13,13 +13,14 @@ from stackd.engine.orchestrate.triggered_jobs import tasks_of_run
 from stackd.engine.slots.dependencies import dependencies_of, startup_wait_reason
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health
 from stackd.engine.slots.job_attempts import is_finishing, running_attempts
-from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service
 from stackd.engine.state.runs import Run, Runs
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import scale_command
+from stackd.manager.views.placement_advice import advice_on_placement
 from stackd.spec.cron import load_time_zone, next_after, next_times, parse_schedule
 from stackd.spec.stack import ServiceMode
 
@@ -213,6 +214,9 @@ def _current_run_problems(view: View, service: Service, runs: Runs, problem: par
         what, then = f"the run of {name} keeps failing", f"run `stackd logs {name}` to see the log, or stop it with {stop}"
         why = failed[-1].error or failed[-1].message
         yield problem(kind="run-retried", since=since, what=what, why=why, evidence=failed[-1].last_lines, next=then)
-    if unplaced := next((status for status in statuses if status.state < TaskState.ASSIGNED and status.reason), None):
-        what, then = f"the run of {name} can't be placed", f"run `stackd why {name}` to compare the nodes"
-        yield problem(level="know", kind="run-waiting", since=since, what=what, why=unplaced.error, next=then)
+    if unplaced := next((task for task in tasks if is_unplaceable(view, task)), None):
+        what = f"the run of {name} can't be placed"
+        then = advice_on_placement(view, service, unplaced)
+        yield problem(
+            level="know", kind="run-waiting", since=since, what=what, why=view.status_of(unplaced.id).error, next=then
+        )

@@ -4,26 +4,32 @@ import asyncio
 import json
 import re
 import shlex
-from contextlib import chdir
+from contextlib import ExitStack, asynccontextmanager, chdir
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
+from unittest import mock
 
 from stackd.api.cluster import UPDATE_NODE
 from stackd.api.control.backups import ADD_BACKUP_TARGET, AddTargetRequest
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.backup.repository import Repository
+from stackd.base.errors import StackdError
+from stackd.engine.state.ready_checks import ReadyAnswer
 from stackd.engine.state.tag_lookups import TagLookup
 from stackd.ingress.traffic import TrafficReport
 from stackd.manager.cluster.handlers import ClusterHandlers
+from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.rehearsal.runner import RehearsalRunner
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from tests.age.world import AgeingWorld
+from tests.explore.hints import runtime
 from tests.explore.shapes import LINE
 from tests.explore.simulated import MemoryRepository
+from tests.support.builders.live_manager import at_once
 from tests.support.simulator.host import behaviour_of
 
 BUILT_PROGRAM = "web:built"
@@ -46,6 +52,11 @@ class Server(AgeingWorld):
         self.uses_git = uses_git
         self.behaviours = {}
         self.unpublished = set()
+        self.erroring = set()
+        """The pairs of image and path that answer a declared request with 500."""
+        self.is_chat_down = False
+        self.posted = []
+        """The commit statuses that the git host has received."""
         self.ended = set()
         """The kinds of problem that were seen to end."""
         self.cluster.nodes[0].labels = ()
@@ -55,13 +66,39 @@ class Server(AgeingWorld):
         self._git = MemoryRepository()
         self._stack = None
 
+    @asynccontextmanager
+    async def running(self):
+        with ExitStack() as patches:
+            patches.enter_context(mock.patch("stackd.manager.notify.handlers.deliver", self._deliver))
+            for name, value in runtime.replacements().items():
+                patches.enter_context(mock.patch(name, value))
+            async with super().running():
+                yield self
+
     def _wire_manager(self, writer, clock):
         others = super()._wire_manager(writer, clock)
         unused = dict.fromkeys(("consensus", "issuer", "unlock_keys", "cluster_key", "backups"))
         cluster = ClusterHandlers(writer=writer, managers=SimpleNamespace(leader=self.cluster.nodes[0].id), **unused)
         self._handlers = {**self._handlers, UPDATE_NODE: cluster.update_node}
         backups = VolumeBackups(lambda: writer.view, writer.execute, self.cluster.key, self._manager.session)
-        return (*others, RehearsalRunner(writer, backups, self._planner).controller)
+        sender = NotificationSender(writer, self.cluster.key, clock, deliver=self._deliver, send=self._post, off_loop=at_once)
+        return (*others, sender.controller, RehearsalRunner(writer, backups, self._planner).controller)
+
+    def _deliver(self, *_):
+        if self.is_chat_down:
+            raise StackdError("news.refused", "the chat server answered 404")
+
+    def _post(self, request, _authority):
+        self.posted.append(request)
+
+    async def _answer(self, controller, _handle, request, _addresses):
+        fails = (controller._context.spec.container.image, request.path) in self.erroring
+        return ReadyAnswer(path=request.path, asked_at=request.asked_at, status=500 if fails else 200)
+
+    async def create_secret(self, name, value):
+        with TemporaryDirectory() as directory:
+            Path(directory, name).write_text(value)
+            await self.type(f"secret create {name} {directory}/{name}")
 
     async def _look_up(self, image):
         return TagLookup(image=image, code="image.registry.missing" if image in self.unpublished else "")
@@ -103,11 +140,11 @@ class Server(AgeingWorld):
     async def type(self, line):
         await self.stackd(*shlex.split(line))
 
-    async def deploy(self, settings=None, extension=None, **services):
-        """Deploy these services, whatever comes of it. `extension` is the stack's `x-stackd`."""
+    async def deploy(self, settings=None, extension=None, volume=None, **services):
+        """Deploy these services, whatever comes of it. `extension` is the stack's `x-stackd`, and `volume` defines `data`."""
         is_first = self._stack is None
         top = {"defaults": LINE} | (extension or {})
-        self._stack = json.dumps({"services": services, "volumes": {"data": {}}, "x-stackd": top})
+        self._stack = json.dumps({"services": services, "volumes": {"data": volume or {}}, "x-stackd": top})
         if self.uses_git:
             settings = json.dumps({"defaults": LINE} | (settings or {}))
             self.push({"shop/stack.yaml": self._stack, "shop/Dockerfile": BUILT_PROGRAM, ".stackd.yaml": settings})
@@ -136,14 +173,14 @@ class Server(AgeingWorld):
             await asyncio.sleep(5)
         raise AssertionError(f"no problem of the kind {kind}: {await self.problems()}")
 
-    async def follow(self, problem, choice):
+    async def follow(self, problem, choice, options=""):
         """Run the command of a hint that has the word `choice`, and require that the problem ends."""
         if choice == "--retry" and "repeat `stackd apply` with `--retry`" in problem.next:
             await self._apply(choice)
         else:
             lines = [line for line in _commands_in(problem) if choice in line.split()]
             assert lines, problem.next
-            await self.type(lines[0].replace("NODE", self.host.hostname))
+            await self.type(lines[0].replace("NODE", self.host.hostname) + f" {options}")
         await asyncio.sleep(SETTLE_SECONDS)
         await self.see_end(problem)
 
@@ -151,6 +188,14 @@ class Server(AgeingWorld):
         """Deploy the change that a hint describes with the words `advice`, and require that the problem ends."""
         assert advice in problem.next, problem.next
         await self.deploy(**services)
+        await self.see_end(problem)
+
+    async def wait_out(self, problem, advice):
+        """Require that a problem ends by itself, now that the owner has done outside of stackd what `advice` says."""
+        assert advice in problem.next, problem
+        for _ in range(PATIENCE_SECONDS // SETTLE_SECONDS):
+            if await self.problems(problem.kind):
+                await asyncio.sleep(SETTLE_SECONDS)
         await self.see_end(problem)
 
     async def see_end(self, problem):

@@ -16,19 +16,9 @@ FOLLOWED_ELSEWHERE = {
 }
 
 WITHOUT_STORY = {
-    "it takes several nodes": {"duplicate-node", "members", "network", "old-version", "restore", "unreachable"},
+    "it takes several nodes": {"duplicate-node", "network", "old-version", "restore", "unreachable"},
     "it takes a bug, a wrong clock or several teams": {"backup-writers", "fault", "frozen", "schedule-late", "user"},
-    "the remedy is outside of stackd": {"backup-pointer", "backup-retention", "limits", "news", "node", "schedule", "underway"},
-    "the remedy is in the user's program or file": {
-        "backup-folder",
-        "errors",
-        "out-of-memory",
-        "ready",
-        "run-waiting",
-        "starting",
-        "volume-options",
-        "warning",
-    },
+    "it takes a manager that has lost its time zone data": {"schedule"},
 }
 
 
@@ -60,7 +50,7 @@ def test_each_kind_of_problem_has_a_story_or_a_reason():
     kinds = {kind.value for kind in ConditionKind}.union(*map(_kinds_in, paths))
     told = {story.kind for story in STORIES}
     excused = set(FOLLOWED_ELSEWHERE).union(*WITHOUT_STORY.values())
-    assert kinds - told - excused == set(), "add a story to stories.py"
+    assert kinds - told - excused == set(), "add a story to stories/"
     assert (told | excused) - kinds == set()
     assert told & excused == set()
 
