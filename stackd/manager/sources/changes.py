@@ -70,7 +70,7 @@ class CommitChanges:
     def origins(self) -> tuple[tuple[str, str], ...]:
         """Return each stack whose definition has waited since an earlier commit, with that commit."""
         label = self._commit.snapshot.label
-        return tuple((stack, change.commit) for stack, change in self.unchanged.items() if change.commit != label)
+        return tuple((stack, self.origin_of(stack)) for stack in self.unchanged if self.origin_of(stack) != label)
 
     def is_approved(self, stack: str) -> bool:
         return stack in self.earlier and self.earlier[stack].approved == self.digest_of(stack)

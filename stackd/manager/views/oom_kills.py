@@ -27,9 +27,11 @@ def oom_kill_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     affected: dict[ServiceId, list[TaskStatus]] = defaultdict(list)
     for status in view.statuses.values():
         is_recent = status.oom_kills and now - status.oom_killed_at < SHOWN_FOR_NS
-        if is_recent and status.state in (TaskState.RUNNING, TaskState.COMPLETE) and (task := view.tasks.get(status.id)):
-            if status.state is TaskState.RUNNING or not _has_new_limit(view, task):
-                affected[task.service_id].append(status)
+        if not is_recent or (task := view.tasks.get(status.id)) is None:
+            continue
+        may_recur = status.state is TaskState.COMPLETE and not _has_new_limit(view, task)
+        if status.state is TaskState.RUNNING or may_recur:
+            affected[task.service_id].append(status)
     for service_id, statuses in affected.items():
         if (service := view.services.get(service_id)) is not None and not service.removing:
             latest = max(statuses, key=lambda status: status.oom_killed_at)
