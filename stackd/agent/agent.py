@@ -73,7 +73,7 @@ class Agent:
         self._archive = LogArchive(host.log_archive, clock) if host.log_archive else None
         heartbeat_due = asyncio.Event()
         mesh = host.mesh or RoutingMeshNode()
-        ingress = IngressNode(executor.networks, host.access_log, heartbeat_due.set, host.dashboard)
+        ingress = IngressNode(executor.networks, host.access_log, heartbeat_due.set, host.proxy_sockets)
         self._networking = NodeNetworking(executor.networks, mesh, ingress, host.monitor)
         self._describer = NodeDescriber(
             node_id,
@@ -118,6 +118,10 @@ class Agent:
     def description(self) -> NodeDescription:
         """Return the latest description of this node, with its warnings."""
         return self._describer.description
+
+    def hook_secret(self, source: str) -> str:
+        """Return the secret of a webhook that this entry node serves, or ""."""
+        return next((webhook.secret for webhook in self._networking.ingress.desired.webhooks if webhook.source == source), "")
 
     def local_tasks(self) -> list[tuple[TaskRunner, str]]:
         """Return this node's tasks, each with the reason why it waits for a leader, or ""."""

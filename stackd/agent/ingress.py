@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.agent.dashboard_socket import DashboardSocket
+from stackd.agent.daemon_socket import DaemonSockets
 from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network import proxy_namespace
 from stackd.agent.executor.network.listeners import describe_port_holder
@@ -42,10 +42,10 @@ class IngressNode:
         networks: NetworkBackend,
         access_log: Path | None = None,
         report_now: Callable[[], None] = lambda: None,
-        dashboard: DashboardSocket | None = None,
+        sockets: DaemonSockets | None = None,
     ) -> None:
         self._report_now = report_now
-        self._host = _ProxyHost(networks, dashboard)
+        self._host = _ProxyHost(networks, sockets)
         self._access_log = access_log or Path(os.devnull)
         self._proxy: IngressReconciler | None = None
 
@@ -103,15 +103,15 @@ class IngressNode:
         """Stop supervising the ingress proxy process, and leave it running."""
         if self._proxy is not None:
             await asyncio.to_thread(self._proxy.close)
-        self._host.serve_dashboard(is_wanted=False)
+        self._host.serve_sockets(NO_INGRESS)
 
 
 class _ProxyHost:
     """The network namespace and port operations that the supervisor of the ingress proxy needs from this host."""
 
-    def __init__(self, networks: NetworkBackend, dashboard: DashboardSocket | None) -> None:
+    def __init__(self, networks: NetworkBackend, sockets: DaemonSockets | None) -> None:
         self._networks = networks
-        self._dashboard = dashboard
+        self._sockets = sockets
 
     def connect(self, attachments: Sequence[Attachment]) -> Path | None:
         return self._networks.connect_proxy(attachments)
@@ -132,9 +132,9 @@ class _ProxyHost:
             end(folder)
             proxy_namespace.remove_proxy_dir(folder)
 
-    def serve_dashboard(self, *, is_wanted: bool) -> None:
-        if self._dashboard is not None:
-            (self._dashboard.open if is_wanted else self._dashboard.close)()
+    def serve_sockets(self, desired: NodeIngress) -> None:
+        if self._sockets is not None:
+            self._sockets.follow(desired)
 
     def tasks_on_networks(self) -> set[TaskId] | None:
         return self._networks.tasks_on_networks()

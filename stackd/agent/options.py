@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from stackd.agent.dashboard_socket import DashboardSocket
+from stackd.agent.daemon_socket import DaemonSockets
 from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.offline.mode import OfflineSettings
 from stackd.agent.routing_mesh import RoutingMeshNode
@@ -46,7 +46,7 @@ class HostOptions(NamedTuple):
     """The directory with the archives of pushed images, which is measured on a filling disk."""
     offline: OfflineSettings | None = None
     """With this and `monitor`, the node looks after its tasks while it has no leader."""
-    dashboard: DashboardSocket | None = None
+    proxy_sockets: DaemonSockets | None = None
     data_dir: Path | None = None
     """The daemon's own directory, which no backup of a host folder may touch."""
     builds: Path | None = None

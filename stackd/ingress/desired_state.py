@@ -173,6 +173,17 @@ class ChallengeResponse(Record):
     host: str = ""
 
 
+class ServedWebhook(Record):
+    """The webhook of a source. The proxy passes its requests to the node's daemon, whatever routes and rules `host` has."""
+
+    source: str
+    host: str
+    secret: str
+
+    def __repr__(self) -> str:
+        return f"ServedWebhook(source={self.source!r}, host={self.host!r})"
+
+
 class NodeIngress(Record, tag="node-entry"):
     """Message in which a manager tells a node which HTTP routes and TLS certificates its ingress proxy should serve, in full or
     as an update.
@@ -183,6 +194,7 @@ class NodeIngress(Record, tag="node-entry"):
       - `answers`: the responses to all pending ACME challenges.
       - `by_tls`: ACME servers validate with tls-alpn-01 on the HTTPS port.
       - `is_continued`: the next message belongs to the same update, and the proxy must not change before it has arrived.
+      - `webhooks`: the webhooks of all sources.
     """
 
     ports: tuple[int, int] | None
@@ -194,6 +206,7 @@ class NodeIngress(Record, tag="node-entry"):
     by_tls: bool = False
     settings: IngressSettings = IngressSettings()
     is_continued: bool = False
+    webhooks: tuple[ServedWebhook, ...] = ()
 
     @property
     def dashboard_host(self) -> str:

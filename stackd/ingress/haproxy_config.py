@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from stackd.engine.state.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.values import IngressSettings
+from stackd.engine.state.webhooks import WEBHOOK_PATH
 from stackd.ingress import error_pages
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
 from stackd.ingress.desired_state import CANARY_HEADER
@@ -66,8 +67,21 @@ TRUSTED_MAP = "trusted.map"
 ROUTE_MAP = "routes.map"
 HTTPS_MAP = "secure.map"
 CHALLENGE_MAP = "answers.map"
+WEBHOOK_MAP = "webhooks.map"
 
-MAPS = (VERSION_MAP, RULE_MAP, GUARD_MAP, BACKEND_MAP, CANARY_MAP, TARGET_MAP, TRUSTED_MAP, ROUTE_MAP, HTTPS_MAP, CHALLENGE_MAP)
+MAPS = (
+    VERSION_MAP,
+    RULE_MAP,
+    GUARD_MAP,
+    BACKEND_MAP,
+    CANARY_MAP,
+    TARGET_MAP,
+    TRUSTED_MAP,
+    ROUTE_MAP,
+    HTTPS_MAP,
+    CHALLENGE_MAP,
+    WEBHOOK_MAP,
+)
 """HAProxy's maps, in the order in which they are updated: whatever a route refers to comes before the route."""
 
 CERTIFICATES, CHALLENGE_CERTIFICATES = "certificates.list", "proofs.list"
@@ -79,7 +93,8 @@ CHROOT = "empty"
 """Name of the directory that HAProxy chroots into."""
 
 DASHBOARD_SOCKET = "dashboard.sock"
-"""Name of the daemon's socket in that directory."""
+WEBHOOK_SOCKET = "webhooks.sock"
+"""Names of the daemon's sockets in that directory."""
 
 WAITING = "waiting"
 """Name of the backend for routes whose requests wait, and of the backup server that gets a backend's requests when its last
@@ -269,6 +284,9 @@ def render_config(
         secure=HTTPS_MAP,
         routes=ROUTE_MAP,
         answers=CHALLENGE_MAP,
+        webhooks=WEBHOOK_MAP,
+        webhook_path=WEBHOOK_PATH,
+        webhook_socket=WEBHOOK_SOCKET,
         trusted=TRUSTED_MAP,
         backend_map=BACKEND_MAP,
         rule_map=RULE_MAP,

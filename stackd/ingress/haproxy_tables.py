@@ -33,6 +33,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
+from stackd.engine.state.webhooks import WEBHOOK_PATH
 from stackd.ingress import haproxy_config as config
 from stackd.ingress.desired_state import EXACT_END, AuthService, IngressRoute, Listener, NodeIngress, RouteBackend, map_paths
 from stackd.ingress.rule_encoding import encode_detour, encode_rules, encode_status
@@ -124,6 +125,7 @@ def plan_tables(
     tables.maps[config.HTTPS_MAP] = secure | {config.READY: config.LOGGING if wanted.settings.access_log else "1"}
     answers = (one for one in wanted.answers if not one.host and is_word(one.token) and is_word(one.answer))
     tables.maps[config.CHALLENGE_MAP] = {one.token: one.answer for one in answers}
+    tables.maps[config.WEBHOOK_MAP] = {f"{webhook.host}{WEBHOOK_PATH}{webhook.source}": "1" for webhook in wanted.webhooks}
     tables.maps[config.TRUSTED_MAP] = dict.fromkeys(wanted.settings.trusted_proxies, "1")
     return tables
 

@@ -85,6 +85,10 @@ lua: http-request lua.forwarded if {{ src,map_ip({folder}/{trusted}) -m found }}
   http-request set-log-level crit if {{ var(txn.state) -m str {logging} }}
   http-request set-var(txn.client) src if {{ var(txn.state) -m str {logging} }} !trusted
 
+  acl webhook var(txn.host),concat(,txn.path),map_str({folder}/{webhooks}) -m found
+  http-request allow if {{ var(txn.path) -m beg {webhook_path} }} webhook secure
+  use_backend webhooks if !has_route webhook
+
   http-request set-var(txn.route) var(txn.host),concat(,txn.path,/?),map_beg({folder}/{routes})
   http-request set-var(txn.route) var(txn.host),regsub(^[^.]*,*),concat(,txn.path,/?),map_beg({folder}/{routes}) if !has_route
   http-request redirect code 308 location https://%[var(txn.host)]{port}%[pathq] if !secure \
@@ -163,6 +167,10 @@ lua: http-request lua.wait {waiting_limits}
   http-request deny deny_status 503 if !{{ var(txn.route) -m found }}
   {use_canary}
   {use_route}
+
+backend webhooks from common
+  retries 0
+  server daemon unix@/{webhook_socket} pool-max-conn 0
 
 backend {maintenance} from common
   http-request return {maintenance_page}

@@ -90,8 +90,8 @@ class IngressHost(Protocol):
         """
         ...
 
-    def serve_dashboard(self, *, is_wanted: bool) -> None:
-        """Start or stop answering on the socket to which HAProxy sends the dashboard's requests."""
+    def serve_sockets(self, desired: NodeIngress) -> None:
+        """Start or stop answering on the sockets to which HAProxy sends webhooks and the dashboard's requests."""
         ...
 
     def tasks_on_networks(self) -> Set[TaskId] | None:
@@ -237,7 +237,7 @@ class IngressReconciler:
         if program is None:
             return "haproxy is not installed (on Debian: apt-get install haproxy)"
         if has_changed or is_check:
-            self._host.serve_dashboard(is_wanted=bool(desired.dashboard_host))
+            self._host.serve_sockets(desired)
         if self._connected != desired.attachments or is_check:
             namespace = self._host.connect(desired.attachments)
             if namespace is None and not desired.attachments:
@@ -359,7 +359,7 @@ class IngressReconciler:
 
     def _stop(self) -> None:
         """Stop HAProxy and detach its namespace from all networks."""
-        self._host.serve_dashboard(is_wanted=False)
+        self._host.serve_sockets(NO_INGRESS)
         folder = self._folder
         if folder is None:
             if (namespace := self._host.connect(())) is None:

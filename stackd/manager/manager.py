@@ -29,6 +29,7 @@ from stackd.manager.cluster.role_manager import MEMBER_POLL_SECONDS, RoleManager
 from stackd.manager.cluster.state_backup import StateBackupReader
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.peers import ManagerPeers
+from stackd.manager.core.source_secrets import hook_secret
 from stackd.manager.core.writer import Meter, Writer
 from stackd.manager.deploy.data_rollback import DataRollbackRunner
 from stackd.manager.deploy.image_tags import TagResolver
@@ -47,7 +48,6 @@ from stackd.manager.notify.pull_requests import PullRequestPlans
 from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.rehearsal.runner import RehearsalRunner
 from stackd.manager.sources.cluster_file.drift import drift_watch
-from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.planner import SourcePlanner, SourcePreviews
 from stackd.manager.sources.promotion_watch import PromotionWatch
 from stackd.manager.usage.monitor import UsageMonitor
@@ -179,7 +179,7 @@ class Manager:
     def hook_secret(self, source: str) -> str:
         """Return a git source's webhook secret, or "" if it has none. Raises StackdError if the secret cannot be decrypted."""
         row = self.writer.view.sources.get(source)
-        return unseal_credentials(row, self._key).hook if row is not None else ""
+        return hook_secret(row, self._key.open_blob) if row is not None else ""
 
     def login_for(self, image: str) -> RegistryLogin | None:
         """Return the cluster's login for an image's registry, or None. Raises StackdError if the login cannot be decrypted."""

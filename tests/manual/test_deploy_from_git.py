@@ -2,7 +2,7 @@ import pytest
 
 from tests.manual.machines import operator_of
 from tests.manual.pages import Page, shows
-from tests.manual.reader import reader_of
+from tests.manual.reader import reader_of, serving
 from tests.manual.surroundings import certificate, clone, one_service, push, running, sshd
 from tests.support.images.applications import nginx_image
 from tests.support.servers.git import https_server
@@ -143,15 +143,18 @@ def test_commits_wait_for_a_resumption_a_signature_and_an_approval(tmp_path):
         assert user.images("shop_web") == ["app:4"]
 
 
-@PAGE.followed("Webhooks")
+@PAGE.followed("Webhooks without an entry node")
 def test_a_signed_webhook_deploys_a_commit_long_before_the_next_poll(tmp_path):
     with operator_of(tmp_path) as user:
         clone(user)
         release(user, 1)
         user.type("cd; stackd source add ops --git ~/git/ops.git --interval 1h")
         chain, key = certificate(user, "hooks.example.org")
-        user.follow(PAGE["Webhooks"])
-        user.follow(PAGE["Webhooks", 1], words={"/etc/ssl/hooks/fullchain.pem": chain, "/etc/ssl/hooks/privkey.pem": key})
+        user.follow(PAGE["Webhooks without an entry node"])
+        user.follow(
+            PAGE["Webhooks without an entry node", 1],
+            words={"/etc/ssl/hooks/fullchain.pem": chain, "/etc/ssl/hooks/privkey.pem": key},
+        )
         user.type("stackd sync --wait")
         commit = release(user, 2)
         signature = user.type('printf {} | openssl sha256 -r -hmac "$(cat hook_secret)"').split()[0]
@@ -159,3 +162,23 @@ def test_a_signed_webhook_deploys_a_commit_long_before_the_next_poll(tmp_path):
         headers = f"-H 'X-GitHub-Event: push' -H 'X-Hub-Signature-256: sha256={signature}'"
         assert commit[:12] in user.get(f"--cacert {chain} {headers} --json {{}} {url}")
         await_release(user, 2)
+
+
+@PAGE.followed("Webhooks")
+@pytest.mark.needs("haproxy")
+def test_one_command_serves_a_webhook_under_the_name_of_the_application(tmp_path):
+    with reader_of(tmp_path, environment={}) as user:
+        clone(user)
+        user.image("app:1", serving("hello"))
+        user.write("ops/shop.yaml", one_service("app:1", **{"x-stackd": {"route": "shop.localhost:8000"}}))
+        push(user)
+        user.type("stackd node update --entry on self")
+        user.type("cd; stackd source add ops --git ~/git/ops.git --interval 1h; stackd sync --wait")
+        words = user.follow(PAGE["Webhooks"]).split()
+        url = words[words.index("URL:") + 1]
+        secret = words[words.index("Secret:") + 1]
+        assert url == PAGE.quoted("https://shop.example.org").replace("example.org", "localhost")
+        user.write("ops/README", "changed")
+        commit = push(user)
+        request = f"curl -sk -H 'X-Gitlab-Token: {secret}' --json {{}} {url}?wait || true"
+        user.until(lambda: commit[:12] in user.type(request), "the webhook has the commit fetched")

@@ -46,7 +46,10 @@ def load_state(path: Path) -> SavedState:
 
 def save_state(path: Path, state: SavedState) -> None:
     """Write the state without the proxy's keys and passwords. Raises OSError, after deleting the outdated state."""
-    ingress = replace(state.ingress, chains=(), answers=(), sites=tuple(map(_without_secrets, state.ingress.sites)))
+    webhooks = tuple(replace(webhook, secret="") for webhook in state.ingress.webhooks)
+    ingress = replace(
+        state.ingress, chains=(), answers=(), webhooks=webhooks, sites=tuple(map(_without_secrets, state.ingress.sites))
+    )
     try:
         write_atomic(path, encode(replace(state, ingress=ingress)), mode=0o600, durable=True)
     except OSError:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import FILTERED
 from stackd.api.views import SourceView, View
-from stackd.engine.state.values import UserRole
+from stackd.engine.state.values import Role, UserRole
 from stackd.gitops.credentials import Credentials
 
 MAIN = "main"
@@ -128,6 +128,42 @@ class ResumeSourceRequest(Message, frozen=True, kw_only=True):
     name: str
 
 
+class SetWebhookRequest(Message, frozen=True, kw_only=True):
+    """Request to serve a source's webhook at `host`, or to `remove` it. Without `host`, the manager keeps or chooses one."""
+
+    source: str
+    host: str = ""
+    rotate: bool = False
+    remove: bool = False
+
+
+class WebhookView(View, frozen=True, kw_only=True):
+    """What a forge needs. `secret` is "" if the source's credentials have one, since those are never shown."""
+
+    source: str
+    url: str = ""
+    secret: str = ""
+    warnings: tuple[str, ...] = ()
+
+
+class ReportPushRequest(Message, frozen=True, kw_only=True):
+    """An entry node's report of a webhook whose signature it has verified."""
+
+    source: str
+
+
+class PushResult(Message, frozen=True, kw_only=True):
+    """The state of a source after the poll that a webhook has caused."""
+
+    commit: str
+    revision: str
+    state: str
+
+    @classmethod
+    def of(cls, source: SourceView) -> PushResult:
+        return cls(commit=source.seen, revision=source.label, state=source.standing)
+
+
 SOURCES = Unary("Control.Sources", Empty, SourcesView, needs=UserRole.VIEWER, scope=FILTERED)
 PUT_SOURCE = Unary("Control.PutSource", PutSourceRequest, SourceView)
 REMOVE_SOURCE = Unary("Control.RemoveSource", RemoveSourceRequest, Empty)
@@ -136,5 +172,7 @@ APPROVE_SOURCE = Unary("Control.ApproveSource", ApproveSourceRequest, SourceView
 DEPLOY_HOTFIX = Unary("Control.DeployHotfix", HotfixRequest, Empty)
 RESUME_SOURCE = Unary("Control.ResumeSource", ResumeSourceRequest, SourceView, needs=UserRole.DEPLOYER)
 SEND_TEST_NOTIFICATION = Unary("Control.TryNews", NotificationTestRequest, NotificationTestView, needs=UserRole.DEPLOYER)
+SET_WEBHOOK = Unary("Control.SetWebhook", SetWebhookRequest, WebhookView)
+REPORT_PUSH = Unary("Control.ReportPush", ReportPushRequest, PushResult, nodes=Role.WORKER)
 
 SOURCE_METHODS = methods_in(globals())

@@ -124,3 +124,5 @@ class SourceView(View, frozen=True, kw_only=True):
     """The stacks that aren't deployed as the source has them, because that definition was rolled back."""
     builder: str = ""
     """The node that builds the source's images, or "" if it has none."""
+    webhook: str = ""
+    """The URL at which the entry nodes accept its webhook, or "" if they don't."""

@@ -75,6 +75,7 @@ def format_source(one: SourceView, now: Instant) -> str:
             "Approval": "required for each commit" if one.needs_approval else "",
             "Manages": "the cluster" if one.manages_cluster else "",
             "Builder": one.builder,
+            "Webhook": one.webhook,
             "Signatures": "required" if one.needs_signature else "",
             "Waiting": "; ".join(_waits(one, now)),
             "On failure": "revert to the last converged commit" if one.reverts else "",

@@ -24,12 +24,12 @@ from stackd.gitops.snapshot import SnapshotProvider, SourceSnapshot
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.faults import Work
 from stackd.manager.core.lookup import node_name
+from stackd.manager.core.source_secrets import unseal_credentials
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.sources.controller import SyncController
 from stackd.manager.sources.deployer import SourceDeployer, replicate_nothing
-from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.promotion import PromotedCommits
 from stackd.manager.sources.replaced_files import ReplacedFiles
 from stackd.manager.sources.runner import SourceRunner

@@ -19,7 +19,6 @@ import msgspec
 
 from stackd import __version__
 from stackd.agent.agent import Agent
-from stackd.agent.dashboard_socket import DashboardSocket
 from stackd.agent.executor.base import Executor
 from stackd.agent.executor.network.proxy_namespace import proxy_dir
 from stackd.agent.host_monitor import HostMonitor
@@ -61,7 +60,7 @@ from stackd.daemon.roles.base import (
     WaitingRole,
 )
 from stackd.daemon.roles.certificate_renewal import CertificateRenewer
-from stackd.daemon.roles.dashboard_relay import DashboardRelay, ManagerChannels
+from stackd.daemon.roles.dashboard_relay import ManagerChannels
 from stackd.daemon.roles.listen_addresses import (
     Addresses,
     is_local_address,
@@ -70,6 +69,7 @@ from stackd.daemon.roles.listen_addresses import (
 )
 from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.manager_code import is_manager, load_manager_code
+from stackd.daemon.roles.proxy_sockets import create_sockets
 from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir, NodeMode
@@ -425,6 +425,9 @@ class Supervisor:
 
     # The agent and the certificate
 
+    def _hook_secret(self, source: str) -> str:
+        return self._agent.hook_secret(source) if self._agent is not None else ""
+
     def _start_background_tasks(self, group: asyncio.TaskGroup) -> None:
         """Start the agent and certificate renewal once they are needed. They keep running across role changes."""
         names = {task.get_name() for task in self._background_tasks}
@@ -437,8 +440,7 @@ class Supervisor:
             self.executor = build_executor(identity, self.data_dir.path)
             self.executor.images.pushed.connect(self.contents, self._is_manager)
             channels = ManagerChannels(identity.node_id, lambda: self.current_role, self._manager_client)
-            dashboard = DashboardSocket(proxy_dir(executor_dir(identity, self.data_dir.path)), DashboardRelay(channels))
-            dashboard.resume()
+            sockets = create_sockets(proxy_dir(executor_dir(identity, self.data_dir.path)), channels, self._hook_secret)
             self._agent = Agent(
                 identity.node_id,
                 self.executor,
@@ -464,7 +466,7 @@ class Supervisor:
                         more_warnings=lambda: (*executor_warnings(self.options, identity), *self._addresses.warnings()),
                     ),
                     access_log=self.data_dir.path / "access.log",
-                    dashboard=dashboard,
+                    proxy_sockets=sockets,
                     log_archive=self.data_dir.task_logs,
                     contents=self.data_dir.contents,
                     builds=self.data_dir.builds,

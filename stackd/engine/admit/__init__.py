@@ -80,6 +80,7 @@ from stackd.engine.admit.commands.sources import (
     free_stacks,
     put_source,
     remove_source,
+    set_webhook,
     suspend_source,
 )
 from stackd.engine.admit.commands.stops import set_stopped
@@ -184,6 +185,7 @@ from stackd.engine.admit.inputs import (
     SetLogin,
     SetSpec,
     SetStopped,
+    SetWebhook,
     SkipCheckpoint,
     StageContent,
     StartDataRollback,
@@ -473,6 +475,8 @@ def _apply(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return remove_object(draft, dirty, given)
         case PutSource():
             return put_source(draft, given)
+        case SetWebhook():
+            return set_webhook(draft, given)
         case RemoveSource():
             return remove_source(draft, given)
         case FreeStacks():

@@ -45,10 +45,10 @@ def has_ingress_node(view: View) -> bool:
     return any(ingress_ports(node) is not None for node in view.ingress_nodes())
 
 
-def older_entry_nodes(view: View) -> list[str]:
-    """Return the host names of the entry nodes that don't know the routes of feature level 7."""
+def older_entry_nodes(view: View, feature: str = LEVEL_7_SPECS) -> list[str]:
+    """Return the host names of the entry nodes that lack a feature, by default the routes of feature level 7."""
     statuses = (view.node_statuses.get(node.id) for node in view.ingress_nodes() if ingress_ports(node))
-    return sorted(one.description.hostname for one in statuses if one and LEVEL_7_SPECS not in one.description.features)
+    return sorted(one.description.hostname for one in statuses if one and feature not in one.description.features)
 
 
 def dashboard_host(view: View) -> str:
@@ -57,9 +57,14 @@ def dashboard_host(view: View) -> str:
 
 
 def dashboard_origins(view: View) -> tuple[str, ...]:
-    """Return the web origins of the dashboard, the one for links first. A router may forward port 443 to any entry port."""
+    """Return the web origins of the dashboard, the one for links first."""
     if not (host := dashboard_host(view)):
         return ()
+    return https_origins(view, host)
+
+
+def https_origins(view: View, host: str) -> tuple[str, ...]:
+    """Return the web origins of a host name, the one for links first. A router may forward port 443 to any entry port."""
     ports = sorted(https for _, https in filter(None, map(ingress_ports, view.ingress_nodes())))
     return tuple(f"https://{host}:{port}".removesuffix(":443") for port in dict.fromkeys((*ports, 443)))
 

@@ -29,6 +29,7 @@ from stackd.manager.control.stacks import StackHandlers
 from stackd.manager.control.stats import StatsHandlers
 from stackd.manager.control.status import StatusHandlers
 from stackd.manager.control.swarm_migration import SwarmMigrationHandlers
+from stackd.manager.control.webhooks import WebhookHandlers
 from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
@@ -123,6 +124,7 @@ class Control(DaemonHandlers):
             VolumeHandlers(view, execute, lambda copy: show().volume(copy)),
             SopsKeyHandlers(view, execute, sealer),
             SourceHandlers(view, lambda: status.current().sources, execute, sealer, planner.approve_as_planned),
+            WebhookHandlers(writer, sealer, sources, lambda: status.current().sources),
             HotfixHandlers(writer, planner, SourceDeployer(writer, sealer, replicate, tags, off_loop)),
             plans,
             ActionHandlers(writer, plans, planner, sources, revisions, tags),

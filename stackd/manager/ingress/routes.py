@@ -18,7 +18,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.engine.state.host_certificates import covering_wildcard, served_certificate
-from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, Node, Secret, Service, Stack, Task
+from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, Node, Secret, Service, Source, Stack, Task
 from stackd.engine.state.node_addresses import host_of
 from stackd.engine.state.routes import dashboard_host, ingress_ports, label_routing, routes_of
 from stackd.engine.state.status import NodeStatus, TaskStatus
@@ -49,6 +49,7 @@ from stackd.manager.ingress.node_routes import excluded_routes, fixed_response, 
 from stackd.manager.ingress.resolve import RouteResolver
 from stackd.manager.ingress.resolved_route import ResolvedRoute
 from stackd.manager.ingress.serving_tasks import ServingTask, serving_task, with_versions
+from stackd.manager.ingress.webhooks import served_webhooks
 from stackd.manager.networks.endpoints import is_down
 from stackd.manager.networks.proxy_endpoints import ProxyEndpoints
 from stackd.manager.networks.waiting_services import WaitingServices
@@ -95,6 +96,7 @@ class RouteTable:
         self._nodes = {status.id: _reachability(status) for status in view.node_statuses.values()}
         self._settings = _settings(view.cluster)
         self._dashboard = dashboard_host(view)
+        self._webhooks = tuple(served_webhooks(view, open_blob))
         self._has_cells = RouteResolver(view).has_cells
         self._resolved: dict[ServiceId, list[ResolvedRoute]] = {}
         self._claims: dict[str, dict[ServiceId, list[ResolvedRoute]]] = {}
@@ -121,7 +123,7 @@ class RouteTable:
         """Update the HTTP ingress routes from an applied Raft log entry. Return what changed: routes, as host name plus path,
         and host names whose certificate changed.
         """
-        changed: set[str] = set()
+        changed = self._update_webhooks(changes)
         services: set[ServiceId] = set()
         tasks: dict[TaskId, None] = {}
         references_changed = False
@@ -181,6 +183,13 @@ class RouteTable:
             changed |= self._update_task(task_id)
         return changed | {key for id in self._waiting.notice(changes) for key in self._keys_of.get(id, ())}
 
+    def _update_webhooks(self, changes: Changes) -> set[str]:
+        """Return the host names whose webhooks have changed."""
+        before = self._webhooks
+        if any(isinstance(row, Source) for row in changes.puts) or any(table == "sources" for table, _ in changes.deletes):
+            self._webhooks = tuple(served_webhooks(self._view, self._open_blob))
+        return {webhook.host for webhook in set(before).symmetric_difference(self._webhooks)}
+
     def _with_covered(self, name: str) -> set[str]:
         """Return the host names that the certificate of `name` may serve."""
         hosts = self._entries if name.startswith("*") else ()
@@ -232,6 +241,7 @@ class RouteTable:
                 by_tls=by_tls,
                 settings=msgspec.structs.replace(settings, middlewares=()),
                 is_continued=number + 1 < len(pieces),
+                webhooks=self._webhooks,
             )
 
     def _certificate(self, host: str) -> HostCertificate:

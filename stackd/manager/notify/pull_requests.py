@@ -21,10 +21,10 @@ from stackd.engine.state.values import NotificationSettings, SourceKind
 from stackd.gitops.snapshot import Preview
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
+from stackd.manager.core.source_secrets import unseal_credentials
 from stackd.manager.core.writer import Writer
 from stackd.manager.notify.plan_report import FORK_REPORT, PlanReport, comment_text, error_report, plan_report
 from stackd.manager.notify.sender import forge_token
-from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.views.commits import source_chain
 from stackd.notify.commit_status import CommitStatus, Outcome, detect_forge, repository_api

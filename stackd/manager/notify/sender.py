@@ -32,6 +32,7 @@ from stackd.engine.state.values import NodeState, NotificationSettings, SentNoti
 from stackd.engine.state.view import View
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import OffLoop
+from stackd.manager.core.source_secrets import unseal_credentials
 from stackd.manager.core.writer import Writer
 from stackd.manager.notify.approval_plans import with_plans
 from stackd.manager.notify.attempts import Attempts, Undelivered
@@ -45,7 +46,6 @@ from stackd.manager.notify.topics import (
     topics_of,
     unsettled_groups,
 )
-from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.problem_list import current_problems

@@ -167,6 +167,9 @@ def _notes(live: View) -> Iterator[str]:
     for source in (one for one in live.sources.values() if not one.manages_cluster):
         if source.needs_approval or source.after:
             yield f"source {source.name} would wait for {'an approval' if source.needs_approval else source.after}"
+    for source in live.sources.values():
+        if source.webhook is not None:
+            yield f"source {source.name} would only poll until `stackd source webhook {source.name}`"
     if live.users:
         yield f"these users would need new credentials: {', '.join(sorted(one.name for one in live.users.values()))}"
     if live.certificates:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable
-from typing import Protocol
 from urllib.parse import urlsplit
 
 import msgspec
@@ -18,8 +17,6 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import SourceView
 from stackd.base.errors import NotFound, Refused, StackdError
-from stackd.base.ids import BlobDigest
-from stackd.base.records import decoder, encode
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import ApproveSource, Input, PutSource, RemoveSource, RemoveStack, SuspendSource
 from stackd.engine.state.model import Source
@@ -29,42 +26,14 @@ from stackd.engine.state.view import View
 from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials, check_credentials
 from stackd.gitops.remote import Remote, validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import validate_signers
-from stackd.manager.core.interfaces import BlobSealer, SecretSealer
+from stackd.manager.core.interfaces import BlobSealer
+from stackd.manager.core.source_secrets import seal_credentials, unseal_credentials
 from stackd.spec.named_environment import NamedEnvironment
 
 SHORTEST_INTERVAL = Duration(1 * SECOND)
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 """Valid names of git sources. A name is also used as a directory name."""
-
-_read_credentials = decoder(Credentials)
-
-
-class Opener(Protocol):
-    """Interface to the cluster key for decrypting repository credentials."""
-
-    def open_blob(self, sealed: bytes, digest: BlobDigest) -> bytes: ...
-
-
-def seal_credentials(credentials: Credentials, source: str, sealer: SecretSealer) -> SealedCredentials | None:
-    if not credentials.parts:
-        return None
-    return SealedCredentials(sealed=sealer.seal_blob(encode(credentials), _sealing_label(source)), parts=credentials.parts)
-
-
-def unseal_credentials(source: Source, keys: Opener) -> Credentials:
-    """Decrypt a git source's stored credentials. Raises StackdError("security.seal.broken")."""
-    if source.credentials is None:
-        return NO_CREDENTIALS
-    opened: Credentials = _read_credentials.decode(keys.open_blob(source.credentials.sealed, _sealing_label(source.name)))
-    return opened
-
-
-def _sealing_label(source: str) -> BlobDigest:
-    """Return the label that the encryption of a git source's credentials is bound to, so that they cannot be decrypted for
-    another source or as a secret.
-    """
-    return BlobDigest(f"credentials of source {source}")
 
 
 class SourceHandlers:

@@ -55,6 +55,7 @@ from stackd.manager.views.runs import run_problems
 from stackd.manager.views.unenforced_limits import limit_problems
 from stackd.manager.views.users import user_expiry_problems, user_problems
 from stackd.manager.views.volume_options import volume_option_problems
+from stackd.manager.views.webhooks import webhook_problems
 
 
 class Finder(NamedTuple):
@@ -76,6 +77,7 @@ FINDERS = (
     Finder("placement", lambda view, _now: split_group_problems(view)),
     Finder("certificates", certificate_problems),
     Finder("the dashboard", lambda view, _now: dashboard_problems(view)),
+    Finder("webhooks", lambda view, _now: webhook_problems(view)),
     Finder("memory", oom_kill_problems),
     Finder("limits", lambda view, _now: limit_problems(view)),
     Finder("data", data_problems),

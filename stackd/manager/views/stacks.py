@@ -16,6 +16,7 @@ from stackd.engine.state.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
 from stackd.engine.state.view import View
+from stackd.engine.state.webhooks import webhook_url
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.status_summary import worst_health
 from stackd.manager.views.drift import has_left_definition, rollback_cause
@@ -151,6 +152,7 @@ def source_view(
         stacks=tuple(stack.name for stack in stacks),
         manages_cluster=source.manages_cluster,
         builder=source.builder,
+        webhook=webhook_url(view, source),
         needs_signature=bool(source.signers),
         new_names=source.new_names,
         environment=source.environment,

@@ -9,9 +9,11 @@ import ssl
 import pytest
 from msgspec.structs import replace
 
-from stackd.agent.dashboard_socket import DashboardSocket
+from stackd.agent.daemon_socket import DaemonSocket
 from stackd.http.messages import Response
+from stackd.http.server import Limits
 from stackd.ingress.desired_state import NodeIngress, dashboard_route
+from stackd.ingress.haproxy_config import DASHBOARD_SOCKET
 from tests.support.servers.ingress_proxy import a_route, certificate_for, ingress_proxy
 
 pytestmark = pytest.mark.needs("root", "net", "haproxy")
@@ -47,7 +49,7 @@ def test_neither_a_wildcard_nor_a_certificate_of_a_stack_shadows_the_dashboard(t
         return Response(200, f"daemon over {request.head.headers['x-forwarded-proto']}".encode())
 
     async def main():
-        DashboardSocket(tmp_path, answer).open()
+        DaemonSocket(tmp_path, DASHBOARD_SOCKET, answer, Limits()).open()
         await asyncio.to_thread(visit)
 
     asyncio.run(main())

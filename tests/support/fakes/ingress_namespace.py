@@ -27,8 +27,8 @@ class FakeIngressHost:
     def connect(self, attachments: Sequence[Attachment]) -> Path:
         return self._folder / "namespace"
 
-    def serve_dashboard(self, *, is_wanted: bool) -> None:
-        """Leave the socket to the test."""
+    def serve_sockets(self, desired: object) -> None:
+        """Leave the sockets to the test."""
 
     def remove(self, folder: Path) -> None:
         """Skip the removal of the proxy's directory, because the test owns it."""

@@ -30,6 +30,7 @@ from stackd.engine.state.values import (
     SealedLogin,
     SourceKind,
     UserRole,
+    Webhook,
 )
 from stackd.spec.build_recipe import BuildRecipe, built_name
 from stackd.spec.digest import spec_digest
@@ -95,6 +96,8 @@ def _cluster_commands(cluster: ToyCluster) -> Iterator[Command]:
     hold = StackHold(stack="shop", definition="bad", release=1, commit="abc", at=START, principal=TEST_USER)
     cluster.put(replace(cluster.view.sources.get("main"), held_stacks=(hold,)))
     yield inputs.FreeStacks, {"source": "main", "stacks": ("shop",)}
+    cluster.put(replace(cluster.view.sources.get("main"), webhook=Webhook(host="a.test", sealed_secret=b"s")))
+    yield inputs.SetWebhook, {"source": "main"}
     yield inputs.RemoveSource, {"name": "main"}
 
 

@@ -26,6 +26,7 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.cli.commands.sources.builder import put_source
 from stackd.cli.commands.sources.git_options import absolute_location, repository_options
+from stackd.cli.commands.sources.webhook import webhook
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DurationType, example, host_option, output_option
@@ -51,6 +52,9 @@ def source() -> None:
 
     A source is a git repository that every manager can read, or a directory on one node (set with `stackd up DIR`).
     """
+
+
+source.add_command(webhook)
 
 
 @source.command(epilog=example("stackd source ls", "stackd source ls -o json"))

@@ -27,6 +27,7 @@ from stackd.engine.admit.inputs import (
     FreeStacks,
     PutSource,
     RemoveSource,
+    SetWebhook,
     SuspendSource,
 )
 from stackd.engine.admit.policy.host_policy import validate_allowlist
@@ -52,6 +53,7 @@ from stackd.engine.state.values import (
     WaitReason,
 )
 from stackd.engine.state.view import View
+from stackd.engine.state.webhooks import find_obstacle
 
 HELD, UNAPPROVED, WAITING = "source.held", "source.unapproved", "source.waiting"
 """Refusal codes for a git commit that is not deployed yet: it was reverted, needs approval, or is deferred by the source's
@@ -96,6 +98,7 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
         reverts=given.source.reverts if given.with_credentials or before is None else before.reverts,
         approved_content=before.approved_content if before is not None and not has_moved else None,
         new_names=before is None or before.new_names,
+        webhook=before.webhook if before is not None else None,
     )
     if source.manages_cluster:
         source = _as_managing(draft, source, before)
@@ -196,6 +199,21 @@ def remove_source(draft: Draft, given: RemoveSource) -> Applied:
     _release_entries(draft)
     draft.delete(SourceStatus, source.name)
     draft.event("source.removed", source.name, f"stopped syncing from {source.location}", principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def set_webhook(draft: Draft, given: SetWebhook) -> Applied:
+    """Set or remove a source's webhook. Raises Refusal if the entry nodes couldn't serve it."""
+    source = _source(draft, given.source)
+    what = "webhook removed"
+    if given.webhook is not None:
+        if obstacle := find_obstacle(draft, source, given.webhook.host):
+            raise Refusal(obstacle.code, f"cannot serve a webhook for {source.name}: {obstacle.cause}", obstacle.hint)
+        what = f"webhook served at {given.webhook.host}"
+    if given.webhook == source.webhook:
+        return Applied(changed=False)
+    draft.put(msgspec.structs.replace(source, webhook=given.webhook))
+    draft.event("source.changed", source.name, what, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 

@@ -10,7 +10,7 @@ from stackd.base.records import Record
 from stackd.base.time import Duration
 from stackd.engine.state.model import Source
 from stackd.engine.state.pending import SyncProgress
-from stackd.engine.state.values import NotificationSettings, Principal, SentNotification, SkippedCommit, SkippedFile
+from stackd.engine.state.values import NotificationSettings, Principal, SentNotification, SkippedCommit, SkippedFile, Webhook
 
 
 class PutSource(Record):
@@ -24,6 +24,14 @@ class PutSource(Record):
     principal: Principal
     new: bool = False
     with_credentials: bool = False
+
+
+class SetWebhook(Record):
+    """Command to let the entry nodes serve a source's webhook or, with None, to end that."""
+
+    source: str
+    principal: Principal
+    webhook: Annotated[Webhook | None, since(10)] = None
 
 
 class RemoveSource(Record):

@@ -80,6 +80,7 @@ from stackd.engine.admit.inputs.sources import (
     RemoveSource,
     ReportNotifications,
     ReportSource,
+    SetWebhook,
     SuspendSource,
 )
 from stackd.engine.admit.inputs.stacks import AnyDeployment, DeployRevision, RemoveStack, StageContent
@@ -130,6 +131,7 @@ Input = (
     | PutSource
     | RemoveSource
     | SuspendSource
+    | SetWebhook
     | FreeStacks
     | ApproveSource
     | ReportSource

@@ -30,6 +30,7 @@ from stackd.engine.admit.inputs import (
     RotateRoot,
     SetImages,
     SetSpec,
+    SetWebhook,
     UndoDrift,
     UpdateCluster,
     UpdateFile,
@@ -64,7 +65,7 @@ from stackd.engine.state.view import View
 from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import External, ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
 
-_ACCESS_CHANGES = (PutUser, RemoveUser, PutSource, UpdateCluster, RotateRoot, ChangeEnvironmentKey, UndoDrift)
+_ACCESS_CHANGES = (PutUser, RemoveUser, PutSource, SetWebhook, UpdateCluster, RotateRoot, ChangeEnvironmentKey, UndoDrift)
 
 
 def with_checked_effects(draft: Draft, given: Input, apply: Callable[[], Applied]) -> Applied:

@@ -26,6 +26,7 @@ from stackd.engine.state.values import (
     SealedCredentials,
     SourceKind,
     Suspension,
+    Webhook,
 )
 
 
@@ -71,6 +72,7 @@ class Source(Record, tag="source"):
     """The time of the last `source resume`. It is part of `SyncProgress.basis`, so a change has the commit submitted again."""
     builder: Annotated[str, since(9)] = ""
     """The node that builds its images, as the admin has named it, since a cluster file may name one that joins later."""
+    webhook: Annotated[Webhook | None, since(10)] = None
 
     @property
     def key(self) -> str:
@@ -78,9 +80,9 @@ class Source(Record, tag="source"):
 
     @property
     def configuration(self) -> Source:
-        """Return the source as it was added or updated, without what syncs, rollbacks, pauses and approvals have recorded."""
+        """Return the source as it was added or updated, without its webhook and what syncs, pauses and approvals record."""
         unpaused = msgspec.structs.replace(self, suspension=None, hold=None, held_stacks=(), resumed_at=Instant(0))
-        return msgspec.structs.replace(unpaused, moved=False, approval=None, approved_content=None)
+        return msgspec.structs.replace(unpaused, moved=False, approval=None, approved_content=None, webhook=None)
 
 
 class Revision(Record, tag="revision"):

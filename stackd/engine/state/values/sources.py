@@ -30,6 +30,13 @@ class SealedCredentials(Record):
         return f"SealedCredentials({', '.join(self.parts)})"
 
 
+class Webhook(Record):
+    """The host name under which the entry nodes accept a source's push notifications, and the secret generated for them."""
+
+    host: str
+    sealed_secret: bytes
+
+
 class Suspension(Record):
     """The suspension of syncing from a GitOps source. If `until` is 0, it lasts until the source is resumed."""
 

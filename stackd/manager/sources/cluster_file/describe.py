@@ -16,10 +16,10 @@ from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS, ingress_ports
 from stackd.engine.state.values import Acme, BackupTarget, FileKey, IngressSettings, SealedLogin
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
+from stackd.manager.core.source_secrets import unseal_credentials
 from stackd.manager.deploy.sops import identities
 from stackd.manager.images.registry_logins import unseal_login
 from stackd.manager.ingress.key_labels import EXTERNAL_ACCOUNT
-from stackd.manager.sources.handlers import unseal_credentials
 from stackd.manager.volumes.targets import unseal_target
 from stackd.spec.cluster_file.keys import FILE_KINDS, NODES, Key, key_of
 from stackd.spec.stack import BackupSettings, NetworkSpec

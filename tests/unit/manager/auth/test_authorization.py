@@ -85,13 +85,14 @@ ADMIN = f"""{DEPLOYER}
     Control: AddEnvironmentKey BindKey StartStackDataRollback StartDataRollback CancelDataRollback
     Control: SetRecoveryKey ExportCluster BindNode PlanLabels PlanRebuild RebuildProgress PlanUndoDrift UndoDrift
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput RunCommand
-    Control: DeployHotfix HotfixBuilds
+    Control: DeployHotfix HotfixBuilds SetWebhook
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users
     Cluster: RemoveUser Backup IssueRestrictedUser
 """
 A_WORKER = """
     Cluster: Renew Leave FindNetwork AttachContainer DetachContainer
+    Control: ReportPush
     Content: Fetch
 """
 A_MANAGER = f"""{A_WORKER}
@@ -149,6 +150,8 @@ def test_nodes_may_call_only_the_rpcs_for_their_role() -> None:
         ("worker", "AttachContainer"),
         ("worker", "DetachContainer"),
         ("worker", "Fetch"),
+        ("worker", "ReportPush"),
+        ("manager", "ReportPush"),
         ("manager", "Renew"),
         ("manager", "Leave"),
         ("manager", "FindNetwork"),

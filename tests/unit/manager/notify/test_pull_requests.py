@@ -12,10 +12,10 @@ from stackd.api.rpc.method import Empty
 from stackd.base.errors import Retry, StackdError
 from stackd.engine.admit.inputs import ScaleService
 from stackd.gitops.credentials import Credentials
+from stackd.manager.core.source_secrets import seal_credentials
 from stackd.manager.notify.plan_report import PlanReport, comment_text, error_report
 from stackd.manager.notify.pull_requests import PullRequestPlans
 from stackd.manager.notify.sender import NotificationSender
-from stackd.manager.sources.handlers import seal_credentials
 from stackd.notify.commit_status import CommitStatus, Forge, Outcome, repository_api
 from stackd.notify.http_post import RateLimited
 from stackd.notify.pull_requests import ForgeClient

@@ -1,6 +1,6 @@
-"""The Unix socket on which the ingress proxy hands the dashboard's requests to this node's daemon.
+"""The Unix sockets on which the ingress proxy hands webhooks and the dashboard's requests to this node's daemon.
 
-It is in the proxy's chroot, so no task can reach it, and a cookie never crosses an overlay network.
+They are in the proxy's chroot, so no task can reach them, and a cookie never crosses an overlay network.
 """
 
 from __future__ import annotations
@@ -11,21 +11,21 @@ import threading
 from concurrent.futures import Future
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from stackd.http.messages import HttpHandler
 from stackd.http.server import Limits, serve_socket
-from stackd.ingress.haproxy_config import CHROOT, DASHBOARD_SOCKET
-
-_LIMITS = Limits(connections=512, idle_seconds=60.0)
-"""Each request in progress holds a connection to a manager, so visitors must not be able to use those up."""
+from stackd.ingress.desired_state import NodeIngress
+from stackd.ingress.haproxy_config import CHROOT
 
 
-class DashboardSocket:
+class DaemonSocket:
     """Serves `handler` to the proxy in `folder`, on the event loop in which it is created. Thread-safe."""
 
-    def __init__(self, folder: Path, handler: HttpHandler) -> None:
+    def __init__(self, folder: Path, name: str, handler: HttpHandler, limits: Limits) -> None:
         self._folder = folder
-        self._path = folder / CHROOT / DASHBOARD_SOCKET
+        self._path = folder / CHROOT / name
+        self._limits = limits
         self._handler = handler
         self._loop = asyncio.get_running_loop()
         self._lock = threading.RLock()
@@ -60,5 +60,19 @@ class DashboardSocket:
                 self._serving = None
 
     async def _serve(self, endpoint: socket.socket) -> None:
-        async with serve_socket(endpoint, self._handler, limits=_LIMITS):
+        async with serve_socket(endpoint, self._handler, limits=self._limits):
             await asyncio.Event().wait()
+
+
+class DaemonSockets(NamedTuple):
+    """The sockets of one node. Each listens only while the proxy has requests for it."""
+
+    dashboard: DaemonSocket
+    webhooks: DaemonSocket
+
+    def follow(self, desired: NodeIngress) -> None:
+        for endpoint, is_wanted in ((self.dashboard, desired.dashboard_host), (self.webhooks, desired.webhooks)):
+            if is_wanted:
+                endpoint.open()
+            else:
+                endpoint.close()
