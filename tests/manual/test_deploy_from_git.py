@@ -172,7 +172,7 @@ def test_one_command_serves_a_webhook_under_the_name_of_the_application(tmp_path
         user.image("app:1", serving("hello"))
         user.write("ops/shop.yaml", one_service("app:1", **{"x-stackd": {"route": "shop.localhost:8000"}}))
         push(user)
-        user.type("stackd node update --entry on self")
+        user.type("stackd node update --entry on node1")
         user.type("cd; stackd source add ops --git ~/git/ops.git --interval 1h; stackd sync --wait")
         words = user.follow(PAGE["Webhooks"]).split()
         url = words[words.index("URL:") + 1]

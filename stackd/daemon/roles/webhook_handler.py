@@ -41,6 +41,7 @@ class WebhookHandler:
         `?wait`, return the poll's result.
         """
         await self._authenticate(request, name)
+        log.info("webhook accepted: source=%s", name)
         poll = self._queue_poll(name)
         if "wait" not in request.head.parameters:
             return Response(202, b"sync triggered\n")

@@ -44,6 +44,7 @@ from stackd.spec.cluster_file.keys import SOURCES
 @key_option(SOURCES["known_hosts"])
 @key_option(SOURCES["ca"], "authority")
 @click.option("--recovery-key", default="", metavar="FILE", help="The recovery key (default: a file in ~/.config/stackd).")
+@click.option("--webhook/--no-webhook", default=None, help="Serve a webhook for pushes (default: ask; with --yes, don't).")
 @click.option("--timeout", type=DurationType(), default="30m", show_default=True, help="How long to wait for the deployment.")
 @click.option("--dry-run", is_flag=True, help="Show the findings, the files and the steps, and change nothing.")
 @click.option("--yes", "-y", is_flag=True, help="Accept the proposals, and ask nothing. Required without a terminal.")

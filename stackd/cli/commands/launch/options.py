@@ -26,6 +26,7 @@ class LaunchOptions:
     known_hosts: str | None
     authority: str | None
     recovery_key: str
+    webhook: bool | None
     timeout: Duration
     dry_run: bool
     yes: bool

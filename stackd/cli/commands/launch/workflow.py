@@ -25,6 +25,7 @@ from stackd.cli.commands.launch.site import request_sites
 from stackd.cli.commands.launch.steps import Deployment, Step, server_steps
 from stackd.cli.commands.launch.surroundings import ACME_EMAIL, review_surroundings
 from stackd.cli.commands.launch.target import Target
+from stackd.cli.commands.launch.webhook import check_webhook_option, offer_webhook
 from stackd.cli.core.confirm import will_ask
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.width import wrap
@@ -66,6 +67,7 @@ def _launch(session: Session, base: Repository, report: dict[str, object]) -> No
     release = load_release(session, draft)
     report |= {"stack": release.name, "files": [*draft.secrets, *draft.files], "steps": [], "urls": []}
     _check_domain(session, draft, release)
+    check_webhook_option(session, release)
     session.interview.settle(partial(review_overlap, release.stack.spec, session.interview.findings))
     if not has_cluster:
         _show_commit(session, draft)
@@ -81,6 +83,7 @@ def _launch(session: Session, base: Repository, report: dict[str, object]) -> No
     _follow(session, draft, source)
     report["urls"] = request_sites(session, release)
     _print_next_steps(deployment, source)
+    report["webhook"] = offer_webhook(session, release, source)
 
 
 def _connect(session: Session) -> bool:
@@ -197,10 +200,6 @@ def _print_next_steps(deployment: Deployment, source: str) -> None:
     saved = {volume.name for volume in facts.volumes if volume.backup is not None}
     if unsaved := sorted(own.union(release.volumes) - saved):
         lines.append(f"Not backed up yet: {', '.join(unsaved)}. Start with `stackd backup target add --help`.")
-    lines.append(
-        f"The cluster polls for pushes. To deploy at once, run `stackd sync {source} --wait`, or set up a webhook with "
-        f"`stackd source update {source} --hook-secret-file FILE` and the daemon's --hooks-addr."
-    )
     context = session.invocation.context
     if session.options.server and saved_context(session.invocation.environment) != context:
         lines.append(f"For these commands, first run `stackd context use {context}`.")
