@@ -16,8 +16,10 @@ import sys
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from typing import IO
 
 from stackd.base.errors import NotFound, StackdError
+from stackd.base.masking import Mask
 
 TAG_DIGITS = 16
 TIMEOUT_SECONDS = 60
@@ -25,6 +27,9 @@ TIMEOUT_SECONDS = 60
 
 MAX_LINE_BYTES = 4096
 """A longer line of a build's output is split."""
+
+MAX_MASKED_LINE_BYTES = 4 * 1024 * 1024
+"""Length up to which a line is masked before it is split. BuildKit clips the output of a step at half of that."""
 
 FIRST_CLIENT_WITH_BUILDX = 23
 """From this version on, Docker's client reaches BuildKit only through the plugin buildx."""
@@ -36,7 +41,9 @@ class DockerCommands:
     With `is_cancellable`, each has its own process group, so a terminal's Ctrl-C doesn't reach it.
     """
 
-    def __init__(self, on_line: Callable[[str], None] | None, *, is_cancellable: bool) -> None:
+    def __init__(self, on_line: Callable[[str], None] | None, *, is_cancellable: bool, mask: Mask | None = None) -> None:
+        self._mask = mask
+        self._reads_output = on_line is not None or mask is not None
         self._on_line = on_line
         self._is_cancellable = is_cancellable
         self._lock = threading.Lock()
@@ -48,12 +55,18 @@ class DockerCommands:
         with self._start(environment, words) as process:
             try:
                 if process.stdout is not None:
-                    while line := process.stdout.readline(MAX_LINE_BYTES):
-                        self.say(line.decode(errors="replace").rstrip())
+                    self._relay(process.stdout)
                 return process.wait()
             except BaseException:
                 process.kill()
                 raise
+
+    def _relay(self, output: IO[bytes]) -> None:
+        while line := output.readline(MAX_MASKED_LINE_BYTES if self._mask else MAX_LINE_BYTES):
+            if self._mask:
+                line = self._mask(line.decode(errors="replace")).encode()
+            for start in range(0, len(line), MAX_LINE_BYTES):
+                self.say(line[start : start + MAX_LINE_BYTES].decode(errors="replace").rstrip())
 
     def say(self, line: str) -> None:
         """Add a line to the output."""
@@ -79,8 +92,8 @@ class DockerCommands:
                 self._process = subprocess.Popen(
                     ["docker", *words],
                     stdin=subprocess.DEVNULL,
-                    stdout=subprocess.PIPE if self._on_line else sys.__stderr__,
-                    stderr=subprocess.STDOUT if self._on_line else None,
+                    stdout=subprocess.PIPE if self._reads_output else sys.__stderr__,
+                    stderr=subprocess.STDOUT if self._reads_output else None,
                     env=dict(environment),
                     start_new_session=self._is_cancellable,
                 )

@@ -15,8 +15,10 @@ from typing import Any
 
 from stackd.base.errors import NotFound, StackdError
 from stackd.builds.docker import DockerCommands, needs_buildx, run_docker
+from stackd.builds.secrets import output_mask, secret_options
 from stackd.images.logins import registry_of
 from stackd.images.reference import is_pulled
+from stackd.spec.build_recipe import SecretValues
 from stackd.spec.dockerfile import base_images, replace_images
 from stackd.spec.document import BuildDocument
 
@@ -48,6 +50,7 @@ class BuildPlan:
     is_rebuild: bool = False
     bases: Mapping[str, str] = field(default_factory=dict)
     private_registries: Collection[str] = ()
+    secrets: SecretValues | None = None
 
     def read_dockerfile(self) -> str:
         """Return the Dockerfile's text, or "" if it is remote or unreadable, which Docker then reports."""
@@ -78,7 +81,8 @@ class ImageBuild:
         self._environment = dict(environment)
         # With this, buildx reports an ID that the containerd image store doesn't know.
         self._environment.pop("BUILDX_NO_DEFAULT_ATTESTATIONS", None)
-        self._commands = DockerCommands(self._take_line if on_line else None, is_cancellable=is_cancellable)
+        mask = output_mask(plan.secrets) if plan.secrets else None
+        self._commands = DockerCommands(self._take_line if on_line else None, mask=mask, is_cancellable=is_cancellable)
         self.cancel = self._commands.cancel
         names = base_images(plan.read_dockerfile(), plan.arguments(environment), plan.section.target)
         self.base_images = [name for name in names if registry_of(name) and name not in plan.bases]
@@ -89,8 +93,8 @@ class ImageBuild:
         try:
             self._choose_buildkit()
             options = self._prepare_bases()
-            with tempfile.TemporaryDirectory() as scratch:
-                return self._build(Path(scratch), options)
+            with tempfile.TemporaryDirectory() as scratch, secret_options(self._plan.secrets) as secrets:
+                return self._build(Path(scratch), [*options, *secrets])
         except NotFound as error:
             hint = "install the docker CLI here, or build elsewhere and run `stackd image push`"
             raise NotFound(error.code, f"cannot build {self._plan.subject}: {error.message}", hint=hint) from None
@@ -137,7 +141,7 @@ class ImageBuild:
             message = f"cannot build {self._plan.subject}: docker pull failed for its base image {image}"
             raise StackdError("cli.docker.failed", message, hint=PULL_HINT if self._plan.is_rebuild else None)
 
-    def _build(self, scratch: Path, pull_options: list[str]) -> str:
+    def _build(self, scratch: Path, own_options: list[str]) -> str:
         plan = self._plan
         id_file = scratch / "id"
         options = [f"--iidfile={id_file}"]
@@ -145,7 +149,7 @@ class ImageBuild:
             options.append(f"--file={self._write_dockerfile(scratch)}")
         elif plan.dockerfile:
             options.append(f"--file={plan.dockerfile}")
-        options += [*pull_options, *_build_options(plan)]
+        options += [*own_options, *_build_options(plan)]
         if status := self._commands.run(self._environment, "build", *options, "--", plan.context):
             message = f"cannot build {plan.subject}: docker build exited with {status}; nothing was deployed"
             raise StackdError("cli.build.failed", message, hint="see Docker's output above")

@@ -107,6 +107,13 @@ class GitTree:
         blobs = _AddedBlobs(self.blobs, {blob_id(data): data for data in files.values()})
         return type(self)({**self.entries, **added}, blobs, self._root, packing or self._packing)
 
+    def without_files(self, paths: Collection[str]) -> GitTree:
+        """Return the tree of a commit that lacks these files, whose paths start at the top of the repository."""
+        if not paths:
+            return self
+        entries = {path: entry for path, entry in self.entries.items() if path not in paths}
+        return type(self)(entries, self.blobs, self._root, self._packing)
+
     def edits_since(self, earlier: SourceTree) -> set[str] | None:
         if not isinstance(earlier, GitTree) or earlier._root != self._root or earlier._sorted != self._sorted:
             return None

@@ -14,6 +14,7 @@ from functools import cached_property
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.masking import Mask
+from stackd.gitops.build_secrets import missing_secret_warnings
 from stackd.gitops.discovery import (
     StackFile,
     drop_used_override_warnings,
@@ -32,7 +33,7 @@ from stackd.spec.digest import blob_digest
 from stackd.spec.encrypted_advice import INHERITED
 from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.files import Packed, PathKind
-from stackd.spec.load import LoadedStack, inactive_builds_in, load_document, load_stack, source_builds_in
+from stackd.spec.load import LoadedStack, inactive_builds_in, load_document, load_stack
 from stackd.spec.load_context import LoadContext, RecordingEnvironment
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.variables import SHADOWED, UNAVAILABLE
@@ -205,7 +206,7 @@ class StackReader:
             stack = load_stack(text, context, overrides)
             if stack.source_builds and environment.used:
                 own = load_document(text, replace(context, environment={}), overrides)
-                if exposed := list(daemon_variable_problems(stack, source_builds_in(own))):
+                if exposed := list(daemon_variable_problems(stack, own)):
                     raise SpecErrors(exposed)
                 stack = replace(stack, inactive_builds=inactive_builds_in(own))
         except SpecErrors as exc:
@@ -312,7 +313,9 @@ def _with_recipes(parsed: _Parsed, tree: SourceTree, settings: SourceSettings) -
         stack = with_recipes(parsed.stack, tree, settings.environment.suffix)
     except SpecErrors as error:
         return replace(parsed, problems=(*parsed.problems, *error.problems))
-    return replace(parsed, stack=stack, problems=(*parsed.problems, *unused_key_warnings(stack)))
+    return replace(
+        parsed, stack=stack, problems=(*parsed.problems, *unused_key_warnings(stack), *missing_secret_warnings(stack))
+    )
 
 
 def _has_kind(packer: Packer, path: str, kind: PathKind | None) -> bool:

@@ -17,6 +17,7 @@ from msgspec import structs
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Problem, SpecErrors, StackdError
 from stackd.gitops.build_env_file import check_place
+from stackd.gitops.build_secrets import encrypted_files, recipe_secrets
 from stackd.gitops.docker_ignore import IGNORE_FILE, ignore_patterns, is_ignored
 from stackd.gitops.git import FILES, MAX_BLOB_BYTES
 from stackd.gitops.git_tree import GitTree
@@ -27,6 +28,7 @@ from stackd.spec.build_recipe import (
     DIGITS,
     BuildBase,
     BuildRecipe,
+    BuildSecret,
     EnvFile,
     ServiceBuild,
     inputs_with_bases,
@@ -37,7 +39,7 @@ from stackd.spec.build_recipe import (
 )
 from stackd.spec.dockerfile import default_name
 from stackd.spec.document import BuildDocument
-from stackd.spec.load import LoadedStack
+from stackd.spec.load import LoadedDocument, LoadedStack, build_secrets_in, source_builds_in
 from stackd.spec.shorthand import tagged_name
 
 _OUTSIDE = re.compile(r"[a-z]+://|git@|/|~")
@@ -85,7 +87,7 @@ def hash_inputs(tree: GitTree, recipe: BuildRecipe) -> str:
     patterns = ignore_patterns(tree, (recipe.dockerfile + IGNORE_FILE, posixpath.join(recipe.context, IGNORE_FILE)))
     files = []
     folders = set()
-    for path in tree.below(recipe.context):
+    for path in tree.without_files(recipe.withheld_files).below(recipe.context):
         name = path[len(recipe.context) :].lstrip("/")
         if not is_ignored(name, patterns):
             files.append((name, tree.entries[path].mode, tree.content_id(tree.entries[path])))
@@ -94,14 +96,18 @@ def hash_inputs(tree: GitTree, recipe: BuildRecipe) -> str:
             folders.add(name)
     kept_folders = sorted(name for name in folders if not is_ignored(name, patterns))
     dockerfile = tree.content_id(tree.entries[recipe.dockerfile])
-    options = encode_for_digest(structs.replace(recipe, context="", dockerfile=""))
+    secrets = tuple(BuildSecret(id=secret.id, key=secret.key) for secret in recipe.secrets)
+    options = encode_for_digest(structs.replace(recipe, context="", dockerfile="", secrets=secrets, withheld_files=()))
     return hashlib.sha256(ascii((options, dockerfile, patterns, files, kept_folders)).encode()).hexdigest()[:DIGITS]
 
 
-def daemon_variable_problems(stack: LoadedStack, without_variables: Mapping[str, BuildDocument]) -> Iterator[Problem]:
+def daemon_variable_problems(stack: LoadedStack, without_variables: LoadedDocument) -> Iterator[Problem]:
     """Yield an error for each build that differs from how it reads `without_variables` of the daemon."""
+    builds = source_builds_in(without_variables)
+    origins = build_secrets_in(without_variables)
     for service, build in stack.builds.items():
-        if without_variables.get(service) != build:
+        has_own_secrets = all(origins.get(used.source) == stack.build_secrets.get(used.source) for used in build.secrets)
+        if builds.get(service) != build or not has_own_secrets:
             message = f"cannot build {stack.spec.name}_{service}: its build uses a variable of the daemon's environment"
             hint = "write the value in the stack file, or commit it in .env"
             yield _problem(stack, "build.variable.daemon", message, f"{service}.build", hint)
@@ -122,6 +128,8 @@ def _unsupported(stack: LoadedStack, builds: Mapping[str, BuildDocument]) -> Ite
         reasons = dict.fromkeys(unsupported_keys(build), "is not supported")
         if "additional_contexts" in reasons:
             reasons["additional_contexts"] = "can only name other services, as service:NAME"
+        if "secrets" in reasons:
+            reasons["secrets"] = "can only list names, or a source and a target; `RUN --mount` sets uid, gid and mode"
         if build.network not in ("", "default", "none"):
             reasons["network"] = "can only be none or default"
         for key, path in (("context", build.context), ("dockerfile", build.dockerfile)):
@@ -155,6 +163,7 @@ def _recipe(stack: LoadedStack, built: ServiceBuild, tree: GitTree) -> BuildReci
         context = tree.locate(tree.from_top(posixpath.dirname(stack.file)), build.context or ".")
         dockerfile = locate_dockerfile(tree, context, build)
         _check_exists(tree, context, dockerfile)
+        secrets = recipe_secrets(stack, build, tree)
         if env_file is not None:
             check_place(tree, context, env_file)
     except StackdError as error:
@@ -169,6 +178,8 @@ def _recipe(stack: LoadedStack, built: ServiceBuild, tree: GitTree) -> BuildReci
         network="none" if build.network == "none" else "",
         target=build.target,
         env_file=env_file,
+        secrets=secrets,
+        withheld_files=encrypted_files(stack, tree),
         platform=built.only_platform,
         pull=bool(build.pull),
         no_cache=bool(build.no_cache),

@@ -19,9 +19,11 @@ from stackd.gitops.snapshot import SourceTree
 from stackd.gitops.stack_builds import with_recipes
 from stackd.spec.compose_dialect import FILE_LIST, FILE_SEPARATOR, PROJECT_NAME
 from stackd.spec.compose_keys import effective_task
+from stackd.spec.contents import Contents
 from stackd.spec.document import StackDocument
-from stackd.spec.load import LoadedStack, inactive_builds_in, load_document, source_builds_in
+from stackd.spec.load import LoadedDocument, LoadedStack, build_secrets_in, inactive_builds_in, load_document, source_builds_in
 from stackd.spec.load_context import LoadContext
+from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.built_images import builds_in
 from stackd.spec.resolve.stack import resolve
 from stackd.spec.source_map import SourceMap
@@ -181,6 +183,8 @@ def _needs_of(file: StackFile, tree: SourceTree, settings: SourceSettings, ignor
         return StackNeeds(LoadedStack(StackSpec(name=file.name), SourceMap(), (), file.path, ()), file.paths, errors=own)
     spec = resolve(loaded.document, loaded.around, loaded.sources, loaded.problems).spec
     builds = source_builds_in(loaded) if loaded.around.source_builds else builds_in(loaded.document)
+    if loaded.around.source_builds:
+        _report_missing_build_secrets(loaded)
     errors, warnings = loaded.problems.errors(), loaded.problems.warnings()
     missing = {one: one.subject for one in errors if one.code == "spec.file.missing" and one.subject}
     stack = LoadedStack(
@@ -196,6 +200,7 @@ def _needs_of(file: StackFile, tree: SourceTree, settings: SourceSettings, ignor
         keeps_failures=loaded.around.keeps_failures,
         source_builds=loaded.around.source_builds and bool(builds),
         inactive_builds=inactive_builds_in(loaded),
+        build_secrets=build_secrets_in(loaded),
     )
     build_errors = _build_errors(stack, tree)
     if stack.source_builds:
@@ -222,6 +227,14 @@ def _needs_of(file: StackFile, tree: SourceTree, settings: SourceSettings, ignor
             *(build_errors if stack.source_builds else ()),
         ),
     )
+
+
+def _report_missing_build_secrets(loaded: LoadedDocument) -> None:
+    """Count the files and variables that a builder would lack like those of any other secret."""
+    contents = Contents(loaded.around.files, loaded.environment, PathProblems(loaded.problems, loaded.sources))
+    for key, origin in build_secrets_in(loaded).items():
+        if origin.content is None:
+            contents.of("secrets", key, loaded.document.secrets[key])
 
 
 def _build_errors(stack: LoadedStack, tree: SourceTree) -> tuple[Problem, ...]:

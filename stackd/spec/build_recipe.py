@@ -58,6 +58,25 @@ class BuildBase(Record):
     inputs: str
 
 
+class BuildSecret(Record):
+    """The stack's secret `key`, which a Dockerfile mounts by its `id`. Its value is in `file`, or in that file's `variable`."""
+
+    id: str
+    key: str
+    variable: str = ""
+    file: str = ""
+
+
+class SecretValues(Record):
+    """The secrets of one build by ID. They are never stored. Only builds of the same `scope` share Docker's cache."""
+
+    scope: str
+    values: tuple[tuple[str, bytes], ...]
+
+    def __repr__(self) -> str:
+        return f"SecretValues(<{len(self.values)} secrets>)"
+
+
 class BuildRecipe(Record):
     """The options of one build. `context` and `dockerfile` start at the top of the repository."""
 
@@ -75,6 +94,9 @@ class BuildRecipe(Record):
     pull: Annotated[bool, since(10)] = False
     no_cache: Annotated[bool, since(10)] = False
     bases: Annotated[tuple[BuildBase, ...], since(10)] = ()
+    secrets: Annotated[tuple[BuildSecret, ...], since(10)] = ()
+    withheld_files: Annotated[tuple[str, ...], since(10)] = ()
+    """The files of the commit that the build doesn't get, because its stack's build secrets are encrypted in them."""
 
     def for_commit(self, commit: str) -> BuildRecipe:
         """Return the recipe with a `commit`, if that makes a difference."""

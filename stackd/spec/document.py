@@ -139,6 +139,7 @@ class BuildDocument(msgspec.Struct, frozen=True, kw_only=True):
     platforms: tuple[str, ...] = ()
     additional_contexts: dict[str, str] = field(default_factory=dict)
     """The service whose image each name stands for."""
+    secrets: tuple[ReferenceDocument, ...] = ()
     is_bare: bool = False
     """The section is `build: {}`. Loading replaces this by the default context."""
     other_keys: tuple[str, ...] = ()

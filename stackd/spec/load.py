@@ -22,6 +22,7 @@ import msgspec
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.spec import shorthand
 from stackd.spec.build_recipe import BuildRecipe, ServiceBuild
+from stackd.spec.build_secrets import SecretOrigin, find_origins
 from stackd.spec.commit_id import COMMIT_MARKER
 from stackd.spec.compose_dialect import written_text
 from stackd.spec.compose_keys import UNSUPPORTED, key_path
@@ -101,6 +102,15 @@ class LoadedStack:
     """The builds of a commit by the hash of their inputs, which their services' images then name (`gitops.stack_builds`)."""
     inactive_builds: Mapping[str, ServiceBuild] = field(default_factory=dict)
     """The builds of the services without an active profile, whose images other builds may use."""
+    build_secrets: Mapping[str, SecretOrigin] = field(default_factory=dict)
+    """The secrets of its `builds`, by key. `spec` has only those that a service uses too."""
+    reviewed_spec: StackSpec | None = None
+    """What an approval is for, if that comes before the builds: `spec` without the images that it covers in advance."""
+
+    @property
+    def has_secret_builds(self) -> bool:
+        """Return True if its source builds it with secrets, so that its approval must come first."""
+        return any(recipe.secrets for recipe in self.recipes.values())
 
     def unsupported_keys(self) -> tuple[Problem, ...]:
         """Return an error for each unsupported Compose key.
@@ -146,6 +156,7 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
         around.keeps_failures,
         around.source_builds and bool(builds),
         inactive_builds=inactive_builds_in(loaded),
+        build_secrets=build_secrets_in(loaded),
     )
 
 
@@ -157,6 +168,11 @@ def source_builds_in(loaded: LoadedDocument) -> dict[str, BuildDocument]:
         section = with_own_arguments(section, f"services.{name}.build", loaded.environment, problems)
         builds[name] = with_env_text(section, loaded.document.services[name], loaded.environment, problems)
     return builds
+
+
+def build_secrets_in(loaded: LoadedDocument) -> dict[str, SecretOrigin]:
+    """Return the secrets that the `build` sections name, by key."""
+    return find_origins(loaded.document, loaded.around, loaded.environment)
 
 
 def inactive_builds_in(loaded: LoadedDocument) -> dict[str, ServiceBuild]:
@@ -171,7 +187,7 @@ def inactive_builds_in(loaded: LoadedDocument) -> dict[str, ServiceBuild]:
             problems = PathProblems(errors, loaded.sources)
             section = with_own_arguments(section, f"{service.path}.build", loaded.environment, problems)
             section = with_env_text(section, service, loaded.environment, problems)
-        needs_active_profile = bool(errors.errors())
+        needs_active_profile = bool(errors.errors() or section.secrets)
         builds[service.name] = ServiceBuild(service.name, service.image, service.platform, section, needs_active_profile)
     return builds
 

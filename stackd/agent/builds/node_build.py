@@ -264,6 +264,7 @@ class NodeBuild:
             platform=order.recipe.platform,
             is_rebuild=order.is_rebuild,
             bases={base.name: image.name for base, image in zip(order.recipe.bases, order.bases, strict=True)},
+            secrets=order.secrets,
             private_registries={login.registry for login in order.logins if login.authority},
         )
 

@@ -12,7 +12,7 @@ from stackd.api.agent.query import QueryRequest, QueryResponse
 from stackd.base.records import Record
 from stackd.engine.state.values import PushedImage
 from stackd.images.logins import RegistryLogin
-from stackd.spec.build_recipe import BuildRecipe
+from stackd.spec.build_recipe import BuildRecipe, SecretValues
 
 PIECE_BYTES = 1024 * 1024
 """Size of the data in one step. Heartbeats share the stream, and wait behind it."""
@@ -41,6 +41,7 @@ class BeginBuild(Record, tag="begin"):
     logins: tuple[RegistryLogin, ...] = ()
     bases: tuple[PushedImage, ...] = ()
     """The image of each of the recipe's bases."""
+    secrets: SecretValues | None = None
 
 
 class FilePiece(Record):

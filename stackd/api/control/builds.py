@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import CHECKED_ON_ADMISSION, Scope, Targets
 from stackd.engine.state.values import BUILDS_LEVEL, UserRole
-from stackd.spec.build_recipe import EnvFile
+from stackd.spec.build_recipe import BuildSecret, EnvFile
 
 
 class BuildsRequest(Message, frozen=True, kw_only=True):
@@ -41,6 +41,8 @@ class BuildOrder(Message, frozen=True, kw_only=True):
     """Each name in the Dockerfile that stands for another service's image, with that `build`."""
     is_rebuild: bool = False
     env_file: EnvFile | None = None
+    secrets: tuple[BuildSecret, ...] = ()
+    withheld_files: tuple[str, ...] = ()
 
 
 class BuildOrders(Message, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 
 import msgspec
 
@@ -18,11 +19,14 @@ from stackd.builds.docker import tag_by_content
 from stackd.builds.image_build import BuildPlan, ImageBuild
 from stackd.cli.apply.interfaces import Cluster, User
 from stackd.cli.apply.uploads import upload_image_archive
+from stackd.cli.build_secrets import as_secret_values, own_value
 from stackd.cli.docker_cli import export_from_docker
 from stackd.cli.stack_loading import StackFile
+from stackd.gitops.directory import DirectoryFiles
 from stackd.images.reference import normalize_image_name
 from stackd.spec.build_order import OrderedBuild, order_builds
-from stackd.spec.build_recipe import ServiceBuild, unsupported_keys
+from stackd.spec.build_recipe import SecretValues, ServiceBuild, unsupported_keys
+from stackd.spec.build_secrets import secrets_of
 from stackd.spec.dockerfile import default_name
 from stackd.spec.resolve.built_images import built_image_name
 from stackd.spec.stack import CONTAINER, ServiceSpec
@@ -64,7 +68,26 @@ def _read_dockerfile(file: StackFile, variables: Mapping[str, str], build: Servi
             position=file.position(f"services.{build.service}.build.{unsupported[0]}"),
             hint="run `docker compose build` and `stackd image push`, and apply without --build",
         )
+    _own_secrets(file, build, variables)  # so that a missing one stops the command before its first build
     return plan.read_dockerfile(), plan.arguments(variables)
+
+
+def _own_secrets(file: StackFile, build: ServiceBuild, variables: Mapping[str, str]) -> SecretValues | None:
+    """Return a build's secrets as the stack was loaded. For an encrypted one, look for the caller's own value."""
+    subject = f"{file.spec.name}_{build.service}"
+    try:
+        secrets = secrets_of(build.section, file.loaded.build_secrets)
+    except StackdError as error:
+        position = file.position(f"services.{build.service}.build.secrets")
+        raise StackdError(error.code, f"cannot build {subject}: {error.message}", position=position, hint=error.hint) from None
+    values = {}
+    for secret in secrets:
+        content = file.loaded.build_secrets[secret.key].content
+        if content is None or content.encrypted:
+            values[secret.id] = own_value(subject, secret, variables, DirectoryFiles(Path(), confined=False))
+        else:
+            values[secret.id] = content.data
+    return as_secret_values(f"{file.folder} {file.spec.name} {secrets}", values)
 
 
 def _build_stack(file: StackFile, order: Sequence[OrderedBuild], variables: Mapping[str, str], user: User) -> StackFile:
@@ -72,6 +95,7 @@ def _build_stack(file: StackFile, order: Sequence[OrderedBuild], variables: Mapp
     services = {service.name: service for service in file.spec.services}
     for build, bases in order:
         plan = replace(_plan(file, build), bases={name: images[service] for name, service in bases.items()})
+        plan = replace(plan, secrets=_own_secrets(file, build, variables))
         user.note(f"Building {plan.subject}")
         repository = build.image or built_image_name(file.spec.name, build.service)
         images[build.service] = tag_by_content(variables, ImageBuild(plan, variables).run(), repository)

@@ -303,7 +303,7 @@ async def run_manager(
         tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve, submit, find_copies)
         previews = MirrorPreviews(controls.options, deps.node_id, keys.cluster, lambda: manager.writer, lambda: contents)
         builds = BuildRunner(
-            source_controller.last_snapshot, lambda source, commit: previews.read(source, "", commit), keys.cluster.open_blob
+            source_controller.last_snapshot, lambda source, commit: previews.read(source, "", commit), keys.cluster
         )
         controllers = (source_controller.controller, tags.controller, builds.controller)
         manager: Manager = Manager(

@@ -11,6 +11,7 @@ from stackd.engine.state.build_bases import awaited_bases, base_image
 from stackd.engine.state.build_retries import retryable_builds
 from stackd.engine.state.builds import Build
 from stackd.engine.state.model import Source
+from stackd.engine.state.node_features import LEVEL_10_SPECS
 from stackd.engine.state.source_builds import wanted_builds
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
@@ -55,7 +56,7 @@ def plan_builds(view: View, running: Container[str]) -> BuildQueue:
                 queue.waits[build.key] = f"waiting for the image of {', '.join(awaited)}"
                 continue
             try:
-                wanted.append(BuildJob(build, find_builder(view, source.builder)))
+                wanted.append(BuildJob(build, _capable_builder(view, source.builder, build)))
             except StackdError as error:
                 queue.waits[build.key] = f"waiting for the builder: {error.message}"
     busy = set()
@@ -66,6 +67,15 @@ def plan_builds(view: View, running: Container[str]) -> BuildQueue:
             busy.add(job.node)
             queue.jobs.append(job)
     return queue
+
+
+def _capable_builder(view: View, name: str, build: Build) -> NodeId:
+    """Find a builder. Raises StackdError, also if it is too old for the build and would silently leave something out."""
+    node = find_builder(view, name)
+    status = view.node_statuses.get(node)
+    if build.recipe.secrets and (status is None or LEVEL_10_SPECS not in status.description.features):
+        raise Unavailable("cluster.upgrading", f"{node_name(view, node)} needs an upgrade of stackd for build.secrets")
+    return node
 
 
 def base_images_of(view: View, build: Build) -> tuple[PushedImage, ...]:

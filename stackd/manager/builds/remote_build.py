@@ -32,6 +32,7 @@ from stackd.gitops.snapshot import OpenCommit
 from stackd.images.logins import RegistryLogin
 from stackd.manager.builds.progress import BuildLog
 from stackd.manager.builds.retries import FailedOnNode
+from stackd.spec.build_recipe import SecretValues
 
 MAX_LISTING_BYTES = MAX_MESSAGE_BYTES // 2
 """Size of the list of a context's files, which is one message. It holds about 100,000 of them."""
@@ -52,6 +53,7 @@ class RemoteBuild:
     ask: Callable[[BuildStep], Awaitable[BuildReport]]
     open_commit: OpenCommit
     logins: tuple[RegistryLogin, ...]
+    secrets: SecretValues | None = None
     store: ContentStore
     log: BuildLog
     bases: tuple[PushedImage, ...] = ()
@@ -86,7 +88,7 @@ class RemoteBuild:
     async def _begin(self) -> None:
         recipe = self.build.recipe.filled()
         with self.open_commit() as (entries, blobs):
-            tree = GitTree(entries, blobs)
+            tree = GitTree(entries, blobs).without_files(recipe.withheld_files)
             tree = await asyncio.to_thread(with_env_file, tree, recipe.context, recipe.dockerfile, recipe.env_file)
             files = await asyncio.to_thread(list_context, tree, recipe.context, recipe.dockerfile)
             order = BeginBuild(
@@ -97,6 +99,7 @@ class RemoteBuild:
                 is_rebuild=self.build.is_rebuild,
                 bases=self.bases,
                 logins=self.logins,
+                secrets=self.secrets,
             )
             report = await self._take(order)
             self.log.follow(report.run)

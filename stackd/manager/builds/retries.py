@@ -26,6 +26,8 @@ _KINDS = {
     "build.timeout": FailureKind.FINAL,
     "build.interrupted": FailureKind.FINAL,
     "build.context.too_large": FailureKind.FINAL,
+    "build.secret.bad": FailureKind.FINAL,
+    "build.secret.missing": FailureKind.FINAL,
     "image.platform": FailureKind.FINAL,
 }
 

@@ -18,12 +18,13 @@ from stackd.engine.state.builds import Build, FailureKind
 from stackd.engine.state.model import Cluster, Node, Source
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Principal, PrincipalKind
-from stackd.gitops.snapshot import OpenCommit, Preview, SourceSnapshot
+from stackd.gitops.snapshot import Preview, SourceSnapshot
 from stackd.manager.builds.builders import BuildJob, base_images_of, plan_builds
 from stackd.manager.builds.progress import BuildLog, BuildProgress
 from stackd.manager.builds.retries import FailedOnNode, failure_kind, retry_jobs
+from stackd.manager.builds.secrets import open_secrets
 from stackd.manager.core.controller import Controller
-from stackd.manager.core.interfaces import OpenBlob
+from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import find_builder, node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.session import SessionLookup
@@ -59,12 +60,12 @@ class BuildRunner:
         self,
         last_snapshot: Callable[[str], SourceSnapshot | None],
         read_commit: Callable[[Source, str], Awaitable[Preview]],
-        open_blob: OpenBlob,
+        sealer: BlobSealer,
     ) -> None:
         self._read_commit = read_commit
         self.progress = BuildProgress()
         self._last_snapshot = last_snapshot
-        self._open_blob = open_blob
+        self._sealer = sealer
         self._jobs: dict[str, BuildJob] = {}
         self.controller = Controller("builds", self.reconcile, (Build, Cluster, Node, Source, SourceStatus), INTERVAL_SECONDS)
 
@@ -124,31 +125,33 @@ class BuildRunner:
         view = self._writer.view
         build = view.builds.get(job.build.key) or job.build  # its commit moves on while its inputs stay
         self._session_of(job.node)  # before the commit is read in vain
-        open_commit = await self._find_commit(build)
+        snapshot = await self._find_commit(build)
+        assert snapshot.open_commit is not None
         sealed_logins = view.cluster.logins if view.cluster is not None else ()
         remote = RemoteBuild(
             build=build,
             node=self._node_name(job),
             ask=partial(self._ask, job),
             bases=base_images_of(view, build),
-            open_commit=open_commit,
-            logins=tuple(unseal_login(login, self._open_blob) for login in sealed_logins),
+            open_commit=snapshot.open_commit,
+            secrets=open_secrets(self._writer.view, self._sealer, build, snapshot),
+            logins=tuple(unseal_login(login, self._sealer.open_blob) for login in sealed_logins),
             store=self._contents.store,
             log=output,
         )
         await record_image(self._writer, self._contents, build.key, await remote.run(), self._principal(job))
 
-    async def _find_commit(self, build: Build) -> OpenCommit:
-        """Return the opener of a commit that has a build's files. Raises Unavailable if the source's poll will bring it."""
+    async def _find_commit(self, build: Build) -> SourceSnapshot:
+        """Return a commit that has a build's files. Raises Unavailable if the source's poll will bring it."""
         source = self._writer.view.sources.get(build.source)
         if source is not None and build.is_wanted_by_hotfix:
             return await self._find_hotfix(source, build.hotfix)
         snapshot = self._last_snapshot(build.source)
         if snapshot is None or snapshot.label != build.commit or snapshot.open_commit is None:
             raise Unavailable("source.starting", f"the leader has not read commit {build.commit[:12]} yet")
-        return snapshot.open_commit
+        return snapshot
 
-    async def _find_hotfix(self, source: Source, commit: str) -> OpenCommit:
+    async def _find_hotfix(self, source: Source, commit: str) -> SourceSnapshot:
         """Read a hotfix, which checks its signature again. An error isn't retried, because its branch may be gone."""
         failure = f"cannot read the hotfix {commit[:12]}"
         try:
@@ -157,7 +160,7 @@ class BuildRunner:
             raise StackdError("build.failed", f"{failure}: {error.message}") from error
         if snapshot.open_commit is None:
             raise StackdError("build.failed", "; ".join((failure, *(problem.message for problem in snapshot.problems))))
-        return snapshot.open_commit
+        return snapshot
 
     async def _ask(self, job: BuildJob, step: BuildStep) -> BuildReport:
         return await self._session_of(job.node).queries.ask(BUILD_STEP, BuildRequest(build=job.id, step=step), STEP_SECONDS)

@@ -212,5 +212,7 @@ def _order(build: Build, commit: str, level: int, *, is_rebuild: bool) -> api.Bu
         no_cache=recipe.no_cache,
         bases=tuple((base.name, build_key(build.source, build.stack, base.inputs)) for base in recipe.bases),
         env_file=recipe.env_file,
+        secrets=recipe.secrets,
+        withheld_files=recipe.withheld_files,
         is_rebuild=is_rebuild or build.is_rebuild,
     )

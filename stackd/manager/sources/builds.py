@@ -27,6 +27,7 @@ from stackd.manager.sources.earlier_builds import with_earlier_builds
 from stackd.manager.sources.promotion import promoted_images
 from stackd.spec.build_recipe import unbuilt_inputs, unbuilt_name, with_built_image
 from stackd.spec.load import LoadedStack
+from stackd.spec.stack import StackSpec
 
 
 def match_builds(
@@ -64,8 +65,11 @@ def needed_builds(view: View, source: Source, snapshot: SourceSnapshot, now: Ins
     tested = promoted_images(view, source, snapshot.label, now)
     available = available_images(view)
     needed = []
-    for build in builds:
-        if (image := _promoted_image(view, source, build, tested, available)) is not None:
+    with_secrets = set()
+    for build in builds:  # each comes after its bases
+        if build.recipe.secrets or any(base.inputs in with_secrets for base in build.recipe.bases):
+            with_secrets.add(build.inputs)  # the upstream's image was made with the upstream's values
+        elif (image := _promoted_image(view, source, build, tested, available)) is not None:
             build = structs.replace(build, state=BuildState.BUILT, is_promoted=True, images=(image,))
         needed.append(build)
     return tuple(needed)
@@ -127,6 +131,19 @@ def _is_built_for(build: Build, hotfix: str) -> bool:
 
 
 def _with_images(stack: LoadedStack, builds: Mapping[tuple[str, str], Build]) -> LoadedStack:
+    spec = _spec_with_images(stack, builds)
+    if not stack.has_secret_builds:
+        return replace(stack, spec=spec)
+    reviewed = {key: build for key, build in builds.items() if _is_approved_by_name(build)}
+    return replace(stack, spec=spec, reviewed_spec=_spec_with_images(stack, reviewed))
+
+
+def _is_approved_by_name(build: Build) -> bool:
+    """Return True if a build has an image that an earlier approval of its inputs can't cover."""
+    return build.state is BuildState.BUILT and (build.is_promoted or not build.images[-1].is_trusted)
+
+
+def _spec_with_images(stack: LoadedStack, builds: Mapping[tuple[str, str], Build]) -> StackSpec:
     services = []
     for service in stack.spec.services:
         image = service.task.container.image
@@ -135,7 +152,7 @@ def _with_images(stack: LoadedStack, builds: Mapping[tuple[str, str], Build]) ->
                 image = build.images[-1].name
             service = with_built_image(service, image, build.recipe.platform)
         services.append(service)
-    return replace(stack, spec=structs.replace(stack.spec, services=tuple(services)))
+    return structs.replace(stack.spec, services=tuple(services))
 
 
 def build_waits(commit: SourceCommit) -> Iterator[Wait]:

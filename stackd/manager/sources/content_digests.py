@@ -16,7 +16,10 @@ def stack_digest(stack: LoadedStack, sealer: SecretSealer, images: FixedDigest =
     """Hash a stack with all files that it refers to, and with the digests that a promotion dictates for its `images`."""
     pins = [images(stack.spec.name, service.name, service.task.container.image) for service in stack.spec.services]
     fixed = [pin.local_ids or pin.digest for pin in pins]
-    return sealer.secret_digest(b"stack" + encode_for_digest((stack.file, uncorrected(stack.spec), fixed)))
+    parts: list[object] = [stack.file, uncorrected(stack.reviewed_spec or stack.spec), fixed]
+    if stack.has_secret_builds:
+        parts.append(sorted(stack.build_secrets.items()))
+    return sealer.secret_digest(b"stack" + encode_for_digest(parts))
 
 
 def commit_digest(snapshot: SourceSnapshot, sealer: SecretSealer, images: FixedDigest) -> str:

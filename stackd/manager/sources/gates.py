@@ -59,6 +59,7 @@ class Gates:
         self._source = view.sources.get(commit.source)
         self._snapshot = commit.snapshot
         self._changes = changes
+        self._with_secrets = {name for name, stack in commit.unbuilt.items() if stack.has_secret_builds}
         self._now = now
         offer = stack_offer(view, self._source) if self._source is not None else None
         self._offer = offer if offer is not None and offer.label == commit.snapshot.label else None
@@ -89,9 +90,14 @@ class Gates:
         return self._verdict(waits)._replace(promoted=tuple(promoted), report=gate.report)
 
     def _verdict(self, waits: list[Wait]) -> Verdict:
-        at_later_gates = (wait.stack for wait in waits if wait.reason in (WaitReason.WINDOW, WaitReason.IMAGE))
+        at_later_gates = (wait.stack for wait in waits if self._follows_approval(wait))
         approved = frozenset(stack for stack in at_later_gates if self._rules_for(stack).needs_approval)
         return Verdict(tuple(replace(wait, definition=self._definition(wait)) for wait in waits), approved)
+
+    def _follows_approval(self, wait: Wait) -> bool:
+        if wait.reason is WaitReason.BUILD:
+            return wait.stack in self._with_secrets
+        return wait.reason in (WaitReason.WINDOW, WaitReason.IMAGE)
 
     def _definition(self, wait: Wait) -> str:
         """Return the digest of a waiting stack. While it waits for a build, the arrival of an image doesn't change it."""
@@ -105,7 +111,8 @@ class Gates:
 
     def _own_waits(self, stack: str, approval: Approval | None = None) -> list[Wait]:
         """Return a stack's waits at its first closed gate."""
-        if builds := [wait for wait in self._images.get(stack, ()) if wait.reason is WaitReason.BUILD]:
+        builds = [wait for wait in self._images.get(stack, ()) if wait.reason is WaitReason.BUILD]
+        if builds and stack not in self._with_secrets:
             return builds  # they come first, so that an approval is for their images
         rules = self._rules_for(stack)
         of_commit = self._source.approval if self._source is not None else None
@@ -114,6 +121,8 @@ class Gates:
         was_approved = self._offer is None and self._changes.is_approved(stack)
         if rules.needs_approval and approval is None and not was_approved:
             return [Wait(stack=stack, reason=WaitReason.APPROVAL)]
+        if builds:
+            return builds  # only approved code gets the secrets
         opens = next_opening(rules.windows, self._now.wall)
         if opens == self._now.wall or (approval is not None and approval.at_once):
             return self._images.get(stack, [])

@@ -8,8 +8,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from stackd.spec.document import BuildDocument
+from stackd.spec.document import BuildDocument, ReferenceDocument
 from stackd.spec.problems import Problems
+from stackd.spec.read.mounts import read_references
 from stackd.spec.read.value import Value
 
 _SERVICE = "service:"
@@ -45,9 +46,17 @@ def _service_contexts(value: Value) -> dict[str, str]:
     return {name: context.removeprefix(_SERVICE) for name, context in contexts.items()}
 
 
+def _secrets(value: Value) -> tuple[ReferenceDocument, ...]:
+    references = tuple(item.value for item in read_references(value))
+    if any(reference.uid or reference.gid or reference.mode is not None for reference in references):
+        value.expected("secrets with only a source and a target")
+    return references
+
+
 _READERS: dict[str, Callable[[Value], Any]] = {
     "pull": Value.boolean,
     "no_cache": Value.boolean,
     "platforms": _platforms,
+    "secrets": _secrets,
     "additional_contexts": _service_contexts,
 }

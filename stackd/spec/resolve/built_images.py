@@ -35,6 +35,11 @@ def with_bare_builds(document: StackDocument) -> StackDocument:
     return replace(document, services=services)
 
 
+def keys_used_by_builds(document: StackDocument) -> set[str]:
+    """Return the secrets that `build` sections name."""
+    return {reference.source for service in document.services.values() for reference in service.build.secrets}
+
+
 def built_image_name(stack: str, service: str) -> str:
     """Return the name that Compose gives the image of a service that has a `build` section and no `image`."""
     return re.sub("[-_]+", "-", f"{stack}-{service}".lower())

@@ -24,12 +24,13 @@ from stackd.spec.deploy import enum_or_default, limits_of, placement_of, reserva
 from stackd.spec.digest import blob_digest
 from stackd.spec.docker_socket import mounts_usual_socket
 from stackd.spec.document import FileObjectDocument, NetworkDocument, PortDocument, ServiceDocument, StackDocument
+from stackd.spec.encrypted import split_key
 from stackd.spec.implied_jobs import mode_of_single_run
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, file_object_name, name_of, network_name
 from stackd.spec.path_problems import PathProblems
 from stackd.spec.problems import Problems
-from stackd.spec.resolve.built_images import warn_of_unused_env_files, with_prebuilt_images
+from stackd.spec.resolve.built_images import keys_used_by_builds, warn_of_unused_env_files, with_prebuilt_images
 from stackd.spec.resolve.compose_keys import compose_keys_of
 from stackd.spec.resolve.container import container_of, log_driver_of
 from stackd.spec.resolve.dialect import warn_of_dialect, with_dialect
@@ -126,9 +127,9 @@ class _Resolver:
 
     def spec(self) -> StackSpec:
         configs = self._configs()
-        secrets = self._secrets()
         digests = {key: config.digest for key, config in configs.items()}
         services = tuple(self._service(self._document.services[name], digests) for name in sorted(self._document.services))
+        secrets = self._secrets()
         networks = self._networks()
         externals = tuple(sorted(self._externals(), key=lambda external: (external.kind, external.name)))
         volumes = self._document.volumes.items()
@@ -191,6 +192,12 @@ class _Resolver:
         return found
 
     def _secrets(self) -> list[SecretSpec]:
+        """Return the secrets to store. Call it after the services are resolved: one that only builds use is left out."""
+        unstored: set[str] = set()
+        if self._load_context.builds or self._load_context.source_builds:
+            unstored = {key for key in keys_used_by_builds(self._document) if ("secret", key) not in self._references.used}
+        files = (secret.file for key, secret in self._document.secrets.items() if key in unstored and secret.file)
+        self.contents.read_paths.update(split_key(file)[0] for file in files)
         return [
             SecretSpec(
                 name=file_object_name(self._stack, key, item),
@@ -202,6 +209,7 @@ class _Resolver:
                 encrypted=self._load_context.shown(self.contents.encrypted[key]) if key in self.contents.encrypted else "",
             )
             for key, item in self._needed("secrets")
+            if key not in unstored
         ]
 
     def _needed(self, section: str) -> Iterable[tuple[str, FileObjectDocument]]:
@@ -244,7 +252,7 @@ class _Resolver:
             ("network", self._document.networks.keys() - {DEFAULT_NETWORK}),
             ("volume", self._document.volumes),
             ("config", self._document.configs),
-            ("secret", self._document.secrets),
+            ("secret", self._document.secrets.keys() - keys_used_by_builds(self._document)),
         )
         for kind, keys in sections:
             for key in keys:

@@ -27,7 +27,7 @@ def with_variable_secrets(stack: StackSpec, encrypted: EncryptedVariables) -> St
             secrets[name] = SecretSpec(name=name, data=variable.placeholder.encode())
             refs.append(FileRef(source=name, target=f"{SECRETS_FOLDER}/{key}", variable=variable.placeholder))
         services.append(replace(service, task=replace(service.task, container=replace(container, secrets=tuple(refs)))))
-    marked = tuple(_marked(secrets[name], encrypted) for name in sorted(secrets))
+    marked = tuple(mark_variables(secrets[name], encrypted) for name in sorted(secrets))
     return replace(stack, services=tuple(services), secrets=marked, variable_files=encrypted.files())
 
 
@@ -41,7 +41,8 @@ def _secret_key(variable: EncryptedVariable) -> str:
     return f"var-{variable.name[:_NAME_LENGTH]}-{blob_digest(variable.placeholder.encode())[:8]}"
 
 
-def _marked(secret: SecretSpec, encrypted: EncryptedVariables) -> SecretSpec:
+def mark_variables(secret: SecretSpec, encrypted: EncryptedVariables) -> SecretSpec:
+    """Mark a secret whose content has placeholders, so that the leader fills them in."""
     used = encrypted.used_in(secret.data.decode(errors="replace"))
     if secret.encrypted or not used:
         return secret

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.builders.sources import Repository
+from tests.support.builders.variables import encrypted
 from tests.support.hosts.build_client import build_client
 from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.dockerd import private_dockerd
@@ -263,3 +264,40 @@ def test_another_engine_loads_what_was_read_from_the_builders_store(tmp_path):
 
         assert site.running_code() == {"node1": "two", "node2": "two"}
         assert "docker save" not in site.builder.log.read_text()
+
+
+@pytest.mark.parametrize("site", [1], indirect=True)
+def test_a_build_gets_its_secret_and_variables_and_shares_them_with_no_log_disk_or_other_stack(site):
+    site.cluster.form(1)
+    key = re.search(r"age1\w+", site.run("secret", "keygen"))[0]
+    steps = (
+        "RUN --mount=type=secret,id=token --mount=type=cache,target=/cache echo is $(cat /run/secrets/token);"
+        " cat /run/secrets/token /cache/* | wc -c > /size; echo kept > /cache/file\nCOPY .env* /"
+    )
+    inputs = "build: {context: ., secrets: [token]}\n    x-stackd: {build_env_file: .env}"
+    variables = encrypted("TOKEN=t0ken-of-shop\nRELEASE=${STACKD_COMMIT}\n", "RELEASE", recipient=key)
+    files = {
+        "compose.yaml": COMPOSE.replace("build: .", inputs) + "secrets: {token: {environment: TOKEN}}",
+        ".env.enc": variables.decode(),
+        ".dockerignore": ".env\nother",
+    }
+
+    def inside(stack, command):
+        (task,) = site.manager.running_tasks(f"{stack}_web")
+        return site.run("exec", task.id, "sh", "-c", command).split()
+
+    site.commit("one", f"{steps}\nRUN --mount=type=secret,id=token echo is $(cat /run/secrets/token); false", files)
+    site.add_source()
+    said = site.run("sync", "--wait", code=5)
+    assert "is ***" in said
+    assert "t0ken" not in said
+    commit = site.commit("two", steps)
+    site.run("sync", "--wait")
+    assert inside("shop", "cat /size /.env*") == ["13", f"RELEASE={commit}"]
+
+    other = COMPOSE.replace("build: .", "build: ..")
+    site.commit("two", steps, {"other/compose.yaml": other})
+    site.run("sync", "--wait")
+    assert inside("other", "cat /size") == ["0"]
+    stored = [site.builder.log, *(path for path in site.builder.data.rglob("*") if path.is_file())]
+    assert not [path for path in stored if b"t0ken" in path.read_bytes()]

@@ -133,7 +133,9 @@ services:
 @pytest.mark.parametrize(
     ("files", "code", "words"),
     [
-        (web("secrets: [token]"), "build.key.unsupported", "build.secrets"),
+        (web("secrets: [token]"), "build.secret.bad", "build.secrets"),
+        (web("secrets: 1"), "build.key.unsupported", "build.secrets"),
+        (web("secrets: [{source: token, mode: 0400}]"), "build.key.unsupported", "RUN --mount"),
         (web("network: host"), "build.key.unsupported", "build.network"),
         (web("dockerfile: /etc/passwd"), "build.key.unsupported", "build.dockerfile"),
         ({"shop/stack.yaml": "services: {web: {build: 'https://git.test/a.git'}}"}, "build.key.unsupported", "build.context"),

@@ -32,14 +32,17 @@ from stackd.builds.docker import run_docker
 from stackd.builds.folder import BuildFolder
 from stackd.builds.image_build import BuildPlan, ImageBuild
 from stackd.cli.apply.uploads import upload_image_archive
+from stackd.cli.build_secrets import as_secret_values, own_value
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.docker_cli import export_from_docker
 from stackd.cli.local_commit import has_commit, open_commit
 from stackd.cli.local_repository import repositories_of, repository_root
 from stackd.gitops.build_env_file import with_env_file
+from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.remote import repository_of
-from stackd.spec.build_recipe import BUILT_IMAGES
+from stackd.spec.build_recipe import BUILT_IMAGES, SecretValues
+from stackd.spec.build_secrets import MISSING
 from stackd.spec.document import BuildDocument
 
 LINES_KEPT = 20
@@ -89,6 +92,9 @@ def build_missing(daemon: Daemon, environment: Mapping[str, str], requests: Sequ
                 if key in missing:
                     _push(daemon, environment, order, image_ids[key])
             except StackdError as error:
+                if error.code == MISSING:  # no fault of the commit, and other stacks can go on
+                    failures[order.stack] = error
+                    continue
                 if not error.code.startswith(_FAULTS_OF_THE_COMMIT):
                     raise
                 reason = "docker build exited with an error" if error.code == "cli.build.failed" else error.message
@@ -136,12 +142,23 @@ def _build(environment: Mapping[str, str], order: BuildOrder, bases: Mapping[str
     with tempfile.TemporaryDirectory(prefix="stackd-build-") as scratch:
         folder = BuildFolder(Path(scratch))
         with open_commit(top, order.commit) as (committed, _):
-            tree = with_env_file(committed, order.context, order.dockerfile, order.env_file)
+            tree = committed.without_files(order.withheld_files)
+            tree = with_env_file(tree, order.context, order.dockerfile, order.env_file)
             folder.update(list_context(tree, order.context, order.dockerfile), tree.blobs.read_all)
-        return ImageBuild(_plan(order, folder, bases), environment, show).run()
+        return ImageBuild(_plan(order, folder, bases, _own_secrets(order, environment, top)), environment, show).run()
 
 
-def _plan(order: BuildOrder, folder: BuildFolder, bases: Mapping[str, str]) -> BuildPlan:
+def _own_secrets(order: BuildOrder, environment: Mapping[str, str], top: Path) -> SecretValues | None:
+    """Return the caller's values. Others may have written the commit, so its paths can't leave the checkout."""
+    files = DirectoryFiles(top, confined=True)
+    values = {secret.id: own_value(order.services, secret, environment, files) for secret in order.secrets}
+    for secret in order.secrets:
+        _note(f"The build gets your own value of {secret.variable or secret.file}")
+    source_and_stack = order.build.rpartition("/")[0]
+    return as_secret_values(f"{source_and_stack} {order.secrets}", values)
+
+
+def _plan(order: BuildOrder, folder: BuildFolder, bases: Mapping[str, str], values: SecretValues | None) -> BuildPlan:
     section = BuildDocument(
         args=dict(order.args),
         labels=dict(order.labels),
@@ -157,6 +174,7 @@ def _plan(order: BuildOrder, folder: BuildFolder, bases: Mapping[str, str]) -> B
         dockerfile=str(folder.dockerfile),
         section=section,
         bases=bases,
+        secrets=values,
         platform=order.platform,
         is_rebuild=order.is_rebuild,
     )

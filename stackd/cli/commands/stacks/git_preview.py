@@ -86,6 +86,7 @@ def git_source_problems(
     file can't supply.
     """
     from stackd.cli.checkout import checkout_tree, ignored_files  # lazy import: takes 0.1 s
+    from stackd.gitops.build_secrets import missing_secret_warnings
     from stackd.gitops.reader import StackReader
 
     if not strict and repository_root(root.resolve()) is None:
@@ -106,6 +107,7 @@ def git_source_problems(
     )
     warnings = (
         *(one for stack in found.stacks for one in stack.warnings if one.code in _GIT_WARNINGS),
+        *(warning for stack in found.stacks for warning in missing_secret_warnings(stack)),
         *(one for stack in found.stacks for one in _host_access(stack)),
         *map(_ignored_file, ignored_files(root, tree, _optional_files(found.stacks))),
         *_plain_passwords(root, tree, found.stacks),

@@ -146,12 +146,20 @@ def record_build(draft: Draft, given: RecordBuild) -> Applied:
     is_trusted = given.role is UserRole.ADMIN or any(known.name == name and known.is_trusted for known in build.images)
     draft.put(_with_image(build, BuiltImage(name=name, by=given.principal, at=draft.now, is_trusted=is_trusted)))
     is_from_approved_commit = given.principal.kind is PrincipalKind.NODE and not build.images
+    if is_trusted and build.state is not BuildState.BUILT and _follows_approval(draft, build):
+        is_from_approved_commit = True
     if is_new and build.is_current and not is_from_approved_commit:
         _withdraw_approval(draft, source, build)
     commit = build.hotfix if build.is_wanted_by_hotfix else _newest_commit(draft, build)
     message = f"image {name} built for commit {commit[:12]} of source {source.name}"
     draft.event("build.recorded", build.subject, message, stack=build.stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def _follows_approval(view: View, build: Build) -> bool:
+    """Return True if a build's stack is approved before it is built, because one of its builds gets secrets (design/084)."""
+    current = (other for other in builds_of(view, build.source) if other.is_current and other.stack == build.stack)
+    return any(other.recipe.secrets for other in current)
 
 
 def _withdraw_approval(draft: Draft, source: Source, build: Build) -> None:
@@ -244,6 +252,8 @@ def request_builds(draft: Draft, given: RequestBuilds) -> Applied:
     for build in own:
         wanted = replace(_wanted_again(build, draft.now), commit=_newest_commit(draft, build))
         draft.put(wanted)
+        if build.state is BuildState.BUILT and _follows_approval(draft, build):
+            _withdraw_approval(draft, _source(draft, given.source), build)
         message = "rebuild requested" if wanted.is_rebuild else "the failed build is tried again"
         draft.event("build.requested", build.subject, message, stack=build.stack, principal=given.principal)
     return Applied(changed=bool(own), version=draft.next_version)

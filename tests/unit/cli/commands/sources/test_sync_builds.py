@@ -14,6 +14,7 @@ from stackd.api.content import SEND_CONTENT
 from stackd.api.control.builds import BUILD_ORDERS, FAIL_BUILD, PUSH_BUILD, BuildOrder, BuildsRequest
 from stackd.base.errors import StackdError
 from stackd.cli.commands.sources.sync_builds import build_missing
+from stackd.spec.build_recipe import BuildSecret, EnvFile
 from tests.support.builders.sources import Repository
 
 pytestmark = pytest.mark.needs("git")
@@ -88,6 +89,17 @@ def test_the_commit_is_built_and_not_the_working_tree_and_a_failure_stops_only_i
         build(cluster, tmp_path)
     assert cluster.failures == {"blog": ("no such package",)}
     assert cluster.images == {"shop": {"./code": b"1"}}
+
+
+def test_a_secret_that_the_caller_lacks_is_no_failure_of_the_commit(repository, tmp_path):
+    secret = BuildSecret(id="token", key="token", variable="TOKEN", file="shop/.env.enc")
+    inputs = {"secrets": (secret,), "withheld_files": (secret.file,), "env_file": EnvFile(path=".env", text="A=1")}
+    cluster = Cluster(repository.commit({secret.file: "sealed"}), "shop", **inputs)
+    with pytest.raises(StackdError, match="your own value"):
+        build(cluster, tmp_path)
+    assert not cluster.failures
+    build(cluster, tmp_path, TOKEN="mine")
+    assert cluster.images == {"shop": {"./code": b"1", "./.env": b"A=1"}}
 
 
 def test_a_commit_of_another_user_is_fetched(repository, tmp_path, monkeypatch):

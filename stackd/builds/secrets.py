@@ -1,0 +1,58 @@
+"""Hands a build's secrets to Docker's client in memory, and keeps them out of its output and of other builds (design/084)."""
+
+from __future__ import annotations
+
+import base64
+import os
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from stackd.base.masking import Mask
+from stackd.spec.build_recipe import SecretValues
+from stackd.util.syscalls import memfd_create
+
+HIDDEN = "***"
+
+
+@contextmanager
+def secret_options(secrets: SecretValues | None) -> Iterator[list[str]]:
+    """Provide the options of `docker build`. They name files that exist until the block ends."""
+    if secrets is None:
+        yield []
+        return
+    # BuildKit's cache ignores a secret's value, but the names of extra hosts are part of each RUN step's key.
+    options = [
+        f"--add-host={secrets.scope}.stackd.invalid:127.0.0.1",
+        f"--build-arg=BUILDKIT_CACHE_MOUNT_NS={secrets.scope}",
+    ]
+    with ExitStack() as files:
+        for secret_id, value in secrets.values:
+            options.append(f"--secret=id={secret_id},src={files.enter_context(_file_with(value))}")
+        yield options
+
+
+@contextmanager
+def _file_with(value: bytes) -> Iterator[str]:
+    if sys.platform == "linux":
+        with open(memfd_create("stackd"), "wb") as file:
+            file.write(value)
+            file.flush()
+            yield f"/proc/{os.getpid()}/fd/{file.fileno()}"
+    else:  # a caller's own machine, which has no files in memory
+        with tempfile.TemporaryDirectory() as folder:
+            path = Path(folder, "secret")
+            path.write_bytes(value)
+            yield str(path)
+
+
+def output_mask(secrets: SecretValues) -> Mask:
+    """Return a mask for single lines. It knows each line of a value, the words of those, and the value in Base64."""
+    texts = [secrets.scope]
+    for _, value in secrets.values:
+        texts += (line.strip() for line in value.decode(errors="replace").splitlines())
+        for form in (value, value.strip()):
+            texts += base64.encodebytes(form).decode().split()
+    return Mask(dict.fromkeys(texts, HIDDEN))
