@@ -12,7 +12,6 @@ from pathlib import Path
 
 from stackd.base.masking import Mask
 from stackd.spec.build_recipe import SecretValues
-from stackd.util.syscalls import memfd_create
 
 HIDDEN = "***"
 
@@ -37,6 +36,8 @@ def secret_options(secrets: SecretValues | None) -> Iterator[list[str]]:
 @contextmanager
 def _file_with(value: bytes) -> Iterator[str]:
     if sys.platform == "linux":
+        from stackd.util.syscalls import memfd_create  # lazy: the module fails to load on Windows
+
         with open(memfd_create("stackd"), "wb") as file:
             file.write(value)
             file.flush()
