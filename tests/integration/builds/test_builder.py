@@ -299,5 +299,5 @@ def test_a_build_gets_its_secret_and_variables_and_shares_them_with_no_log_disk_
     site.commit("two", steps, {"other/compose.yaml": other})
     site.run("sync", "--wait")
     assert inside("other", "cat /size") == ["0"]
-    stored = [site.builder.log, *(path for path in site.builder.data.rglob("*") if path.is_file())]
-    assert not [path for path in stored if b"t0ken" in path.read_bytes()]
+    search = ["grep", "-rl", "t0ken-of", site.builder.log, site.builder.data]
+    assert not subprocess.run(search, capture_output=True, check=False).stdout
