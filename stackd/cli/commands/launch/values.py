@@ -23,7 +23,7 @@ from stackd.spec.load_context import FileText
 from stackd.spec.problems import Problems
 
 _SAMPLE_VALUE = "sample.test"
-"""What a dry run takes for a required variable. It is valid as a host name too."""
+"""The value that a dry run gives a required variable. It is valid as a host name too."""
 
 
 def collect_values(session: Session, application: Application) -> dict[str, bytes | None]:
