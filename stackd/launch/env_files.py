@@ -119,6 +119,8 @@ def first_draft(application: Application, path: str, local: str) -> str:
     examples = examples_of(repository, joined(application.file.folder, path))
     text = local or "".join(map(repository.text, examples[:1]))
     lines = [f"# Production's values for {path}. They are committed encrypted.", *text.splitlines()]
+    if repository.has_file(joined(application.file.folder, path)):
+        lines.insert(1, f"# A variable that you delete here keeps its value from the committed {path}.")
     if path == VARIABLES_FILE:
         missing = referenced_names(application) - values_in(text.encode()).keys()
         needed = unset_names(application) | set(filter(is_password_name, missing))

@@ -15,7 +15,9 @@ from stackd.gitops.settings import SETTINGS_FILE, load_settings
 from stackd.launch import env_files
 from stackd.launch.application import Application, load_application, words
 from stackd.launch.repository import Repository, joined
+from stackd.spec.decoding import decoded
 from stackd.spec.dotenv import VARIABLES_FILE
+from stackd.spec.encrypted import is_encrypted
 
 
 def configured_stacks(repository: Repository, name: str) -> list[StackFile]:
@@ -70,11 +72,26 @@ def with_values(repository: Repository, file: StackFile, environment: str, value
     """
     overrides = {path: env_files.own_version(path, environment) for path in values}
     own = {joined(file.folder, overrides[path]): data for path, data in values.items() if data is not None}
-    application = load_application(repository.with_files(own), file, environment, overrides)
+    future = repository.with_files(own)
+    application = load_application(_with_own_references(future, file, values), file, environment, overrides)
     examples = list(file.paths)
     for path in (VARIABLES_FILE, *values):
         examples += env_files.examples_of(repository, posixpath.join(file.folder, path))
-    return replace(application, own_files=tuple(own), examples={path: repository.text(path) for path in examples})
+    texts = {path: repository.text(path) for path in examples}
+    return replace(application, repository=future, own_files=tuple(own), examples=texts)
+
+
+def _with_own_references(repository: Repository, file: StackFile, values: Mapping[str, bytes | None]) -> Repository:
+    """Let `${NAME}` in production's values mean production's NAME, as it will once they are encrypted.
+
+    In a plain file, it means that of a committed `.env`. So that file gets production's lines too.
+    """
+    path = joined(file.folder, VARIABLES_FILE)
+    committed = repository.read(path)
+    own = values.get(VARIABLES_FILE)
+    if not (committed and own) or is_encrypted(committed):
+        return repository
+    return repository.with_files({path: f"{decoded(committed, path)}\n".encode() + own})
 
 
 def _with_written_name(repository: Repository, file: StackFile) -> StackFile:

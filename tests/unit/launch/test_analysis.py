@@ -336,3 +336,9 @@ def test_php_application_is_told_what_its_first_page_hides():
     assert "`stackd exec shop_app php artisan migrate --force`" in findings["migrations"].text
     more = {"artisan": "", "go": "php artisan migrate && php-fpm", "bootstrap/app.php": "trustProxies(at: '*')"}
     assert not {"app.links", "migrations"} & Launch(services, more).findings.keys()
+
+
+def test_url_that_is_made_from_a_new_password_is_not_called_committed():
+    text = "DB_PASSWORD=changeme\nURL=postgres://app:${DB_PASSWORD}@db/app\n"
+    assert "passwords:.env" not in Launch({"web": WEB}, {".env": text}, values=text.replace("changeme", "live")).findings
+    assert Launch({"web": WEB}, {".env": text}, values="DB_PASSWORD=live").findings["passwords:.env"].text.startswith("URL:")
