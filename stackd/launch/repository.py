@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
 from stackd.gitops.git_tree import GitTree
+from stackd.spec.decoding import encoding_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,7 +30,8 @@ class Repository:
             return None
 
     def text(self, path: str) -> str:
-        return (self.read(path) or b"").decode("utf-8-sig", errors="replace")
+        data = self.read(path) or b""
+        return data.decode(encoding_of(data), errors="replace").lstrip("\ufeff")
 
     def has_file(self, path: str) -> bool:
         return joined(self.tree.from_top(path)) in self.tree.entries

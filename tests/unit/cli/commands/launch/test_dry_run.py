@@ -182,3 +182,13 @@ def test_variables_of_a_build_stay_readable_with_those_that_they_use(launch, sho
     assert "invalid answer" in launch("--yes", *ANSWERS, "--answer", "web.build:.env=TITEL").err
     write(tmp_path, {"live.env": PRODUCTION + "VITE_TITLE=$API_KEY\n"})
     assert "settled: readable:API_KEY" in launch("--yes", *ANSWERS).err
+
+
+def test_example_and_settings_may_come_from_powershell(launch, shop):
+    (shop.path / ".env.example").write_text(PRODUCTION, encoding="utf-16")
+    (shop.path / ".stackd.yaml").write_text("prune_limit: 3\n", encoding="utf-16")
+    shop.git("add", ".")
+    shop.git("commit", "-m", "Save as UTF-16")
+    done = launch("--dry-run", *ANSWERS)
+    assert "API_KEY: the same passwords" in done.out
+    assert " prune_limit: 3" in done.out.splitlines()
