@@ -103,5 +103,5 @@ def _ignored_names(application: Application, folder: str) -> list[str]:
     names = []
     for place in {"", folder}:
         text = application.repository.text(posixpath.join(place, ".gitignore"))
-        names += [joined(place, name) for name in re.findall(r"(?m)^/?(\w[\w/-]*?)[/*]*\r?$", text)]
+        names += [joined(place, name) for name in re.findall(r"(?m)^/?(\w[\w/-]*?)[/*]* *\r?$", text)]
     return [name for name in names if posixpath.basename(name) != "instance"]  # every Python template lists it

@@ -185,7 +185,7 @@ def test_data_volume_that_the_image_seeds_stays():
 
 
 def test_uploads_among_built_assets_are_proposed():
-    more = {"Dockerfile": f"{DOCKERFILE}RUN npm run build", ".gitignore": "/public/uploads/*\r\n"}
+    more = {"Dockerfile": f"{DOCKERFILE}RUN npm run build", ".gitignore": "/public/uploads/* \r\n"}
     launch = Launch({"web": WEB | {"volumes": ["files:/app/public"]}}, more)
     assert launch.findings["web.keep:/app/public"].proposal == "/app/public/uploads"
 
