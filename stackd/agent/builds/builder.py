@@ -7,6 +7,7 @@ import logging
 from pathlib import Path
 from typing import assert_never
 
+from stackd.agent.builds.logs import BuildLogs
 from stackd.agent.builds.node_build import NodeBuild, Workshop
 from stackd.agent.executor.docker.images import DockerImages
 from stackd.api.agent.builds import (
@@ -29,8 +30,10 @@ log = logging.getLogger(__name__)
 class NodeBuilder:
     """The builds of a node with Docker. They keep their files in `directory`, and run in `group`."""
 
-    def __init__(self, images: DockerImages, engine_address: str, directory: Path, group: asyncio.TaskGroup) -> None:
-        self._workshop = Workshop(images, engine_address, directory)
+    def __init__(
+        self, images: DockerImages, engine_address: str, directory: Path, logs: BuildLogs, group: asyncio.TaskGroup
+    ) -> None:
+        self._workshop = Workshop(images, engine_address, directory, logs)
         self._group = group
         self._build_id = ""
         self._build: NodeBuild | None = None

@@ -15,6 +15,7 @@ from typing import TypeVar
 
 from stackd.agent.builds.export import ExportedImage, LayerDigests, export_image
 from stackd.agent.builds.guard import HostGuard
+from stackd.agent.builds.logs import BuildLogs
 from stackd.agent.builds.upkeep import prune_cache, trim_cache, use_folder
 from stackd.agent.executor.docker.images import DockerImages
 from stackd.api.agent.builds import WATCH_SECONDS, BeginBuild, BuildPhase, BuildReport, FilePiece, SendFiles
@@ -53,6 +54,7 @@ class Workshop:
     images: DockerImages
     engine_address: str
     directory: Path
+    logs: BuildLogs
     layer_digests: LayerDigests = field(default_factory=LayerDigests)
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -170,7 +172,8 @@ class NodeBuild:
 
     async def _build_or_fail(self, resources: ExitStack) -> None:
         try:
-            await self._build(resources)
+            async with self._workshop.logs.recording(self._order.label):
+                await self._build(resources)
         except StackdError as error:
             self._error = error
         except OSError as error:
@@ -308,6 +311,7 @@ class NodeBuild:
 
     def _add_line(self, line: str) -> None:
         self._lines.append(line)
+        self._workshop.logs.add(line)
         self._line_count += 1
         self._changed.set()
 

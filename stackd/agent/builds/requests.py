@@ -6,6 +6,7 @@ import asyncio
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from stackd.agent.builds.logs import BuildLogs
 from stackd.agent.executor.base import Executor
 from stackd.api.agent.builds import BuildPhase, BuildReport, BuildRequest
 from stackd.util.imports import import_in_thread
@@ -22,6 +23,7 @@ class BuildRequests:
     """Builds keep their files in `directory`, and run in `group`, which outlives a session."""
 
     def __init__(self, executor: Executor, directory: Path, group: asyncio.TaskGroup) -> None:
+        self.logs = BuildLogs(directory / "logs")
         self._executor = executor
         self._directory = directory
         self._group = group
@@ -40,4 +42,4 @@ class BuildRequests:
         from stackd.agent.executor.docker.executor import DockerExecutor
 
         assert isinstance(self._executor, DockerExecutor)
-        return NodeBuilder(self._executor.images, self._executor.engine_address, self._directory, self._group)
+        return NodeBuilder(self._executor.images, self._executor.engine_address, self._directory, self.logs, self._group)

@@ -12,8 +12,11 @@ from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.usage.host import measure_host
 from stackd.agent.usage.sampler import UsageSampler
+from stackd.api.agent.build_logs import BuildAttempts, BuildAttemptsRequest, BuildLines, BuildLinesRequest
 from stackd.api.agent.builds import BuildReport, BuildRequest
 from stackd.api.agent.messages import (
+    BUILD_ATTEMPTS,
+    BUILD_LINES,
     BUILD_STEP,
     HOST_USAGE,
     LOCAL_IMAGES,
@@ -84,6 +87,14 @@ class QueryHandlers:
     @BUILD_STEP.handler
     async def build_step(self, request: BuildRequest) -> BuildReport:
         return NO_DOCKER if self._builds is None else await self._builds.answer(request)
+
+    @BUILD_ATTEMPTS.handler
+    async def build_attempts(self, request: BuildAttemptsRequest) -> BuildAttempts:
+        return BuildAttempts() if self._builds is None else await self._builds.logs.attempts(request.stack)
+
+    @BUILD_LINES.handler
+    async def build_lines(self, request: BuildLinesRequest) -> BuildLines:
+        return BuildLines(error="the node runs no builds") if self._builds is None else await self._builds.logs.read(request)
 
     @SWARM_STEP.handler
     async def swarm_step(self, request: SwarmMigrationRequest) -> SwarmMigrationResponse:

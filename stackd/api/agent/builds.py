@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 
+from stackd.api.agent.build_logs import BuildLabel
 from stackd.api.agent.query import QueryRequest, QueryResponse
 from stackd.base.records import Record
 from stackd.engine.state.values import PushedImage
@@ -42,6 +43,7 @@ class BeginBuild(Record, tag="begin"):
     bases: tuple[PushedImage, ...] = ()
     """The image of each of the recipe's bases."""
     secrets: SecretValues | None = None
+    label: BuildLabel | None = None
 
 
 class FilePiece(Record):

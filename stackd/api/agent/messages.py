@@ -12,6 +12,7 @@ from functools import reduce
 from operator import or_
 from typing import TYPE_CHECKING
 
+from stackd.api.agent.build_logs import BuildAttempts, BuildAttemptsRequest, BuildLines, BuildLinesRequest
 from stackd.api.agent.builds import BuildReport, BuildRequest
 from stackd.api.agent.logs import LogLookup, LogResults, LogSearch
 from stackd.api.agent.query import Query, QueryRequest, QueryResponse
@@ -29,7 +30,7 @@ from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE as CLUSTER_NETWORKS_FEATURE
-from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS, LEVEL_9_SPECS
+from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS, LEVEL_9_SPECS, LEVEL_10_SPECS
 from stackd.engine.state.node_features import OVERLAY_FEATURE as OVERLAY_FEATURE
 from stackd.engine.state.ready_checks import ReadyRequest
 from stackd.engine.state.status import TaskStatus
@@ -488,6 +489,8 @@ class LocalImagesReport(QueryResponse, tag="local-images-found"):
     task_images: Pairs = ()
 
 
+BUILD_ATTEMPTS = Query(BuildAttemptsRequest, BuildAttempts, features=(LEVEL_10_SPECS,))
+BUILD_LINES = Query(BuildLinesRequest, BuildLines, features=(LEVEL_10_SPECS,))
 BUILD_STEP = Query(BuildRequest, BuildReport, features=(LEVEL_9_SPECS,))
 LOCAL_IMAGES = Query(LocalImagesRequest, LocalImagesReport, features=(LEVEL_9_SPECS,))
 PREFETCH = Query(PrefetchRequest, PrefetchResponse, features=(LEVEL_7_SPECS,))

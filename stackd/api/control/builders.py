@@ -55,6 +55,7 @@ class HotfixBuilds(Message, frozen=True, kw_only=True):
 
     waits: tuple[WaitView, ...] = ()
     failures: tuple[EvidenceView, ...] = ()
+    log_command: str = ""
 
 
 HOTFIX_IS_BUILDING = "build.hotfix.underway"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 
 from stackd.api.control.plans import PLAN_SECONDS
-from stackd.api.control.revisions import EvidenceView, RemainsView
+from stackd.api.control.revisions import CommitBuildView, EvidenceView, RemainsView
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import Scope, Targets
 from stackd.api.views import View, WarningView
@@ -69,6 +69,8 @@ class CommitResultView(View, frozen=True, kw_only=True):
     remains: tuple[RemainsView, ...] = ()
     failed_build: str = ""
     """The services whose build has failed. `evidence` then has the end of its output, and their stack is unchanged."""
+    build: CommitBuildView | None = None
+    """That build."""
 
 
 class Retried(Message, frozen=True, kw_only=True):

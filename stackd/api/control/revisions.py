@@ -79,6 +79,21 @@ class RemainsView(View, frozen=True, kw_only=True):
         return "; ".join(filter(None, steps))
 
 
+class CommitBuildView(View, frozen=True, kw_only=True):
+    """A build that keeps, or has kept, a commit from being deployed to `stack`.
+
+    `state` is building | failed | waiting (for a builder or a person). `last_lines` last only until the next commit.
+    """
+
+    build: str
+    stack: str
+    services: str
+    state: str
+    log_command: str
+    message: str = ""
+    last_lines: tuple[str, ...] = ()
+
+
 class RevisionView(View, frozen=True, kw_only=True):
     """A deployment, or a commit that was not deployed (which has no `id`).
 
@@ -123,6 +138,8 @@ class RevisionView(View, frozen=True, kw_only=True):
     remains: tuple[RemainsView, ...] = ()
     may_reinstate: bool = False
     """It is a revert whose old version is failing, and another revision may bring back the version that it replaced."""
+    builds: tuple[CommitBuildView, ...] = ()
+    """Its commit's unfinished and failed builds. They don't change `result`."""
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):

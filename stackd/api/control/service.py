@@ -8,6 +8,7 @@ import msgspec
 
 from stackd.api.control.actions import ACTION_METHODS
 from stackd.api.control.backups import BACKUP_METHODS
+from stackd.api.control.build_logs import BUILD_LOG_METHODS
 from stackd.api.control.builders import BUILDER_METHODS
 from stackd.api.control.builds import BUILD_METHODS
 from stackd.api.control.cluster_file import CLUSTER_FILE_METHODS
@@ -580,6 +581,7 @@ METHODS = (
     *WHY_METHODS,
     *URL_METHODS,
     *BUILDER_METHODS,
+    *BUILD_LOG_METHODS,
     *STATS_METHODS,
     *DASHBOARD_METHODS,
     *SIGN_IN_METHODS,

@@ -23,7 +23,7 @@ def format_problems(problems: Sequence[ProblemView], now: Instant) -> list[str]:
     """Format the first problems and the first warnings, each as a block of text."""
     blocks = []
     folded = fold_problems(problems)
-    for mark in ("problem", "warning"):
+    for mark in ("problem", "progress", "warning"):
         found = [item for item in folded if _severity(item.problem) == mark]
         blocks += [problem_lines(problem, now, consequences) for problem, consequences in found[:MAX_SHOWN]]
         if len(found) > MAX_SHOWN:
@@ -32,6 +32,8 @@ def format_problems(problems: Sequence[ProblemView], now: Instant) -> list[str]:
 
 
 def _severity(problem: ProblemView) -> str:
+    if problem.build:
+        return "progress"
     return "problem" if problem.level == "act" else "warning"
 
 

@@ -53,6 +53,11 @@ def _state_label(source: SourceView) -> str:
     state = source.standing or source.state
     if state in _WAITING_STATES:
         return _WAITING_STATES[state].state
+    builds = {wait.build_state for wait in source.waits}
+    if state == "waiting" and "failed" in builds:
+        return "build failed"
+    if state == "waiting" and "wanted" in builds and source.builder:
+        return "building"
     reason = "promotion" if source.promotion else next((one.reason for one in source.waits), "")
     if state == "waiting" and reason in _WAIT_REASONS:
         return f"waiting for {_WAIT_REASONS[reason]}"

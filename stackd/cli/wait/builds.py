@@ -16,6 +16,7 @@ from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.build_output import BuildOutputs
 from stackd.cli.wait.poll import PollResult, poll_reports, wait_with_progress
 from stackd.cli.wait.waiter import Report
+from stackd.engine.state.builds import log_command
 
 
 def builds_underway(source: SourceView) -> list[WaitView]:
@@ -49,13 +50,19 @@ def wait_for_hotfix_builds(daemon: Daemon, invocation: Invocation, request: Hotf
         if builds.failures:
             failure = builds.failures[0]
             message = f"cannot deploy the hotfix: the build of {failure.task} has failed: {failure.message}"
-            error = RolloutFailed("build.failed", message, hint="push a fix to its branch, and run the command again")
+            hint = _with_log(builds.log_command, "push a fix to its branch, and run the command again")
+            error = RolloutFailed("build.failed", message, hint=hint)
             error.evidence = builds.failures
             raise error
         lines = {wait.build: _describe(wait) for wait in builds.waits}
         return PollResult(lines, done=not builds.waits, notes=outputs.read(builds.waits))
 
     wait_with_progress(invocation, poll, timeout, "the build continues; run the command again to deploy the hotfix")
+
+
+def _with_log(command: str, hint: str) -> str:
+    """Put the command for a build's log before a hint. A manager with 1.3 names none."""
+    return f"run `{command}` for its log; {hint}" if command else hint
 
 
 def _describe(wait: WaitView) -> str:
@@ -67,6 +74,8 @@ def build_failure(source: str, result: CommitResultView) -> RolloutFailed:
     """Return the error for a commit whose build has failed."""
     message = f"source {source}: {result.commit[:12]}: {result.message}"
     hint = f"push a fix, or run `stackd sync {source} --retry`; if the source has no builder, add --build"
+    if result.build is not None:
+        hint = _with_log(result.build.log_command, hint)
     error = RolloutFailed("build.failed", message, hint=hint)
     error.evidence = result.evidence
     return error
@@ -77,7 +86,7 @@ def check_built(source: SourceView, waits: Iterable[WaitView]) -> None:
     for wait in waits:
         if wait.build_state == "failed":
             message = f"source {source.name}: the build of {wait.message} has failed"
-            raise RolloutFailed("build.failed", message, hint="run `stackd status` for its output")
+            raise RolloutFailed("build.failed", message, hint=f"run `{log_command(wait.stack, source.seen)}` for its log")
         if wait.build:
             message = f"source {source.name}: {wait.stack} is waiting for the build of {wait.message}"
             raise Refused("source.waits", message, hint=f"run `stackd sync {source.name} --build --wait` in a checkout")

@@ -13,14 +13,17 @@ from stackd.engine.state.view import View
 FETCH = "fetch"
 """The time that reading a commit from git took. A revision has this phase from its beginning."""
 
-PHASES = (FETCH, "pull", "migration", "start", "health", "monitor", "other")
+BUILD = "build"
+"""The time that a commit waited for its images, which also precedes its revision."""
+
+PHASES = (FETCH, BUILD, "pull", "migration", "start", "health", "monitor", "other")
 
 _PRECEDENCE = ("migration", "start", "health", "monitor", "pull", "other")
 """Tasks overlap, so each moment counts for the first of these that any task is in. A pull that delays nothing is left out."""
 
 
 def phases_of(view: View, revision: Revision) -> tuple[tuple[str, Duration], ...]:
-    """Return the phases that a revision has spent time in until now. Those after FETCH add up to its duration."""
+    """Return the phases that a revision has spent time in until now. Those after BUILD add up to its duration."""
     spans: dict[str, list[tuple[int, int]]] = {name: [] for name in _PRECEDENCE}
     spans["other"].append((revision.created_at, view.now))
     for service in filter(None, map(view.services.get, revision.services)):

@@ -19,7 +19,7 @@ class BuildState(enum.StrEnum):
 
 
 class FailureKind(enum.StrEnum):
-    """What may end a build's failure: time, more room on the builder or in the leader's content store, or only a person."""
+    """The remedy for a build's failure: time, more room on the builder or in the leader's content store, or only a person."""
 
     PASSING = "passing"
     BUILDER_FULL = "builder-full"
@@ -112,3 +112,8 @@ class Build(Record, tag="build"):
 
 def build_key(source: str, stack: str, inputs: str) -> str:
     return f"{source}/{stack}/{inputs}"
+
+
+def log_command(stack: str, commit: str) -> str:
+    """Return the command that shows the logs of a commit's builds."""
+    return f"stackd logs {stack} --build --commit {commit[:8]}"

@@ -1,4 +1,4 @@
-"""The progress and the output of recent builds. They are only in the leader's memory, and a new leader asks the node again."""
+"""The progress and the last lines of recent builds, in the leader's memory. The builder keeps their whole logs."""
 
 from __future__ import annotations
 

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 
+from stackd.api.agent.build_logs import BuildLabel
 from stackd.api.agent.builds import (
     PIECE_BYTES,
     BeginBuild,
@@ -100,6 +101,7 @@ class RemoteBuild:
                 bases=self.bases,
                 logins=self.logins,
                 secrets=self.secrets,
+                label=label_of(self.build),
             )
             report = await self._take(order)
             self.log.follow(report.run)
@@ -117,6 +119,11 @@ class RemoteBuild:
             if not data:
                 raise StackdError("build.failed", f"on {self.node}: a layer of the image is shorter than announced")
             offset = await asyncio.to_thread(self.store.append, content.digest, offset, data, content.size_bytes)
+
+
+def label_of(build: Build) -> BuildLabel:
+    commit = build.hotfix if build.is_wanted_by_hotfix else build.commit
+    return BuildLabel(stack=build.stack, services=build.services, build=build.key, commit=commit)
 
 
 def _encode_listing(files: Sequence[ContextFile]) -> bytes:

@@ -13,6 +13,7 @@ from functools import partial
 from stackd.api.rpc.router import handlers_of
 from stackd.manager.auth.sign_ins import SignInHandlers
 from stackd.manager.builds.handlers import BuilderHandlers
+from stackd.manager.builds.log_handlers import BuildLogHandlers
 from stackd.manager.builds.progress import BuildProgress
 from stackd.manager.control.actions import ActionHandlers
 from stackd.manager.control.dashboard import DashboardHandlers
@@ -132,6 +133,7 @@ class Control(DaemonHandlers):
             RebuildHandlers(writer, sealer, planner, off_loop, backups),
             CommitHandlers(writer, planner, last_snapshot),
             BuildHandlers(writer, record_image, last_snapshot),
+            BuildLogHandlers(view, session_of),
             BuilderHandlers(view, session_of, builds),
             RegistryHandlers(view, execute, sealer),
             NotificationHandlers(view, execute, sealer, off_loop),

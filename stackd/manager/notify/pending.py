@@ -62,8 +62,15 @@ def statuses_due(
         detail = "" if is_over and not is_rolled_back else f":{zlib.crc32(result.message.encode()):x}"
         record = SentNotification(key=f"{_STATUS}{outcome}{detail}", subject=commit, at=Instant(0), is_over=is_over)
         if commit not in known or known[commit].key != record.key:
-            found.append((CommitStatus(commit, outcome, result.message), record))
+            found.append((CommitStatus(commit, outcome, _describe(result)), record))
     return tuple(found)
+
+
+def _describe(result: CommitResultView) -> str:
+    """Return a status's text. A git host cuts it short, so the command for a failed build comes first."""
+    if result.build is None:
+        return result.message
+    return f"build failed (`{result.build.log_command}`): {result.build.message}"
 
 
 _STATUS = "status:"

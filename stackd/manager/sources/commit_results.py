@@ -88,6 +88,8 @@ class CommitHandlers:
         access = LimitedAccess(self._writer.view, caller.limit)  # the upstream's stacks may be outside the limit
         if not caller.limit.covers(result.failed_stack):
             result = replace(result, failed_stack="", failed_source="")
+        if result.build is not None and not caller.limit.covers(result.build.stack):
+            result = replace(result, build=None)
         evidence = tuple(one for one in result.evidence if access.owns_name(one.task))
         return replace(result, evidence=evidence, services=tuple(filter(access.owns_service, result.services)))
 

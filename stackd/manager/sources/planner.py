@@ -59,7 +59,7 @@ from stackd.manager.sources.dry_run import approved_copy
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.plan_text import outline, with_positions
 from stackd.manager.sources.promotion import commit_to_plan
-from stackd.manager.views.builds import build_hint
+from stackd.manager.views.commit_builds import build_hint
 from stackd.manager.views.hints import retry_command
 from stackd.manager.views.promotion import promotion_view
 from stackd.posting.plan_passwords import hide_passwords

@@ -82,7 +82,8 @@ def commit_result(view: View, source: Source, commit: str, now: Instant, focus: 
         evidence=tuple(evidence_view(view, one) for one in found.evidence),
         failed_stack=found.release.stack if found.release is not None else "",
         failed_source=found.release.source if found.release is not None else "",
-        failed_build=found.failed_build,
+        failed_build=found.failed_build.services if found.failed_build is not None else "",
+        build=found.failed_build,
         failed_seconds_ago=(now - found.ended_at) / SECOND if found.release is not None and found.ended_at else 0.0,
     )
 

@@ -6,20 +6,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from stackd.api.control.revisions import EvidenceView, PhaseView, RemainsView, RevisionChangeView, RevisionView
+from stackd.api.control.revisions import CommitBuildView, EvidenceView, PhaseView, RemainsView, RevisionChangeView, RevisionView
 from stackd.api.views import rfc3339
 from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND
 from stackd.engine.outcome.failed_reverts import reinstatement_times
-from stackd.engine.outcome.revisions import FAILURES
+from stackd.engine.outcome.revisions import FAILURES, latest_revision
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Revision
 from stackd.engine.state.values import Change, FailureEvidence, RevisionState, SkippedCommit
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.commit_builds import commit_builds
 from stackd.manager.views.remains import remains_of
 from stackd.manager.views.restores import snapshots_before
 from stackd.manager.views.results import deployment_result, rolled_back_by
+
+_BUILD_SUMMARIES = {"building": "building {}", "failed": "the build of {} has failed", "waiting": "waiting for the build of {}"}
 
 
 def history(
@@ -43,12 +46,17 @@ def history(
 
 def _with_passed(view: View, source: str, shown: list[RevisionView], limit: int) -> Iterator[RevisionView]:
     """Add the git commits that were never deployed to the deployment history `shown`. Refused and waiting commits are sorted in
-    by time, and a superseded one follows the commit that superseded it.
+    by time, and a superseded one follows the commit that superseded it, unless its build had failed.
     """
     statuses = [status for status in view.source_statuses.values() if source in ("", status.name)]
-    others = [_passed_view(status.name, one) for status in statuses for one in reversed(status.passed)]
-    overtaken = {newer: [one for one in others if one.newer == newer] for newer in {one.newer for one in others if one.newer}}
-    rows = [*shown, *(one for one in others if not one.newer)]
+    others = [_passed_view(view, status.name, one) for status in statuses for one in reversed(status.passed)]
+    overtaken: dict[str, list[RevisionView]] = {}
+    rows = list(shown)
+    for commit in others:
+        if commit.newer and not commit.builds:
+            overtaken.setdefault(commit.newer, []).append(commit)
+        else:
+            rows.append(commit)
     rows.sort(key=lambda one: one.deployed_at or "", reverse=True)
     waiting = rows[: limit or None][::-1]
     while waiting:
@@ -56,9 +64,12 @@ def _with_passed(view: View, source: str, shown: list[RevisionView], limit: int)
         waiting += reversed(overtaken.pop(row.commit, []))
 
 
-def _passed_view(source: str, one: SkippedCommit) -> RevisionView:
+def _passed_view(view: View, source: str, one: SkippedCommit) -> RevisionView:
     reasons = (("refused", one.error), ("overtaken", one.newer and f"superseded by {one.newer} before it was deployed"))
     result, message = next((known for known in reasons if known[1]), ("waiting", "run `stackd status` for the reason"))
+    builds = commit_builds(view, source, one.commit, one.failed_builds, is_latest=result == "waiting")
+    if builds and result == "waiting":
+        message = "; ".join(_BUILD_SUMMARIES[build.state].format(build.services) for build in builds)
     return RevisionView(
         id="",
         commit=one.commit,
@@ -76,6 +87,7 @@ def _passed_view(source: str, one: SkippedCommit) -> RevisionView:
         more_changes=0,
         kept=False,
         newer=one.newer,
+        builds=builds,
     )
 
 
@@ -119,7 +131,15 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         may_revert=revision.may_revert,
         remains=_remains(view, revision),
         may_reinstate=_may_reinstate(view, revision),
+        builds=_builds(view, revision),
     )
+
+
+def _builds(view: View, revision: Revision) -> tuple[CommitBuildView, ...]:
+    status = view.source_statuses.get(revision.source)
+    is_waiting = status is not None and status.seen == revision.label and bool(status.waits)
+    is_latest = is_waiting and latest_revision(view, revision.source) == revision
+    return commit_builds(view, revision.source, revision.label, revision.failed_builds, is_latest=is_latest)
 
 
 def _may_reinstate(view: View, revision: Revision) -> bool:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from stackd.api.control.commits import CommitState
+from stackd.api.control.revisions import CommitBuildView
 from stackd.base.time import Instant
 from stackd.engine.outcome.revert_extent import Extents
 from stackd.engine.outcome.revision_results import release_result
@@ -31,7 +32,7 @@ class Finding(NamedTuple):
     services: tuple[str, ...] = ()
     release: Release | None = None
     ended_at: Instant = Instant(0)
-    failed_build: str = ""
+    failed_build: CommitBuildView | None = None
 
 
 CONVERGED = Finding(CommitState.CONVERGED, "all services have converged")

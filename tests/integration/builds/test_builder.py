@@ -175,8 +175,9 @@ def test_a_build_outlives_its_leader_restarts_with_its_node_and_yields_to_a_newe
     os.kill(step, 9)
     site.run("sync", "--wait")
     assert site.started_builds() == 1
+    assert "RUN sleep 90001" in site.run("logs", "shop", "--build")
 
-    site.commit("two", "RUN sleep 90002")
+    overtaken = site.commit("two", "RUN sleep 90002")
     site.run("sync")
     step = site.wait_for_step("sleep 90002")
     site.builder.stop()
@@ -188,6 +189,7 @@ def test_a_build_outlives_its_leader_restarts_with_its_node_and_yields_to_a_newe
     site.run("sync", "--wait")
     assert step not in command_lines()
     assert site.running_code() == {"node1": "three", "node2": "three"}
+    assert site.run("logs", "shop", "--build", "--commit", overtaken).count(": interrupted") == 2
 
 
 @pytest.mark.needs("registry")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
@@ -18,6 +19,7 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import MILLISECOND, Duration
 from stackd.cli.commands.host.local_view import local_option, or_local_view
+from stackd.cli.commands.services.build_logs import BuildLogReader, select_builds
 from stackd.cli.core.errors import NoSuchCommand
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -34,6 +36,8 @@ from stackd.util.line_pattern import LinePattern
         "stackd logs hello_web --follow --tail 20",
         "stackd logs hello_web --since 10m",
         "stackd logs shop --since 2d --until 1d --grep 'KeyError|timed out'",
+        "stackd logs shop --build --follow",
+        "stackd logs shop --build --commit 3f2a91c0",
     )
 )
 @click.argument("first", required=False, metavar="[SERVICE|STACK|TASK]", shell_complete=complete_target)
@@ -47,6 +51,8 @@ from stackd.util.line_pattern import LinePattern
 @click.option("--grep", default="", metavar="REGEX", help="Only show lines that match a regular expression (RE2 syntax).")
 @click.option("-i", "--ignore-case", is_flag=True, help="Make --grep ignore case.")
 @click.option("-t", "--timestamps", is_flag=True, help="Show timestamps.")
+@click.option("--build", is_flag=True, help="Show the logs of the image builds instead of the tasks.")
+@click.option("--commit", metavar="SHA", help="With --build, show the builds of this commit instead of the newest.")
 @local_option
 @output_option("table", "json")
 @host_option
@@ -63,6 +69,8 @@ def logs(
     grep: str,
     ignore_case: bool,
     timestamps: bool,
+    build: bool,
+    commit: str | None,
     local: bool,
 ) -> None:
     """Show the logs of a service, stack or task.
@@ -71,11 +79,17 @@ def logs(
     name, the service is shown. The logs of removed tasks, services and stacks are included for as long as the nodes keep them
     (see `stackd cluster update`). --tail counts the lines that the other options select. JSON output has one object per log
     line.
+
+    --build shows each attempt of the source's builder, oldest first. --follow then ends when no build is running.
     """
     names = () if first is None else (first, *more)
     if local and len(names) != 1:
         raise click.UsageError("--local needs exactly one name")
-    name, parts = _select(invocation, names)
+    _check_build_options(commit, build=build, local=local)
+    name = ""
+    parts: list[Target] = []
+    if not build:
+        name, parts = _select(invocation, names)
     now = invocation.now()
     request = LogsRequest(
         name=name,
@@ -105,10 +119,22 @@ def logs(
         show_local()
         return
     with invocation.daemon() as daemon:
+        if build:
+            show(BuildLogReader(daemon, select_builds(daemon, names, (commit or "").lower()), request).blocks())
+            return
         blocks = _follow_batches(daemon, request) if follow else _stream_batches(daemon, request)
         with or_local_view(invocation, show_local):  # only at the start, so that no line is printed twice
             show(islice(blocks, 1))
         show(blocks)
+
+
+def _check_build_options(commit: str | None, *, build: bool, local: bool) -> None:
+    if build and local:
+        raise click.UsageError("--build cannot be combined with --local")
+    if commit is not None and not build:
+        raise click.UsageError("--commit requires --build")
+    if commit is not None and not re.fullmatch("[0-9a-fA-F]{7,64}", commit):
+        raise click.UsageError("--commit needs at least 7 digits of a commit ID")
 
 
 def _select(invocation: Invocation, names: tuple[str, ...]) -> tuple[str, list[Target]]:
@@ -218,5 +244,5 @@ class _TextFormatter:
         self._width = max(self._width, len(origin))
         if line.warning:
             return f"warning: {origin}: {escape_line(line.warning)}"
-        time = f"{line.at} " if self._timestamps else ""
+        time = f"{line.at} " if self._timestamps and line.at else ""
         return f"{time}{origin.ljust(self._width)} | {line.line}"

@@ -9,7 +9,7 @@ import click
 import msgspec
 
 from stackd.api.control.releases import RELEASES, ReleasesRequest, StackReleaseView
-from stackd.api.control.revisions import MIN_PREFIX_LENGTH, EvidenceView, RevisionChangeView, RevisionView
+from stackd.api.control.revisions import MIN_PREFIX_LENGTH, CommitBuildView, EvidenceView, RevisionChangeView, RevisionView
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import describe_principal, format_short_duration
@@ -56,6 +56,8 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
             if not invocation.as_json and (rejected := next((release for release in shown if release.is_held), None)):
                 retry = f"run `stackd sync {rejected.source} --stack {target.stack} --retry` to try that release again"
                 click.echo(f"Stack {target.stack} is {AFTER_STACK_ROLLBACK}; {retry}.", err=True)
+            if not invocation.as_json:
+                _note_builds(found, target.stack)
             return
         if target is not None:
             found = tuple(other for other in found if target.stack in other.stacks)[:limit]
@@ -73,6 +75,16 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
             click.echo(f"\n{plan_text(plan)}")
     else:
         print_list(invocation, "RevisionList", found, lambda wide: _revision_table(found, invocation.now(), wide=wide))
+
+
+def _note_builds(revisions: Sequence[RevisionView], stack: str) -> None:
+    """Name the newest commit of a stack if its build has kept it from becoming a release."""
+    for revision in revisions:
+        builds = [build for build in revision.builds if build.stack == stack]
+        for build in builds:
+            click.echo(f"Build for commit {revision.commit[:_REVISION]}:" + "\n".join(_build_lines(build)), err=True)
+        if builds or stack in revision.stacks:
+            return
 
 
 def names_revision(revisions: Sequence[RevisionView], name: str) -> bool:
@@ -144,7 +156,7 @@ def _revision_table(revisions: Sequence[RevisionView], now: Instant, *, wide: bo
             *((one.approved_by, ", ".join(one.stacks)) if wide else ()),
         )
         for one in revisions
-        if not one.newer
+        if one.builds or not one.newer
     ]
     headers = ("REVISION", "SOURCE", "DEPLOYED", "RESULT", "TOOK", "AUTHOR", "SUBJECT")
     return table((*headers, "APPROVED BY", "STACKS") if wide else headers, rows)
@@ -154,7 +166,11 @@ def _result(revision: RevisionView) -> str:
     result = revision.result.replace("_", " ")
     if revision.rolled_back_by and revision.result != "rolled_back":
         return f"{result}, then rolled back"
-    return result
+    states = {build.state for build in revision.builds}
+    if states.isdisjoint(("failed", "building")):
+        return result
+    phase = "build failed" if "failed" in states else "building"
+    return phase if revision.result in ("waiting", "overtaken") else f"{result}, {phase}"
 
 
 def _subject(revision: RevisionView) -> str:
@@ -197,15 +213,25 @@ def format_revision(revision: RevisionView, now: Instant, earlier: Sequence[Revi
     changes = change_lines(revision.changes)
     if revision.more_changes:
         changes.append(f" and {revision.more_changes} more")
+    builds = [line for build in revision.builds for line in _build_lines(build)]
     evidence = [line for one in revision.evidence for line in _evidence(one)]
     return "\n".join(
         (
             format_details(lines),
             *(("Changes:" if changes else "Changes:       none recorded",) if is_deployed else ()),
             *changes,
+            *(("Builds:", *builds) if builds else ()),
             *(("Evidence:", *evidence) if evidence else ()),
         )
     )
+
+
+def _build_lines(build: CommitBuildView) -> Iterator[str]:
+    yield " " + ": ".join(filter(None, (build.services, build.state, build.message)))
+    for line in build.last_lines:
+        yield f"   | {line}"
+    if build.state != "waiting":
+        yield f"   run `{build.log_command}` for its log"
 
 
 def _evidence(one: EvidenceView) -> Iterator[str]:

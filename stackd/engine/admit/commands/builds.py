@@ -21,8 +21,9 @@ from stackd.engine.admit.inputs import (
     SetImages,
 )
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.build_history import remember_result
 from stackd.engine.state.build_retries import failure_after
-from stackd.engine.state.builds import Build, BuildState, BuiltImage
+from stackd.engine.state.builds import Build, BuildState, BuiltImage, log_command
 from stackd.engine.state.built_images import available_images, usable_images
 from stackd.engine.state.candidates import candidate_key
 from stackd.engine.state.draft import Draft
@@ -145,6 +146,7 @@ def record_build(draft: Draft, given: RecordBuild) -> Applied:
     is_new = not build.images or build.images[-1].name != name
     is_trusted = given.role is UserRole.ADMIN or any(known.name == name and known.is_trusted for known in build.images)
     draft.put(_with_image(build, BuiltImage(name=name, by=given.principal, at=draft.now, is_trusted=is_trusted)))
+    remember_result(draft, build.key)
     is_from_approved_commit = given.principal.kind is PrincipalKind.NODE and not build.images
     if is_trusted and build.state is not BuildState.BUILT and _follows_approval(draft, build):
         is_from_approved_commit = True
@@ -193,7 +195,9 @@ def record_build_failure(draft: Draft, given: RecordBuildFailure) -> Applied:
     last_lines = tuple(line[:LINE_LENGTH] for line in given.last_lines[-LAST_LINES:])
     failure = failure_after(build.failure, given.kind, given.room_bytes, draft.now)
     draft.put(replace(build, state=BuildState.FAILED, error=error, last_lines=last_lines, failure=failure))
-    draft.event("build.failed", build.subject, error, stack=build.stack, principal=given.principal)
+    remember_result(draft, build.key)
+    message = f"{error}; run `{log_command(build.stack, build.hotfix or build.commit)}` for its log"
+    draft.event("build.failed", build.subject, message, stack=build.stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 

@@ -10,8 +10,9 @@ from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.engine.admit.commands.releases import Outgoing, record_releases, replaces_release
 from stackd.engine.admit.commands.sources import approver_of, reverts_on_failure
 from stackd.engine.admit.inputs import ApplyStacks, DeployCommit, DeployRevision, RestoreStacks
-from stackd.engine.outcome.phases import FETCH
+from stackd.engine.outcome.phases import BUILD, FETCH
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
+from stackd.engine.state.build_history import build_time
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Revision, Source
@@ -54,6 +55,8 @@ def record_revision(
         revision = replace(revision, groups=groups)
     if isinstance(given, DeployCommit):
         revision = replace(revision, origins=tuple((stack, commit) for stack, commit in given.origins if stack in changed))
+        if build_ns := build_time(draft, given.source, changed):
+            revision = replace(revision, phases=(*revision.phases, (BUILD, build_ns)))
     draft.put(replace(revision, changed=tuple(sorted(changed)), reverts_services=_reverts_services(draft, given, changed)))
 
 

@@ -98,7 +98,8 @@ def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: Report
     deployed = {row.label for row in view.revisions.values() if row.source == given.name} if given.passed else set()
     for one in given.passed:
         if one.error or one.commit not in deployed:  # an unreported poll may have deployed the commit
-            found[one.commit] = msgspec.structs.replace(one, at=found[one.commit].at if one.commit in found else view.now)
+            before = found.get(one.commit) or SkippedCommit(commit=one.commit, at=view.now)
+            found[one.commit] = msgspec.structs.replace(one, at=before.at, failed_builds=before.failed_builds)
     if not given.error and all(one.commit != given.seen for one in given.passed):
         found.pop(given.seen, None)  # the commit has been deployed since
     return tuple(

@@ -19,6 +19,7 @@ from stackd.engine.state.values import (
     Approval,
     ApprovedContent,
     Change,
+    FailedBuild,
     FailureEvidence,
     Hold,
     Principal,
@@ -156,6 +157,8 @@ class Revision(Record, tag="revision"):
     """Each `changed` stack whose definition has waited since an earlier commit, with that commit."""
     expired: Annotated[tuple[ExpiredRelease, ...], since(10)] = ()
     """The results of its releases that are no longer retained."""
+    failed_builds: Annotated[tuple[FailedBuild, ...], since(10)] = ()
+    """The builds that have kept other parts of its commit from being deployed."""
 
     @property
     def kind(self) -> RevisionKind:

@@ -156,6 +156,15 @@ class SkippedFile(Record):
     digest: Annotated[str, since(8)] = ""
 
 
+class FailedBuild(Record):
+    """A commit's failed build, as the history keeps it. `build` is its key, and `subject` names its services."""
+
+    build: str
+    stack: str
+    subject: str
+    error: str
+
+
 class SkippedCommit(Record):
     """A commit of a git source that was not deployed: it was rejected (`error`), superseded (`newer`), or is still waiting."""
 
@@ -167,3 +176,4 @@ class SkippedCommit(Record):
     error: str = ""
     newer: str = ""
     at: Instant = Instant(0)
+    failed_builds: Annotated[tuple[FailedBuild, ...], since(10)] = ()

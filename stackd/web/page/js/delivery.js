@@ -115,11 +115,11 @@ function gates(source) {
     ]),
     waits.has('window') && ['idle', 'Waiting for a deployment window', until(waits.get('window')[0].until)],
     waits.has('image') && ['progress', 'Waiting for the image ', waits.get('image')[0].image],
-    ...(waits.get('build') ?? []).map((wait) =>
-      wait.build_state === 'failed'
-        ? ['bad', `The build of ${wait.message} has failed`]
-        : [source.builder ? 'progress' : 'decision', `Waiting for the build of ${wait.message}`, wait.progress && `: ${wait.progress}`],
-    ),
+    ...(waits.get('build') ?? []).map((wait) => {
+      if (wait.build_state === 'failed') return ['bad', link(source.seen), `: build failed for ${wait.message}`];
+      if (!source.builder) return ['decision', `Waiting for the build of ${wait.message}`];
+      return ['progress', link(source.seen), `: building ${wait.message}`, wait.progress && ` (${wait.progress})`];
+    }),
     ...canariesOf(source).map(({ name, rollout: { canary } }) => [
       canary.phase === 'waiting' ? 'decision' : 'progress',
       `Canary of ${name}: ${canary.phase}`,

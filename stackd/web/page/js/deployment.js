@@ -17,7 +17,8 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
       .filter((one) => one.source === name && (id ? one.id === id : commit && one.commit.startsWith(commit)))
       .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1))[0];
   const recent = find([...state.revisions.values()]);
-  const history = recent ? {} : loaded(ui, 'history', { source: name }, `${source?.seen} ${source?.standing}`);
+  const buildStates = source?.waits?.map((wait) => wait.build_state);
+  const history = recent ? {} : loaded(ui, 'history', { source: name }, `${source?.seen} ${source?.standing} ${buildStates}`);
   if (!history) return h('p.loading', {}, 'Loading…');
   const revision = recent ?? find(history.items ?? []);
   const sources = pipelines().find((one) => one.includes(source));
@@ -41,7 +42,7 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
     h(
       'div.columns.even',
       { key: 'deployment' },
-      h('div', {}, facts(ui, revision), failures(revision), revision.id && changes(revision)),
+      h('div', {}, facts(ui, revision), buildsSection(revision), failures(revision), revision.id && changes(revision)),
       h('div', {}, revision.id && timeline(revision), present),
     ),
   ];
@@ -70,6 +71,19 @@ function facts(ui, revision) {
   return h('dl.facts', {}, Object.entries(rows).map(([name, value]) => value && [h('dt', {}, name), h('dd', {}, value)]));
 }
 
+const buildsSection = ({ builds = [] }) =>
+  builds.length > 0 &&
+  h(
+    'section',
+    { key: 'builds' },
+    h('h2', {}, 'Builds'),
+    builds.map((build) => [
+      h('p', {}, h('b', {}, build.services), ': ', withCode(build.message || build.state)),
+      build.last_lines.length > 0 && h('pre.evidence', {}, build.last_lines.join('\n')),
+      build.state !== 'waiting' && h('p.muted', {}, 'Whole log: ', h('code', {}, build.log_command)),
+    ]),
+  );
+
 const failures = ({ evidence }) =>
   evidence.length > 0 &&
   h(
@@ -96,6 +110,7 @@ const changes = (revision) =>
 
 const PHASES = {
   fetch: 'Fetching the commit',
+  build: 'Building images',
   pull: 'Pulling images',
   migration: 'Running migrations',
   start: 'Starting tasks',

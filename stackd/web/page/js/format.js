@@ -96,14 +96,21 @@ export const STATUS_CLASS = {
   rolling: 'progress',
   rolled_back: 'warn',
   refused: 'bad',
+  building: 'progress',
+  build_failed: 'bad',
   passed: 'ok',
 };
 
 export const badge = (word) => h('span.badge', {}, icon(STATUS_CLASS[word] ?? 'idle'), word.replaceAll('_', ' '));
 
 /** Render how a deployment or release has ended, and whether it was rolled back afterwards. */
-export const resultBadge = ({ result, rolled_back_by: by }) =>
-  by && result !== 'rolled_back' ? labelled('warn', `${result}, then rolled back`) : badge(result);
+export function resultBadge({ result, rolled_back_by: by, builds = [] }) {
+  if (by && result !== 'rolled_back') return labelled('warn', `${result}, then rolled back`);
+  const states = builds.map((build) => build.state);
+  if (!states.includes('failed') && !states.includes('building')) return badge(result);
+  const phase = badge(states.includes('failed') ? 'build_failed' : 'building');
+  return ['waiting', 'overtaken'].includes(result) ? phase : h('span', {}, badge(result), ' ', phase);
+}
 
 /** Render a short text with the icon of its status. */
 export const labelled = (status, ...text) => h('span.labelled', {}, icon(status), h('span', {}, text));

@@ -32,6 +32,7 @@ export function overviewView(ui) {
         cards(ui, 'Needs attention', problemsOf('bad'), problemCard),
         cards(ui, 'Waiting for a decision', decisions, problemCard),
         cards(ui, 'Failed releases', failedReleases().filter((revision) => !hasProblemCard(revision)), releaseCard),
+        cards(ui, 'Builds', problemsOf('progress'), problemCard),
         cards(ui, 'Rollouts', services.filter(isRolling), rollout),
         cards(ui, 'Warnings', problemsOf('warn'), problemCard),
         status === 'ok' && h('p.no-problems', { key: 'none' }, icon('ok'), 'No problems, and no decision is waiting.'),

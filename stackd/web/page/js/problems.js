@@ -10,7 +10,12 @@ import { ago, authorOf, icon, plural, revisionOf, shortHash, tag, withCode } fro
 export const isRolling = (service) => service.rollout?.state === 'updating' || service.rollout?.state === 'rollback_started';
 
 const DECISIONS = ['approval', 'canary', 'held-back'];
-const severityOf = (problem) => (DECISIONS.includes(problem.kind) ? 'decision' : problem.level === 'act' ? 'bad' : 'warn');
+
+function severityOf(problem) {
+  if (problem.build) return 'progress';
+  if (DECISIONS.includes(problem.kind)) return 'decision';
+  return problem.level === 'act' ? 'bad' : 'warn';
+}
 
 /** Put each consequence under its failure, if `found` has that. The failure needs action if any of its consequences does. */
 function folded(found) {
@@ -26,7 +31,7 @@ function folded(found) {
     });
 }
 
-/** Return the failures ('bad'), the decisions ('decision') or the warnings ('warn'). */
+/** Return the failures ('bad'), the decisions ('decision'), the running builds ('progress') or the warnings ('warn'). */
 export const problemsOf = (severity) => folded(problems()).filter((problem) => severityOf(problem) === severity);
 
 /** Return the cluster's overall status and a one-line summary. Also used for the tab's title and icon. */
@@ -34,6 +39,7 @@ export function clusterStatus() {
   const stacks = [...state.stacks.values()];
   const urgent = problemsOf('bad').length;
   const decisions = problemsOf('decision').length;
+  const building = problemsOf('progress').length;
   const failed = failedReleases().length;
   const unhealthy = stacks.filter((stack) => stack.health === 'degraded' || stack.health === 'failed').length;
   const rolling = [...state.services.values()].filter(isRolling).length;
@@ -45,6 +51,7 @@ export function clusterStatus() {
   if (unhealthy) return { status: 'warn', text: `${are(unhealthy)} degraded` };
   if (decisions) return { status: 'decision', text: `${plural(decisions, 'decision is', 'decisions are')} waiting` };
   if (rolling) return { status: 'progress', text: `Rolling out ${plural(rolling, 'service')}` };
+  if (building) return { status: 'progress', text: `Building ${plural(building, 'image')}` };
   if (starting) return { status: 'progress', text: `${are(starting)} progressing` };
   if (differ) return { status: 'warn', text: `${are(differ)} out of sync` };
   if (problems().length) return { status: 'warn', text: plural(problemsOf('warn').length, 'warning') };

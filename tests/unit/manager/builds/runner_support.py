@@ -1,6 +1,7 @@
 """The real build controller, with a builder whose results a test decides."""
 
 import asyncio
+from dataclasses import replace
 from types import SimpleNamespace
 
 from stackd.api.agent.builds import BuildPhase, BuildReport
@@ -38,12 +39,26 @@ class ScriptedBuilder(BuildRunner):
         await self._record_failure(job, FailedOnNode("node1", report), output)
 
 
+def list_undeployed_commits(source):
+    """Give a source's snapshots a log of commits, as git has. Only then does the history list those that wait."""
+    read = source.snapshot
+
+    async def commits_since(_commit):
+        return ()
+
+    async def snapshot(commit=""):
+        return replace(await read(commit), commits_since=commits_since)
+
+    source.snapshot = snapshot
+
+
 def with_builder(story):
     """Play `story(project, builder)` once the first commit is deployed."""
 
     async def main(manager):
         (node,) = manager.view.nodes.values()
         project = await Project(manager).start(builder=node_name(manager.view, node.id))
+        list_undeployed_commits(project.sources["main"])
         builder = ScriptedBuilder(project)
         manager.writer.listen(builder.controller.notice)
         running = asyncio.create_task(builder.controller.run())

@@ -11,7 +11,9 @@ import pytest
 
 from stackd.agent.builds import node_build, upkeep
 from stackd.agent.builds.builder import NodeBuilder
+from stackd.agent.builds.logs import BuildLogs
 from stackd.agent.executor.docker.registry_logins import DockerLogins
+from stackd.api.agent.build_logs import BuildLinesRequest
 from stackd.api.agent.builds import PIECE_BYTES, BuildRequest, CheckBuilder, EndBuild, SendFiles, WatchBuild
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.records import encode
@@ -50,7 +52,8 @@ class Bench:
             own_built=print,
             expect_built=lambda *_: None,
         )
-        self.builder = NodeBuilder(images, "unix:///engine", home / "builds", group)
+        self.logs = BuildLogs(home / "builds/logs")
+        self.builder = NodeBuilder(images, "unix:///engine", home / "builds", self.logs, group)
 
     async def ask(self, name, step):
         report = await self.builder.answer(BuildRequest(build=name, step=step))
@@ -158,6 +161,10 @@ def test_a_failed_build_leaves_its_last_lines_and_can_be_repeated(bench):
                 assert remote.log.lines[-2] == "2000"
                 assert "\033" not in remote.log.lines[-1]
             assert len(node.calls("build")) == 2
+            attempts = (await node.logs.attempts("shop")).items
+            assert [attempt.state for attempt in attempts] == ["failed", "failed"]
+            page = await node.logs.read(BuildLinesRequest(stack="shop", started_at=attempts[0].started_at))
+            assert [line.text for line in page.lines[:2000]] == [str(number + 1) for number in range(2000)]
 
     asyncio.run(main())
 

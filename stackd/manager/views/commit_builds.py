@@ -1,0 +1,92 @@
+"""Describes the unfinished and failed builds of a commit."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from stackd.api.control.revisions import CommitBuildView
+from stackd.base.errors import StackdError
+from stackd.engine.state.build_retries import RETRY_PAUSES_NS, will_retry
+from stackd.engine.state.builds import Build, BuildState, log_command
+from stackd.engine.state.model import Source
+from stackd.engine.state.source_builds import awaited_builds
+from stackd.engine.state.values import FailedBuild, NodeState
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import find_builder
+
+
+def commit_builds(
+    view: View, name: str, commit: str, failures: Iterable[FailedBuild], *, is_latest: bool
+) -> tuple[CommitBuildView, ...]:
+    """Return the builds of an entry in the history of the source `name`. The latest also has those that are awaited now."""
+    builds = {failure.build: _past_failure_view(failure, commit) for failure in failures}
+    source = view.sources.get(name)
+    if source is not None and is_latest:
+        builds |= {
+            build.key: build_view(view, source, build) for build in awaited_builds(view, source) if build.commit == commit
+        }
+    return tuple(builds.values())
+
+
+def _past_failure_view(failure: FailedBuild, commit: str) -> CommitBuildView:
+    return CommitBuildView(
+        build=failure.build,
+        stack=failure.stack,
+        services=failure.subject,
+        state="failed",
+        log_command=log_command(failure.stack, commit),
+        message=failure.error,
+    )
+
+
+def build_view(view: View, source: Source, build: Build) -> CommitBuildView:
+    """Describe a build that lacks its image."""
+    if build.state is BuildState.FAILED:
+        state = "failed"
+        message = describe_failure(view, source, build)
+    else:
+        message = builder_obstacle(view, source) if source.builder else build_hint(source)
+        state = "waiting" if message else "building"
+    return CommitBuildView(
+        build=build.key,
+        stack=build.stack,
+        services=build.subject,
+        state=state,
+        log_command=log_command(build.stack, build.commit),
+        message=message,
+        last_lines=build.last_lines,
+    )
+
+
+def describe_failure(view: View, source: Source, build: Build) -> str:
+    """Return a failed build's error, and whether it is tried again by itself."""
+    failure = build.failure
+    if failure is None:
+        return build.error
+    if not will_retry(view, source, build):
+        return f"{build.error}; it won't be retried automatically"
+    if failure.is_retrying:
+        return f"{build.error}; it is being retried"
+    if failure.lacks_room:
+        return f"{build.error}; it will be retried once there is more room"
+    return f"{build.error}; it will be retried automatically (retry {failure.retries + 1} of {len(RETRY_PAUSES_NS)})"
+
+
+def builder_obstacle(view: View, source: Source) -> str:
+    """Return why a source's builder takes no build, or "" if it does or there is none."""
+    if not source.builder:
+        return ""
+    try:
+        status = view.node_statuses.get(find_builder(view, source.builder))
+    except StackdError as error:
+        return f"its builder is unknown: {error.message}"
+    if status is not None and status.state is NodeState.DOWN:
+        return f"its builder {source.builder} is down"
+    return ""
+
+
+def build_hint(source: Source) -> str:
+    """Return what makes a source's missing image appear."""
+    if source.builder:
+        return "the source's builder builds it"
+    return f"run `stackd sync {source.name} --build` in a checkout"
