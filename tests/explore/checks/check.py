@@ -36,7 +36,7 @@ class Check:
 
     def has_met_outage(self, command):
         """Return True if a command has reported the failure of a build that a retry has repaired since."""
-        is_announced = command.exit_code == 5 and "will be retried automatically" in " ".join(command.output.split())
+        is_announced = command.exit_code == 5 and "be retried automatically" in " ".join(command.output.split())
         return self.exempt(
             is_announced and command.commit in self.run.commits_during_outage,
             "The first failure is reported at once",
