@@ -11,14 +11,16 @@ from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE,
 from stackd.api.views import PlanView
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import HOUR, SECOND
-from stackd.engine.admit.inputs import RaiseLevel, RegisterNode, ReportSource, UpdateNode
+from stackd.engine.admit.inputs import RaiseLevel, RecordBuildFailure, RegisterNode, ReportSource, UpdateNode
+from stackd.engine.state.builds import Build
 from stackd.engine.state.data_operations import Rehearsal, RehearsalSettings, RehearsalState, StackData
 from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.model import ENTRY_LABEL, Source
 from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.pending import progress_from_waits
-from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, Wait, WaitReason
+from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SkippedCommit, SourceKind, Wait, WaitReason
 from stackd.manager.core.reply import accepted
+from stackd.spec.build_recipe import BuildRecipe
 from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import ContainerSpec, Dependency, Mount, MountType, Route, TaskSpec
 from tests.support.builders.engine import BAD, a_spec, settings
@@ -157,6 +159,29 @@ def test_grid_shows_the_running_versions_and_a_stack_lists_its_releases(browser)
         assert browser.run(TEXTS % ".stacks tr:nth-child(2) .images") == ["app:2", "app:1"]
         browser.visit("stack/blog-staging", "Roll back to 1")
         assert browser.run(TEXTS % ".releases .images") == ["app:2", "app:1"]
+        assert browser.console == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("phase", ["building", "build failed"])
+def test_a_commit_shows_the_phase_of_its_build(browser, phase):
+    cluster = a_cluster(8)
+    commit = "5b" * 20
+    recipe = BuildRecipe(context="", dockerfile="Dockerfile")
+    build = Build(source="tools", stack="notes", inputs="1", commit=commit, services=("web",), recipe=recipe)
+    wait = Wait(stack="notes", reason=WaitReason.BUILD, build=build.key, why=build.subject)
+    cluster.put(replace(cluster.view.sources.get("tools"), builder="node1"))
+    cluster.put(build)
+    passed = (SkippedCommit(commit=commit),)
+    cluster.submit(ReportSource(name="tools", seen=commit, progress=progress_from_waits((wait,)), passed=passed))
+    if phase == "build failed":
+        cluster.submit(RecordBuildFailure(build=build.key, attempt=0, error="it broke", principal=SYSTEM))
+    with running_dashboard(cluster) as server:
+        browser.open(server.link(), "Stacks")
+        assert phase in " ".join(browser.run(TEXTS % ".gate"))
+        assert bool(browser.run(TEXTS % ".problem.progress")) == (phase == "building")
+        browser.visit(f"deployment/tools/{commit}", "Whole log: stackd logs notes --build --commit 5b5b5b5b")
+        assert browser.run(TEXTS % ".title .badge") == [phase]
         assert browser.console == []
 
 

@@ -23,6 +23,7 @@ from stackd.engine.state.builds import Build
 from stackd.images.logins import RegistryLogin
 from stackd.manager.builds.progress import BuildLog
 from stackd.manager.builds.remote_build import RemoteBuild
+from stackd.manager.builds.retries import failure_kind
 from stackd.spec.build_recipe import BuildRecipe
 from tests.support.images.archives import docker_archive, tar_of
 from tests.unit.builds.context_support import Commit
@@ -201,8 +202,9 @@ def test_a_build_that_hangs_times_out(bench, monkeypatch):
 
     async def main():
         async with bench() as node:
-            with pytest.raises(StackdError, match="the build was stopped after"):
+            with pytest.raises(StackdError, match="the build was stopped after") as raised:
                 await node.remote("a", "sleep 100").run()
+            assert (raised.value.report.code, failure_kind(raised.value)) == ("build.timeout", "final")
 
     asyncio.run(main())
 
@@ -227,6 +229,7 @@ def test_a_client_without_buildx_is_named_by_the_check_and_by_a_failed_build(ben
     async def main():
         async with bench() as node:
             assert (await node.ask("", CheckBuilder())).error == ""
+            assert (await node.ask("", CheckBuilder(only_room=True))).room_bytes > 0
             (tmp_path / "docker.buildx").unlink()
             assert "buildx" in (await node.ask("", CheckBuilder())).error
             with pytest.raises(StackdError, match="lacks the plugin buildx"):
