@@ -45,3 +45,8 @@ def awaited_after_rollback(*, is_automatic: bool) -> Awaited:
     A person may have gone back over several commits. `--retry` covers the stacks of only one, and `source resume` all.
     """
     return CORRECTION if is_automatic else NEW_COMMIT
+
+
+def build_log_command(stack: str, commit: str) -> str:
+    """Return the command that shows the logs of a commit's builds."""
+    return f"stackd logs {stack} --build --commit {commit[:8]}"

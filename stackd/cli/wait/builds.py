@@ -11,12 +11,12 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView, WaitView
 from stackd.base.errors import Refused
 from stackd.base.time import Duration
+from stackd.base.waiting import build_log_command
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.build_output import BuildOutputs
 from stackd.cli.wait.poll import PollResult, poll_reports, wait_with_progress
 from stackd.cli.wait.waiter import Report
-from stackd.engine.state.builds import log_command
 
 
 def builds_underway(source: SourceView) -> list[WaitView]:
@@ -86,7 +86,7 @@ def check_built(source: SourceView, waits: Iterable[WaitView]) -> None:
     for wait in waits:
         if wait.build_state == "failed":
             message = f"source {source.name}: the build of {wait.message} has failed"
-            raise RolloutFailed("build.failed", message, hint=f"run `{log_command(wait.stack, source.seen)}` for its log")
+            raise RolloutFailed("build.failed", message, hint=f"run `{build_log_command(wait.stack, source.seen)}` for its log")
         if wait.build:
             message = f"source {source.name}: {wait.stack} is waiting for the build of {wait.message}"
             raise Refused("source.waits", message, hint=f"run `stackd sync {source.name} --build --wait` in a checkout")

@@ -112,8 +112,3 @@ class Build(Record, tag="build"):
 
 def build_key(source: str, stack: str, inputs: str) -> str:
     return f"{source}/{stack}/{inputs}"
-
-
-def log_command(stack: str, commit: str) -> str:
-    """Return the command that shows the logs of a commit's builds."""
-    return f"stackd logs {stack} --build --commit {commit[:8]}"

@@ -12,7 +12,8 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.api.views import WaitView, rfc3339
 from stackd.base.errors import Refused, StackdError
-from stackd.engine.state.builds import Build, BuildState, log_command
+from stackd.base.waiting import build_log_command
+from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.source_builds import builds_of
 from stackd.engine.state.values import Availability, WaitReason
 from stackd.engine.state.view import View
@@ -58,7 +59,7 @@ class BuilderHandlers:
         return api.HotfixBuilds(
             waits=tuple(map(self._wait_view, wanted)),
             failures=tuple(evidence_view(view, build_evidence(build)) for build in failed),
-            log_command=log_command(failed[0].stack, request.commit) if failed else "",
+            log_command=build_log_command(failed[0].stack, request.commit) if failed else "",
         )
 
     def _wait_view(self, build: Build) -> WaitView:

@@ -7,8 +7,9 @@ from collections.abc import Iterable, Iterator
 from stackd.api.control.commits import CommitState
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.ids import NodeId
+from stackd.base.waiting import build_log_command
 from stackd.engine.state.build_retries import will_retry
-from stackd.engine.state.builds import Build, BuildState, log_command
+from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.model import Source
 from stackd.engine.state.source_builds import awaited_builds, wanted_builds
 from stackd.engine.state.values import FailureEvidence, Wait
@@ -77,7 +78,7 @@ def _problem(view: View, source: Source, build: Build) -> ProblemView:
         what = f"the build of {build.subject} has failed for {commit}"
         why = describe_failure(view, source, build)
         step = f"push a fix, or run `stackd sync {source.name} {'--retry' if source.builder else '--build'}`"
-        step = f"run `{log_command(build.stack, build.commit)}` for its log; {step}"
+        step = f"run `{build_log_command(build.stack, build.commit)}` for its log; {step}"
     elif obstacle := builder_obstacle(view, source):
         what = f"{commit} is waiting for the build of {build.subject}"
         why = obstacle

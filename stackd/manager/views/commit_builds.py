@@ -6,8 +6,9 @@ from collections.abc import Iterable
 
 from stackd.api.control.revisions import CommitBuildView
 from stackd.base.errors import StackdError
+from stackd.base.waiting import build_log_command
 from stackd.engine.state.build_retries import RETRY_PAUSES_NS, will_retry
-from stackd.engine.state.builds import Build, BuildState, log_command
+from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.model import Source
 from stackd.engine.state.source_builds import awaited_builds
 from stackd.engine.state.values import FailedBuild, NodeState
@@ -34,7 +35,7 @@ def _past_failure_view(failure: FailedBuild, commit: str) -> CommitBuildView:
         stack=failure.stack,
         services=failure.subject,
         state="failed",
-        log_command=log_command(failure.stack, commit),
+        log_command=build_log_command(failure.stack, commit),
         message=failure.error,
     )
 
@@ -52,7 +53,7 @@ def build_view(view: View, source: Source, build: Build) -> CommitBuildView:
         stack=build.stack,
         services=build.subject,
         state=state,
-        log_command=log_command(build.stack, build.commit),
+        log_command=build_log_command(build.stack, build.commit),
         message=message,
         last_lines=build.last_lines,
     )

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from stackd.base.time import HOUR, Instant
+from stackd.base.waiting import build_log_command
 from stackd.engine.admit.commands.registries import store_images
 from stackd.engine.admit.commands.sources import check_not_suspended
 from stackd.engine.admit.inputs import (
@@ -23,7 +24,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.build_history import remember_result
 from stackd.engine.state.build_retries import failure_after
-from stackd.engine.state.builds import Build, BuildState, BuiltImage, log_command
+from stackd.engine.state.builds import Build, BuildState, BuiltImage
 from stackd.engine.state.built_images import available_images, usable_images
 from stackd.engine.state.candidates import candidate_key
 from stackd.engine.state.draft import Draft
@@ -196,7 +197,7 @@ def record_build_failure(draft: Draft, given: RecordBuildFailure) -> Applied:
     failure = failure_after(build.failure, given.kind, given.room_bytes, draft.now)
     draft.put(replace(build, state=BuildState.FAILED, error=error, last_lines=last_lines, failure=failure))
     remember_result(draft, build.key)
-    message = f"{error}; run `{log_command(build.stack, build.hotfix or build.commit)}` for its log"
+    message = f"{error}; run `{build_log_command(build.stack, build.hotfix or build.commit)}` for its log"
     draft.event("build.failed", build.subject, message, stack=build.stack, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
