@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from stackd.base.errors import NotFound, StackdError
+from stackd.base.records import Pairs
+from stackd.builds.base_digests import BaseDigests
 from stackd.builds.docker import DockerCommands, needs_buildx, run_docker
 from stackd.builds.secrets import output_mask, secret_options
 from stackd.images.logins import registry_of
@@ -87,6 +89,7 @@ class ImageBuild:
         names = base_images(plan.read_dockerfile(), plan.arguments(environment), plan.section.target)
         self.base_images = [name for name in names if registry_of(name) and name not in plan.bases]
         """The images that the build may pull."""
+        self._digests = BaseDigests(self.base_images)
 
     def run(self) -> str:
         """Build the image, and return its ID. Raises StackdError cli.build.failed, cli.docker.failed or cli.docker.missing."""
@@ -98,6 +101,13 @@ class ImageBuild:
         except NotFound as error:
             hint = "install the docker CLI here, or build elsewhere and run `stackd image push`"
             raise NotFound(error.code, f"cannot build {self._plan.subject}: {error.message}", hint=hint) from None
+
+    def base_digests(self) -> Pairs:
+        """Return the tag and the digest of each registry's image that the finished build has used."""
+        for tag in self._digests.tags:
+            if details := self._inspect(tag):
+                self._digests.read_details(tag, details)
+        return self._digests.pairs()
 
     def _choose_buildkit(self) -> None:
         """Switch BuildKit on in an old client, unless the user has chosen. A newer one uses it whenever it has buildx."""
@@ -166,6 +176,7 @@ class ImageBuild:
         return copy
 
     def _take_line(self, line: str) -> None:
+        self._digests.read_line(line)
         if self._on_line is not None and not _STEP_DIGEST.fullmatch(line):
             self._on_line(line)
 

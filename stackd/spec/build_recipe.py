@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Mapping
 from typing import Annotated, NamedTuple
 
 from msgspec.structs import replace
@@ -146,6 +147,16 @@ def inputs_with_bases(own: str, bases: tuple[BuildBase, ...]) -> str:
         return own
     named = [(base.name, base.inputs) for base in bases]
     return own + hashlib.sha256(ascii(named).encode()).hexdigest()[:DIGITS]
+
+
+def dependent_inputs(recipes: Mapping[str, BuildRecipe], inputs: str) -> list[str]:
+    """Return the `inputs` of a build, and of all among `recipes` that use its image, also through others."""
+    found = [inputs]
+    for used in found:
+        for other, recipe in recipes.items():
+            if other not in found and any(base.inputs == used for base in recipe.bases):
+                found.append(other)
+    return found
 
 
 def own_inputs(inputs: str) -> str:

@@ -20,7 +20,7 @@ from stackd.agent.builds.upkeep import prune_cache, trim_cache, use_folder
 from stackd.agent.executor.docker.images import DockerImages
 from stackd.api.agent.builds import WATCH_SECONDS, BeginBuild, BuildPhase, BuildReport, FilePiece, SendFiles
 from stackd.base.errors import StackdError
-from stackd.base.records import decoder
+from stackd.base.records import Pairs, decoder
 from stackd.builds.client import check_client, client_environment, with_node_logins
 from stackd.builds.folder import BuildFolder, ContextFile
 from stackd.builds.image_build import BuildPlan, ImageBuild
@@ -83,6 +83,7 @@ class NodeBuild:
         self._line_count = 0
         self._deadline = 0.0
         self._room_bytes = workshop.room_bytes()
+        self._base_digests: Pairs = ()
         self._image: ExportedImage | None = None
         self._error: StackdError | None = None
         self._wants_files = asyncio.Event()
@@ -144,6 +145,7 @@ class NodeBuild:
             missing=missing,
             lines=lines,
             next_line=self._line_count,
+            base_digests=self._base_digests,
             contents=self._image.contents if self._image else (),
             error=self._error.message if self._error else "",
             hint=(self._error.hint or "") if self._error else "",
@@ -287,12 +289,14 @@ class NodeBuild:
         finally:
             docker.cancel()
         try:
-            return running.result()
+            image_id = running.result()
         except StackdError as error:
             await _in_thread(check_client)  # which names a missing program
             if error.code != "cli.build.failed":
                 raise
             raise StackdError("build.failed", "docker build failed") from error
+        self._base_digests = await _in_thread(docker.base_digests)
+        return image_id
 
     async def _supervise(self, running: asyncio.Future[T], guard: HostGuard) -> None:
         """Wait for Docker. Raises StackdError if it must be stopped."""

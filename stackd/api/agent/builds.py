@@ -10,7 +10,7 @@ import enum
 
 from stackd.api.agent.build_logs import BuildLabel
 from stackd.api.agent.query import QueryRequest, QueryResponse
-from stackd.base.records import Record
+from stackd.base.records import Pairs, Record
 from stackd.engine.state.values import PushedImage
 from stackd.images.logins import RegistryLogin
 from stackd.spec.build_recipe import BuildRecipe, SecretValues
@@ -127,6 +127,7 @@ class BuildReport(QueryResponse, tag="build-report"):
     hint: str = ""
     code: str = ""
     room_bytes: int = 0
+    base_digests: Pairs = ()
 
     def __repr__(self) -> str:
         return f"BuildReport(phase={self.phase}, error={self.error!r})"

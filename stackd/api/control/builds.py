@@ -58,6 +58,7 @@ class PushBuildRequest(Message, frozen=True, kw_only=True):
     build: str
     content: str
     replaces: bool = False
+    base_digests: tuple[tuple[str, str], ...] = ()
 
 
 class PushedBuild(Message, frozen=True, kw_only=True):

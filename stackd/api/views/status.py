@@ -11,10 +11,16 @@ from stackd.api.views.volumes import BackupView
 
 
 class NewerImageView(View, frozen=True, kw_only=True):
-    """An image whose tag now resolves to a different digest than the one that `services` run."""
+    """An image whose tag now resolves to a different digest than the one that `services` run.
+
+    - `command`: deploys it, for the first of them at least ("" from an older manager).
+    - `is_base`: their images were built from it.
+    """
 
     image: str
     services: tuple[str, ...]
+    command: str = ""
+    is_base: bool = False
 
 
 class KeptBuildView(View, frozen=True, kw_only=True):

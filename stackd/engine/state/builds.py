@@ -6,7 +6,7 @@ import enum
 from typing import Annotated, ClassVar
 
 from stackd.base.levels import since
-from stackd.base.records import Record
+from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
 from stackd.engine.state.values import BUILDS_LEVEL, Principal
 from stackd.spec.build_recipe import BuildRecipe
@@ -48,6 +48,8 @@ class BuiltImage(Record):
     by: Principal
     at: Instant
     is_trusted: bool = False
+    base_digests: Annotated[Pairs, since(10)] = ()
+    """The tag and the digest of each registry's image that it was built from."""
 
 
 class Build(Record, tag="build"):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from stackd.api.agent.build_logs import BuildLabel
 from stackd.api.agent.builds import (
@@ -58,6 +58,8 @@ class RemoteBuild:
     store: ContentStore
     log: BuildLog
     bases: tuple[PushedImage, ...] = ()
+    base_digests: list[tuple[str, str]] = field(default_factory=list, init=False)
+    """The tags and digests of the base images, once `run` has returned."""
 
     async def run(self) -> str:
         """Start or continue the build, and return the digest of its image in `store`.
@@ -74,6 +76,7 @@ class RemoteBuild:
         self.log.step = ""
         for content in report.contents:
             await self._fetch(content)
+        self.base_digests[:] = report.base_digests
         return report.contents[-1].digest
 
     async def _take(self, step: BuildStep) -> BuildReport:

@@ -139,7 +139,9 @@ class BuildRunner:
             store=self._contents.store,
             log=output,
         )
-        await record_image(self._writer, self._contents, build.key, await remote.run(), self._principal(job))
+        content = await remote.run()
+        base_digests = tuple(remote.base_digests)
+        await record_image(self._writer, self._contents, build.key, content, self._principal(job), base_digests=base_digests)
 
     async def _find_commit(self, build: Build) -> SourceSnapshot:
         """Return a commit that has a build's files. Raises Unavailable if the source's poll will bring it."""

@@ -10,7 +10,7 @@ from stackd.api.control import service
 from stackd.api.control.commits import SYNC_STACKS, SyncStacksRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
-from stackd.api.views import ClusterView, EventView, NewerImageView, StatusView
+from stackd.api.views import ClusterView, EventView, StatusView
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import (
     UpdateCluster,
@@ -33,6 +33,7 @@ from stackd.manager.ingress.dns_records import check_dns_provider
 from stackd.manager.ingress.handlers import ingress_changes, updated_acme_settings
 from stackd.manager.sources.commit_results import find_source, focus_of
 from stackd.manager.views.contained import placeholder
+from stackd.manager.views.newer_images import newer_base_views, newer_image_views
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cluster_file.keys import SETTINGS
 from stackd.spec.cron import parse_schedule
@@ -100,7 +101,10 @@ class StatusHandlers:
             activity=self._writer.ingress_activity,
             now=self._writer.now,
         )
-        newer = tuple(NewerImageView(image=image, services=names) for image, names in self._tags.newer().items())
+        newer = (
+            *newer_image_views(self._view, self._tags.newer()),
+            *newer_base_views(self._view, self._tags.bases.outdated(self._view)),
+        )
         return msgspec.structs.replace(
             self._builds.add_to(status), newer_images=newer, kept_builds=tuple(self._tags.kept_builds())
         )

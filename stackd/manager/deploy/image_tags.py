@@ -29,6 +29,7 @@ from stackd.engine.state.view import View
 from stackd.images.logins import registry_of
 from stackd.images.reference import normalize_image_name
 from stackd.manager.core.controller import Controller
+from stackd.manager.deploy.base_updates import BaseUpdates
 from stackd.manager.deploy.moved_tags import deployed_pin, holds_pin, is_unchanged, on_earlier_push, reason_to_stay
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.deploy.tag_builds import LOCAL_IDS_LEVEL, TagBuilds, is_never_pulled
@@ -91,6 +92,7 @@ class TagResolver:
         self._latest: dict[str, TagLookup] = {}
         """The last lookup of each tag that has found a digest or a local image."""
         self._latest_copies: dict[str, LocalCopies] = {}
+        self.bases = BaseUpdates()
         self.controller = Controller("image-tags", self.check_for_updates, (), RETRY_SECONDS, delay_seconds=RETRY_SECONDS)
 
     # Pinning digests at deployment
@@ -262,6 +264,8 @@ class TagResolver:
             lookup = await self._resolve(image)
             if image in failed or lookup.digest or lookup.is_denied:
                 await self.record([lookup])
+        if is_full:
+            await self.bases.check(self._get_view(), self._resolve)
 
     def newer(self) -> Mapping[str, tuple[str, ...]]:
         """Return the images that have a newer build, each with the services that still run the old one."""

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 from stackd.base.errors import Refused, StackdError
+from stackd.base.records import Pairs
 from stackd.engine.admit.inputs import RecordBuild
 from stackd.engine.state.builds import Build
 from stackd.engine.state.values import Principal, PushedImage, UserRole
@@ -31,6 +32,7 @@ async def record_image(
     role: UserRole = UserRole.ADMIN,
     *,
     replaces: bool = False,
+    base_digests: Pairs = (),
 ) -> str:
     """Record the archive or layout `content` as the image of the build `key`, and return the name of that build's image.
 
@@ -53,7 +55,8 @@ async def record_image(
         renamed=True,
         layout=upload.layout,
     )
-    accepted(await writer.submit(RecordBuild(build=key, image=image, principal=principal, role=role, replaces=replaces)))
+    command = RecordBuild(build=key, image=image, principal=principal, role=role, replaces=replaces, base_digests=base_digests)
+    accepted(await writer.submit(command))
     recorded = writer.view.builds.get(key)
     return recorded.images[-1].name if recorded is not None and recorded.images else name
 

@@ -11,6 +11,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import Refused
 from stackd.base.levels import required_level
+from stackd.base.records import Pairs
 from stackd.engine.admit.commands.builds import build_for_result, check_may_build, check_not_promoted
 from stackd.engine.admit.commands.sources import check_not_suspended
 from stackd.engine.admit.inputs import RecordBuildFailure, RequestBuilds
@@ -27,17 +28,21 @@ from stackd.engine.state.values import Principal, UserRole, WaitReason
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.commit_results import LastSnapshot, find_source
 from stackd.manager.sources.earlier_builds import with_earlier_builds
-from stackd.spec.build_recipe import unbuilt_inputs
+from stackd.spec.build_recipe import dependent_inputs, unbuilt_inputs
 from stackd.spec.compose_keys import effective_task
 
 
 class RecordImage(Protocol):
     """`manager.images.built.record_image`, for one manager."""
 
-    async def __call__(self, key: str, content: str, principal: Principal, role: UserRole, *, replaces: bool) -> str: ...
+    async def __call__(
+        self, key: str, content: str, principal: Principal, role: UserRole, *, replaces: bool, base_digests: Pairs
+    ) -> str: ...
 
 
-async def refuse_image(key: str, content: str, principal: Principal, role: UserRole, *, replaces: bool) -> str:
+async def refuse_image(
+    key: str, content: str, principal: Principal, role: UserRole, *, replaces: bool, base_digests: Pairs
+) -> str:
     raise Refused("image.archive.bad", "cannot record the build: this manager has no content store")
 
 
@@ -110,7 +115,12 @@ class BuildHandlers:
             _, build = build_for_result(self._writer.view, request.build, caller.principal, caller.role)
             self._check_host_access(build, caller)
         image = await self._record_image(
-            request.build, request.content, caller.principal, caller.role, replaces=request.replaces
+            request.build,
+            request.content,
+            caller.principal,
+            caller.role,
+            replaces=request.replaces,
+            base_digests=request.base_digests,
         )
         return api.PushedBuild(image=image)
 
@@ -176,10 +186,7 @@ class BuildHandlers:
         if stack is None or build.inputs not in stack.recipes:
             message = f"cannot build {build.subject}: source {build.source} hasn't read a valid commit that needs it"
             raise Refusal("build.unwanted", message, "run the command again")
-        affected = {build.inputs}
-        for inputs, recipe in stack.recipes.items():  # each comes after its bases
-            if any(base.inputs in affected for base in recipe.bases):
-                affected.add(inputs)
+        affected = dependent_inputs(stack.recipes, build.inputs)
         for service in stack.spec.services:
             if unbuilt_inputs(service.task.container.image) in affected:
                 rights.require(

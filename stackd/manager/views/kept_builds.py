@@ -6,18 +6,17 @@ from stackd.api.views.status import KeptBuildView
 from stackd.engine.state.local_builds import LocalBuild, is_other_build, reason_to_keep
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
+from stackd.manager.views.newer_images import update_command
 
 
 def kept_build_view(view: View, service: Service, build: LocalBuild) -> KeptBuildView:
     """Describe why a service doesn't run `build`, with the command that deploys it."""
     reason = reason_to_keep(view, service, build) or "it hasn't been updated since the new build"
-    stack = view.stacks.get(service.stack)
-    override = " --override" if stack is not None and stack.owner.source else ""
     return KeptBuildView(
         service=service.name,
         stack=service.stack,
         message=f"{service.name} keeps an older build of {build.image}: {reason}",
-        hint=f"to deploy the new build, run `stackd service update{override} --image {build.image} {service.name}`",
+        hint=f"to deploy the new build, run `{update_command(view, build.image, service.name)}`",
     )
 
 

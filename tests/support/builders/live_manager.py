@@ -212,6 +212,7 @@ class LiveManager:
         store = Store() if snapshot is None else Store.restore(snapshot)
         self.writer = Writer(store, self.consensus, self.clock, random.Random(7))
         self.writer.listen(self._work)
+        self.tags = TagResolver(lambda: self.view, self._ask, self.writer.submit, self._find_copies)
         control = Control(
             identity=ManagerIdentity(node_id=NODE, version="1.2.3", data_dir="/var/lib/stackd", pid=42),
             writer=self.writer,
@@ -221,7 +222,7 @@ class LiveManager:
             node_idle=self._idle,
             stop=self._stop,
             off_loop=asyncio.to_thread if self._threads else at_once,
-            tags=TagResolver(lambda: self.view, self._ask, self.writer.submit, self._find_copies),
+            tags=self.tags,
         )
         self.handlers = control.handlers
         self.calls = RpcRouter(self.handlers, access=Authorizer(lambda: self.view))

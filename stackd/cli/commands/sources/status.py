@@ -94,8 +94,9 @@ def _newer_image_line(image: NewerImageView) -> str:
     """Format a notice that a newer image is available. It lists the services on the old image, and a command to update the
     first of them.
     """
-    command = f"`stackd service update --image {image.image} {image.services[0]}`"
-    return f"Newer image: {image.image} ({', '.join(image.services)}); to update, run {command}"
+    command = image.command or f"stackd service update --image {image.image} {image.services[0]}"
+    kind = "base image" if image.is_base else "image"
+    return f"Newer {kind}: {image.image} ({', '.join(image.services)}); to update, run `{command}`"
 
 
 def _summary_lines(status: StatusView, now: Instant) -> str:

@@ -27,6 +27,7 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.records import Pairs
 from stackd.builds.commit_files import list_context
 from stackd.builds.docker import run_docker
 from stackd.builds.folder import BuildFolder
@@ -88,9 +89,9 @@ def build_missing(daemon: Daemon, environment: Mapping[str, str], requests: Sequ
             bases = {name: _name_base(environment, image_ids[base], cleanup) for name, base in order.bases}
             lines: deque[str] = deque(maxlen=LINES_KEPT)
             try:
-                image_ids[key] = _build(environment, order, bases, lines)
+                image_ids[key], base_digests = _build(environment, order, bases, lines)
                 if key in missing:
-                    _push(daemon, environment, order, image_ids[key])
+                    _push(daemon, environment, order, image_ids[key], base_digests)
             except StackdError as error:
                 if error.code == MISSING:  # no fault of the commit, and other stacks can go on
                     failures[order.stack] = error
@@ -129,8 +130,8 @@ def _checkout() -> Path:
     return top
 
 
-def _build(environment: Mapping[str, str], order: BuildOrder, bases: Mapping[str, str], lines: deque[str]) -> str:
-    """Build an image from the commit's files, and return its ID. `lines` gets Docker's output."""
+def _build(environment: Mapping[str, str], order: BuildOrder, bases: Mapping[str, str], lines: deque[str]) -> tuple[str, Pairs]:
+    """Build an image from the commit's files, and return its ID and its bases' digests. `lines` gets Docker's output."""
 
     def show(line: str) -> None:
         lines.append(line)
@@ -145,7 +146,8 @@ def _build(environment: Mapping[str, str], order: BuildOrder, bases: Mapping[str
             tree = committed.without_files(order.withheld_files)
             tree = with_env_file(tree, order.context, order.dockerfile, order.env_file)
             folder.update(list_context(tree, order.context, order.dockerfile), tree.blobs.read_all)
-        return ImageBuild(_plan(order, folder, bases, _own_secrets(order, environment, top)), environment, show).run()
+        docker = ImageBuild(_plan(order, folder, bases, _own_secrets(order, environment, top)), environment, show)
+        return docker.run(), docker.base_digests()
 
 
 def _own_secrets(order: BuildOrder, environment: Mapping[str, str], top: Path) -> SecretValues | None:
@@ -180,10 +182,11 @@ def _plan(order: BuildOrder, folder: BuildFolder, bases: Mapping[str, str], valu
     )
 
 
-def _push(daemon: Daemon, environment: Mapping[str, str], order: BuildOrder, image_id: str) -> None:
+def _push(daemon: Daemon, environment: Mapping[str, str], order: BuildOrder, image_id: str, base_digests: Pairs) -> None:
     _note(f"Pushing the image of {order.services}")
     with tempfile.TemporaryFile() as archive:
         export_from_docker(environment, image_id, archive)
         content = upload_image_archive(daemon, archive, _note)
-    pushed = daemon.call(PUSH_BUILD, PushBuildRequest(build=order.build, content=content, replaces=order.is_rebuild))
+    request = PushBuildRequest(build=order.build, content=content, replaces=order.is_rebuild, base_digests=base_digests)
+    pushed = daemon.call(PUSH_BUILD, request)
     _note(f"The image of {order.services} is {pushed.image}")

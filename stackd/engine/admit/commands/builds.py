@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from stackd.base.levels import downgrade
 from stackd.base.time import HOUR, Instant
 from stackd.base.waiting import build_log_command
 from stackd.engine.admit.commands.registries import store_images
@@ -42,6 +44,9 @@ IMAGES_PER_BUILD = 4
 
 HOTFIX_REQUEST_NS = 24 * HOUR
 """Time for which a hotfix's build stays wanted, and its image is kept although no release has it."""
+
+BASE_DIGESTS_KEPT = 32
+_BASE_DIGEST = re.compile(r"[\w.:/-]{1,400}@sha256:[0-9a-f]{64}", re.ASCII)
 
 LAST_LINES = 20
 LINE_LENGTH = 300
@@ -146,7 +151,9 @@ def record_build(draft: Draft, given: RecordBuild) -> Applied:
         store_images(draft, SetImages(principal=given.principal, images=(given.image,)))
     is_new = not build.images or build.images[-1].name != name
     is_trusted = given.role is UserRole.ADMIN or any(known.name == name and known.is_trusted for known in build.images)
-    draft.put(_with_image(build, BuiltImage(name=name, by=given.principal, at=draft.now, is_trusted=is_trusted)))
+    bases = tuple(pair for pair in given.base_digests[:BASE_DIGESTS_KEPT] if _BASE_DIGEST.fullmatch("@".join(pair)))
+    image = BuiltImage(name=name, by=given.principal, at=draft.now, is_trusted=is_trusted, base_digests=bases)
+    draft.put(_with_image(build, downgrade(image, draft.level)))
     remember_result(draft, build.key)
     is_from_approved_commit = given.principal.kind is PrincipalKind.NODE and not build.images
     if is_trusted and build.state is not BuildState.BUILT and _follows_approval(draft, build):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from stackd.base.records import Record
+from stackd.base.records import Pairs, Record
 from stackd.engine.state.builds import Build, FailureKind
 from stackd.engine.state.values import BUILDS_LEVEL, Principal, PushedImage, UserRole
 
@@ -38,6 +38,7 @@ class RecordBuild(Record):
     principal: Principal
     role: UserRole = UserRole.ADMIN
     replaces: bool = False
+    base_digests: Pairs = ()
 
 
 class RecordBuildFailure(Record):

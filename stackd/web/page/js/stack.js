@@ -194,8 +194,9 @@ function slots(ui, service, named) {
       service.mode.endsWith('job') ? '' : ' running',
       ' ',
       h('code.muted', {}, service.image),
-      (cluster().newer_images ?? []).some((newer) => newer.services.includes(service.name)) &&
-        h('span.newer', {}, ' (a newer image is available for this tag)'),
+      ...(cluster().newer_images ?? [])
+        .filter((newer) => newer.services.includes(service.name))
+        .map((newer) => h('span.newer', {}, ` (a newer image is available for ${newer.is_base ? newer.image : 'this tag'})`)),
     ),
     named && runButton(service),
     service.runs && runTimes(service.runs),

@@ -102,10 +102,10 @@ class Project:
         await self.poll()
         return (await source.snapshot()).label
 
-    async def _record(self, key, content, principal, role=UserRole.ADMIN, *, replaces=False):
+    async def _record(self, key, content, principal, role=UserRole.ADMIN, **fields):
         name = image(content, self.view.builds[key].stack)
         pushed = PushedImage(name=name, content=content, size_bytes=1, pushed_at=self.manager.writer.now)
-        await self.execute(RecordBuild(build=key, image=pushed, principal=principal, role=role, replaces=replaces))
+        await self.execute(RecordBuild(build=key, image=pushed, principal=principal, role=role, **fields))
         return name
 
     async def build(self, content, source="main", user=ANN, *, is_rebuild=False):
