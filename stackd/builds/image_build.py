@@ -24,9 +24,6 @@ from stackd.spec.build_recipe import SecretValues
 from stackd.spec.dockerfile import base_images, replace_images
 from stackd.spec.document import BuildDocument
 
-PULL_HINT = "the base images are pulled again; if no registry has one, update it in this Docker, and change the Dockerfile"
-"""Some versions of the containerd image store don't record that an image was built locally."""
-
 _BUILDKIT_NETWORKS = ("", "default", "none", "host")
 
 _STEP_DIGEST = re.compile(r"#\d+ sha256:[0-9a-f]{64}")
@@ -126,16 +123,28 @@ class ImageBuild:
                     self._pull(image, plan.platform)
             return []
         present = {image: details for image in self.base_images if (details := self._inspect(image))}
-        local = [image for image, details in present.items() if not is_pulled(image, details)]
-        buildkit_pulls = not (private or local or plan.bases)  # --pull fails for these
+        renewed = [self._renew(image, details) for image, details in present.items()]
+        if all(renewed) and not (private or plan.bases):  # --pull fails for any of these
+            return ["--pull"]
         for image in self.base_images:
-            if image in local:
-                self._commands.say(f"{image} was built or loaded here, so it isn't pulled")
-            elif not buildkit_pulls:
+            if image not in present:
                 self._pull(image, plan.platform)
-            elif image in present:  # --pull leaves Docker's tag behind, and the next build would return to it
-                self._pull(image, f"{present[image]['Os']}/{present[image]['Architecture']}")
-        return ["--pull"] if buildkit_pulls else []
+        return []
+
+    def _renew(self, image: str, details: Mapping[str, Any]) -> bool:
+        """Pull an image that Docker has, or return False. `--pull` leaves its tag behind, to which the next build returns."""
+        if not is_pulled(image, details):
+            self._commands.say(f"{image} was built or loaded here, so it isn't pulled")
+            return False
+        try:
+            self._pull(image, f"{details['Os']}/{details['Architecture']}")
+        except StackdError:
+            hides_origin = details.get("Descriptor") and "Identity" not in details  # the containerd store of Docker 28
+            if not hides_origin:
+                raise
+            self._commands.say(f"warning: {image} cannot be pulled, and may have been built here, so Docker's copy is used")
+            return False
+        return True
 
     def _inspect(self, image: str) -> dict[str, Any]:
         """Return Docker's details of an image, or none if it doesn't have it."""
@@ -149,7 +158,7 @@ class ImageBuild:
         options = [f"--platform={platform}"] if platform else []
         if self._commands.run(self._environment, "pull", *options, "--", image):
             message = f"cannot build {self._plan.subject}: docker pull failed for its base image {image}"
-            raise StackdError("cli.docker.failed", message, hint=PULL_HINT if self._plan.is_rebuild else None)
+            raise StackdError("cli.docker.failed", message)
 
     def _build(self, scratch: Path, own_options: list[str]) -> str:
         plan = self._plan

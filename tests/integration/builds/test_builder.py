@@ -161,6 +161,36 @@ def test_a_hotfix_is_built_and_a_rebuild_uses_a_base_image_that_only_the_builder
     assert site.started_builds() == builds + 1
 
 
+@pytest.mark.parametrize("site", [1], indirect=True)
+def test_each_way_to_build_starts_from_the_other_services_image_and_not_from_a_leftover_tag(site):
+    site.cluster.form(1)
+    site.engine.docker("tag", "base:1", "shop-common")
+    compose = "name: shop" + COMPOSE.replace("build: .", "build: web") + "  common: {build: {}, profiles: [build]}\n"
+    web = "FROM shop-common\nCOPY . /web\nRUN --mount=type=cache,target=/cache rmdir /web/logs\n"
+    site.commit("one", files={"compose.yaml": compose, "web/Dockerfile": web, "web/.dockerignore": "logs/*", "web/logs/1": "x"})
+    assert "drain" not in site.add_source()
+    site.run("sync", "--wait")
+    site.run("sync", "--rebuild", "--wait")
+    assert site.running_code() == {"node1": "one"}
+
+    def run_with_docker(*words):
+        environment = os.environ | site.builder.environment | {"DOCKER_HOST": site.engine.url}
+        command = [*site.manager.program, *words, "--host", site.manager.host]
+        subprocess.run(command, cwd=site.repository.path, env=environment, check=True)
+
+    site.run("source", "update", "shop", "--no-builder")
+    site.commit("two")
+    run_with_docker("sync", "shop", "--build", "--wait")
+    assert site.running_code() == {"node1": "two"}
+
+    (site.repository.path / "code").write_text("three")
+    (site.repository.path / "compose.yaml").write_text(
+        compose.replace("name: shop", "name: own").replace("{}", "., image: shop-common")
+    )
+    run_with_docker("apply", "-f", "compose.yaml", "--build")
+    assert site.run("exec", "own_web", "cat", "/code") == "three"
+
+
 def test_a_build_outlives_its_leader_restarts_with_its_node_and_yields_to_a_newer_commit(site):
     site.cluster.form(1)
     site.commit("one", "RUN sleep 90001; true")

@@ -2,6 +2,7 @@
 
 import pytest
 
+from stackd.base.errors import StackdError
 from stackd.builds.image_build import BuildPlan, ImageBuild
 from stackd.spec.document import BuildDocument
 
@@ -13,9 +14,10 @@ case $1 in
 image) case $4 in
   own:1) echo '[{{"RepoDigests": []}}]' ;;
   pulled:1) echo '[{{"RepoDigests": ["pulled@{OLD}"], "Os": "linux", "Architecture": "amd64"}}]' ;;
+  unsure:1) echo '[{{"RepoDigests": ["unsure@{OLD}"], "Descriptor": {{"size": 1}}, "Os": "linux", "Architecture": "amd64"}}]' ;;
   *) exit 1 ;;
   esac ;;
-pull) echo "$@" ;;
+pull) echo "$@"; [ -z "$OFFLINE" ] ;;
 build) echo sha256:1 >"${{2#--iidfile=}}"; /bin/cat "${{3#--file=}}"*; shift 3; echo "buildkit=$DOCKER_BUILDKIT $*" ;;
 esac
 """
@@ -55,6 +57,14 @@ def test_a_rebuild_renews_dockers_tag_so_that_the_next_build_keeps_the_patch(bui
     lines = build("FROM pulled:1\nCOPY --from=absent:1 / /\n", is_rebuild=True)
     assert [line for line in lines if line.startswith("pull ")] == ["pull --platform=linux/amd64 -- pulled:1"]
     assert "--pull --no-cache" in lines[-1]
+
+
+def test_a_failed_pull_fails_a_rebuild_unless_the_image_may_have_been_built_here(build):
+    with pytest.raises(StackdError, match="its base image pulled:1"):
+        build("FROM pulled:1\n", {"OFFLINE": "1"}, is_rebuild=True)
+    lines = build("FROM unsure:1\n", {"OFFLINE": "1"}, is_rebuild=True)
+    assert any(line.startswith("warning: unsure:1") for line in lines)
+    assert "--pull" not in lines[-1]
 
 
 def test_the_engine_pulls_a_missing_image_from_a_registry_with_its_own_ca(build):
