@@ -73,8 +73,16 @@ def _capable_builder(view: View, name: str, build: Build) -> NodeId:
     """Find a builder. Raises StackdError, also if it is too old for the build and would silently leave something out."""
     node = find_builder(view, name)
     status = view.node_statuses.get(node)
-    if build.recipe.secrets and (status is None or LEVEL_10_SPECS not in status.description.features):
-        raise Unavailable("cluster.upgrading", f"{node_name(view, node)} needs an upgrade of stackd for build.secrets")
+    recipe = build.recipe
+    features = {
+        "build.secrets": recipe.secrets,
+        "build.pull": recipe.pull,
+        "build.no_cache": recipe.no_cache,
+        "another service's image": recipe.bases,
+    }
+    needed = [feature for feature, value in features.items() if value]
+    if needed and (status is None or LEVEL_10_SPECS not in status.description.features):
+        raise Unavailable("cluster.upgrading", f"{node_name(view, node)} needs an upgrade of stackd for {needed[0]}")
     return node
 
 
