@@ -36,6 +36,7 @@ case $1 in
   buildx) test -e "$0.buildx" ;;
   build) cd "$context" && sh "${3#--file=}" && echo sha256:1 >"${2#--iidfile=}" ;;
   save) cat "$0.tar" ;;
+  image) exit 1 ;;
 esac
 """
 ARCHIVE = docker_archive(tar_of({"large": b"x" * 3 * PIECE_BYTES}))
