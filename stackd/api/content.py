@@ -6,6 +6,8 @@ any manager; users upload to the leader.
 
 from __future__ import annotations
 
+import msgspec
+
 from stackd.api.rpc.method import Message, Streaming, Unary, methods_in
 from stackd.api.rpc.scope import PUBLIC
 from stackd.engine.state.values import Role, UserRole
@@ -70,8 +72,29 @@ class ContentsHeld(Message, frozen=True, kw_only=True):
     arrived_bytes: int = 0
 
 
+class FreeContentsRequest(Message, frozen=True, kw_only=True):
+    """Request for a manager to delete the layers, and these whole `archives`, that no image has once it has applied the log up
+    to `index`. `incoming` has the sizes of content that it is about to get, by digest.
+    """
+
+    index: int
+    archives: tuple[str, ...] = ()
+    incoming: dict[str, int] = msgspec.field(default_factory=dict)
+
+
+class ContentRoom(Message, frozen=True, kw_only=True):
+    """The disk of a manager's content after a deletion. `missing_bytes` is what it lacks of the incoming content."""
+
+    disk_bytes: int
+    used_bytes: int
+    free_bytes: int
+    missing_bytes: int = 0
+    has_freed: bool = False
+
+
 FETCH_CONTENT = Streaming("Content.Fetch", FetchContentRequest, ContentPiece, nodes=Role.WORKER, local=True)
 SEND_CONTENT = Unary("Content.Send", SendContentRequest, ContentArrived, needs=UserRole.DEPLOYER, scope=PUBLIC)
 HOLD_CONTENTS = Unary("Content.Hold", HoldContentsRequest, ContentsHeld, nodes=Role.MANAGER, local=True)
+FREE_CONTENTS = Unary("Content.Free", FreeContentsRequest, ContentRoom, nodes=Role.MANAGER, local=True)
 
 CONTENT_METHODS = methods_in(globals())

@@ -28,6 +28,7 @@ if TYPE_CHECKING:  # commands import this module on Windows too, which lacks the
 
 LAYER_PREFIX = b"stackd image layer\n"
 _LAYOUT_PREFIX = b"stackd image layout\n"
+IMAGE_PREFIXES = (LAYER_PREFIX, _LAYOUT_PREFIX)
 
 MIN_LAYER_BYTES = 32 * 1024
 """Size from which a file is stored by itself. A smaller one isn't worth a request and a sync."""

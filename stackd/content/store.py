@@ -4,6 +4,7 @@
       SHA256         complete content; immutable
       SHA256.part    a partial download
       new-*.part     content that is being created locally
+      old-*.part     content that is being deleted
 
 Content is verified and synced, then renamed into place. A file's mtime records its last use. All methods block, and several
 threads may share one store.
@@ -16,18 +17,26 @@ import fcntl
 import hashlib
 import os
 import re
+import secrets
+import shutil
 import tempfile
 import time
-from collections.abc import Callable, Container, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, NamedTuple
 
 from stackd.base.errors import NotFound, Refused, Retry, StackdError
 from stackd.base.formatting import format_binary_size
+from stackd.content.claims import ContentClaims
 
 RESERVED_DISK_DIVISOR = 20
 """A download must leave 1/20 of the disk free, because the Raft log is on the same disk."""
+
+MIN_BUILD_RESERVE_BYTES = 256 << 20
+MAX_BUILD_RESERVE_BYTES = 2 << 30
+
+NO_ROOM = "content.room"
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _PART = ".part"
@@ -40,11 +49,32 @@ class StoredContent(NamedTuple):
     size_bytes: int
 
 
+class DiskBytes(NamedTuple):
+    """The space of a disk. What is reserved for root is neither `used` nor `free`."""
+
+    total: int
+    used: int
+    free: int
+
+
+def build_reserve_bytes(disk_bytes: int) -> int:
+    """Return the free space at which a build is stopped on a disk of this size."""
+    return min(max(disk_bytes // RESERVED_DISK_DIVISOR, MIN_BUILD_RESERVE_BYTES), MAX_BUILD_RESERVE_BYTES)
+
+
+def check_digest(digest: str) -> None:
+    """Raise StackdError("content.name") unless this is a SHA-256 digest."""
+    if not _DIGEST.fullmatch(digest):
+        raise StackdError("content.name", f"{digest[:80]!a} is not a SHA-256 digest")
+
+
 class ContentStore:
     """A content-addressed store in `directory`, which is created on first write."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
+        self.claims = ContentClaims()
+        """Only the event loop may use these."""
 
     def has(self, digest: str) -> bool:
         """Return True if the file with this digest is completely stored, and update its time of last use."""
@@ -138,6 +168,40 @@ class ContentStore:
         """Delete the file with this digest from the content store, if it exists."""
         self._complete_path(digest).unlink(missing_ok=True)
 
+    def missing_bytes(self, sizes: Mapping[str, int]) -> int:
+        """Return how much is left to store of the content with these digests and sizes."""
+        return sum(size - self.received_bytes(digest) for digest, size in sizes.items() if not self.has(digest))
+
+    def measure_disk(self) -> DiskBytes:
+        self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        return DiskBytes(*shutil.disk_usage(self._directory))
+
+    def find_starting_with(self, prefixes: tuple[bytes, ...]) -> set[str]:
+        """Return the digests of the files and partial downloads that begin with one of `prefixes`."""
+        length = max(map(len, prefixes))
+        found = set()
+        for path in self._files():
+            if _DIGEST.fullmatch(path.stem):
+                with suppress(FileNotFoundError), open(path, "rb", buffering=0) as file:
+                    if file.read(length).startswith(prefixes):
+                        found.add(path.stem)
+        return found
+
+    def discard(self, digests: Iterable[str]) -> list[Path]:
+        """Take content out of the store, which is fast, and return the files for the caller to delete, which may be slow."""
+        discarded = []
+        for digest in digests:
+            for path in (self._complete_path(digest), self._partial_path(digest)):
+                target = self._directory / f"old-{secrets.token_hex(8)}{_PART}"
+                try:
+                    path.rename(target)
+                except FileNotFoundError:
+                    continue
+                except OSError:  # a full disk may have no room for the new name
+                    path.unlink(missing_ok=True)
+                discarded.append(target)
+        return discarded
+
     def sweep(self, needed: Container[str], unused_seconds: float) -> list[str]:
         """Garbage-collect stored files and partial downloads that are not in `needed` and have been unused for
         `unused_seconds`. Return the names of the deleted files.
@@ -145,17 +209,17 @@ class ContentStore:
         cutoff = time.time() - unused_seconds
         removed: list[str] = []
         for path in self._files():
-            if path.name not in needed and path.stat().st_mtime < cutoff:
-                path.unlink(missing_ok=True)
-                removed.append(path.name)
+            with suppress(FileNotFoundError):
+                if path.name not in needed and path.stat().st_mtime < cutoff:
+                    path.unlink()
+                    removed.append(path.name)
         return removed
 
     def _files(self) -> Iterator[Path]:
         return self._directory.iterdir() if self._directory.is_dir() else iter(())
 
     def _complete_path(self, digest: str) -> Path:
-        if not _DIGEST.fullmatch(digest):
-            raise StackdError("content.name", f"{digest[:80]!a} is not a SHA-256 digest")
+        check_digest(digest)
         return self._directory / digest
 
     def _partial_path(self, digest: str) -> Path:
@@ -171,8 +235,8 @@ class ContentStore:
             os.close(directory_fd)
 
     def _check_free_space(self, size_bytes: int) -> None:
-        disk = os.statvfs(self._directory)
-        if (disk.f_bavail - disk.f_blocks // RESERVED_DISK_DIVISOR) * disk.f_frsize < size_bytes:
+        disk = self.measure_disk()
+        if disk.free - disk.total // RESERVED_DISK_DIVISOR < size_bytes:
             raise _disk_full_error(self._directory, size_bytes)
 
 
@@ -189,7 +253,7 @@ def _translate_disk_full(directory: Path) -> Iterator[None]:
 
 def _disk_full_error(directory: Path, size_bytes: int = 0) -> Refused:
     message = f"not enough disk space for {format_binary_size(size_bytes) or 'more data'} in {directory}"
-    return Refused("content.room", message, hint="free some space on that disk", retry=Retry.LATER)
+    return Refused(NO_ROOM, message, hint="free some space on that disk", retry=Retry.LATER)
 
 
 def _digest_of(path: Path) -> str:

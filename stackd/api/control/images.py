@@ -4,21 +4,31 @@ transferred by `api.content`.
 
 from __future__ import annotations
 
+from typing import Literal
+
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import CHECKED_ON_ADMISSION, FILTERED
 from stackd.api.views import View
 from stackd.engine.state.values import UserRole
 
+ImageUse = Literal["running", "waiting", "rollback", "history", "unused"]
+"""The strongest reason to keep an image: a service has it, it waits to be deployed, the next rollbacks need it, or an older
+release has it.
+"""
+
 
 class PushedImageView(View, frozen=True, kw_only=True):
     """An image pushed to the cluster and available to every node. `size_bytes` is the size of its archive. `is_lost` means that
-    the cluster was restored since, and no longer has the archive.
+    the cluster was restored since, and no longer has the archive. Only a built image has a `commit`. `use` is an
+    `ImageUse`, or empty from an older manager.
     """
 
     name: str
     size_bytes: int
     pushed_at: str | None
     is_lost: bool = False
+    commit: str = ""
+    use: str = ""
 
 
 class PushedImages(Message, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ from stackd.base.errors import StackdError
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortMode
 from stackd.daemon.doctor.finding import Finding, Level
 from stackd.daemon.doctor.network_checks import check_firewall, check_ipv6
+from stackd.engine.state.disks import FILLING_PERCENT
 from stackd.gitops.git import check_version
 from stackd.ingress.haproxy_process import OLDEST_VERSION
 
@@ -288,7 +289,7 @@ def _disk(facts: HostFacts) -> Finding:
     level = max(levels, key=list(Level).index)
     if level is Level.OK:
         return Finding(name="disk", level=level, message=text)
-    remedy = "docker system prune" if facts.uses_docker else "free some space, or choose another directory with --data-dir"
+    remedy = f"free some space or enlarge the disk; from {FILLING_PERCENT}% full, `stackd status` names what takes the most"
     return Finding(name="disk", level=level, message=f"only {text}", remedy=remedy, matters=True)
 
 

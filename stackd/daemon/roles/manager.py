@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import random
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -17,9 +17,10 @@ from typing import Any
 
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
 from stackd.api.cluster import CHECK_MEMBERSHIP, CLUSTER_METHODS
-from stackd.api.content import CONTENT_METHODS, HOLD_CONTENTS, ContentsHeld, HoldContentsRequest
+from stackd.api.content import CONTENT_METHODS, FREE_CONTENTS, HOLD_CONTENTS
 from stackd.api.control.service import METHODS
 from stackd.api.dashboard_relay import RELAY_DASHBOARD
+from stackd.api.rpc.method import A, Q, Unary
 from stackd.api.rpc.metrics import CallObserver
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.rpc.stream import Stream, memory_pair
@@ -63,8 +64,9 @@ from stackd.manager.core.faults import Work
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.dispatcher.dispatcher import reject_agent
 from stackd.manager.dispatcher.local_images import LocalCopies, find_local_copies
-from stackd.manager.images.content_replicator import ContentReplicator, Hold
+from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.images.push import ImagePushHandlers
+from stackd.manager.images.space import space_controller
 from stackd.manager.manager import Manager, ManagerDeps
 from stackd.manager.networks.attached_containers import AttachedContainerHandlers
 from stackd.net.probes import liveness
@@ -132,6 +134,7 @@ class ManagerRole:
             | handlers_of(
                 manager.cluster,
                 contents,
+                contents.space,
                 ImagePushHandlers(contents, manager.writer),
                 AttachedContainerHandlers(manager.writer),
                 DashboardBackend(dashboard),
@@ -305,7 +308,12 @@ async def run_manager(
         builds = BuildRunner(
             source_controller.last_snapshot, lambda source, commit: previews.read(source, "", commit), keys.cluster
         )
-        controllers = (source_controller.controller, tags.controller, builds.controller)
+        controllers = (
+            source_controller.controller,
+            tags.controller,
+            builds.controller,
+            space_controller(lambda: contents.space),
+        )
         manager: Manager = Manager(
             deps,
             clock,
@@ -319,7 +327,12 @@ async def run_manager(
             dashboard=lambda: dashboard_url(controls.options, home.identity.advertise, dashboard_origins(manager.writer.view)),
         )
         contents: ContentReplicator = ContentReplicator(
-            carrier, manager.writer, member, manager.managers, _make_hold_client(network)
+            carrier,
+            manager.writer,
+            member,
+            manager.managers,
+            _make_peer_client(network, HOLD_CONTENTS),
+            _make_peer_client(network, FREE_CONTENTS),
         )
         source_controller.attach(manager.writer, contents, tags)
         builds.attach(manager.writer, contents, manager.role.session)
@@ -342,16 +355,14 @@ async def run_manager(
         await member.close()
 
 
-def _make_hold_client(network: ManagerNetwork | None) -> Hold:
-    """Return a function that asks another manager to keep a replica of large files stored outside Raft, such as image
-    archives.
-    """
+def _make_peer_client(network: ManagerNetwork | None, method: Unary[Q, A]) -> Callable[[str, Q], Awaitable[A]]:
+    """Return a function that calls `method` on the manager at an address."""
 
-    async def hold(address: str, request: HoldContentsRequest) -> ContentsHeld:
+    async def call(address: str, request: Q) -> A:
         assert network is not None
-        return await call_manager(network.reach.address_for(address), network.credentials.material(), HOLD_CONTENTS, request)
+        return await call_manager(network.reach.address_for(address), network.credentials.material(), method, request)
 
-    return hold
+    return call
 
 
 async def _run_background_tasks(

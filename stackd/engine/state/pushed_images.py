@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Set
+
+from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.spec.build_recipe import is_built_name
@@ -15,13 +18,44 @@ NEWEST_KEPT = 32
 """Number of latest pushes that never make way for another, because their deployment may be yet to come."""
 
 
+def pushed_images(view: View) -> tuple[PushedImage, ...]:
+    """Return the cluster's pushed and built images, oldest first."""
+    return view.cluster.images if view.cluster is not None else ()
+
+
+def images_of_specs(view: View, specs: Iterable[str]) -> set[str]:
+    """Return the names of the images that the task specs with these digests run or mount."""
+    names = set()
+    for row in filter(None, map(view.specs.get, specs)):
+        container = row.spec.container
+        names.add(container.image)
+        names.update(mount.source for mount in container.mounts if mount.type is MountType.IMAGE)
+    return set(map(tagged_name, names))
+
+
+def images_of_manifests(view: View, manifests: Iterable[str]) -> set[str]:
+    rows = filter(None, map(view.manifests.get, manifests))
+    return images_of_specs(view, {service.spec for row in rows for service in row.stack.services})
+
+
+def running_images(view: View) -> set[str]:
+    """Return the images of the services, and of the tasks that haven't ended."""
+    specs = {service.spec for service in view.services.values()}
+    for task in view.tasks.values():
+        if task.spec not in specs and not is_terminal(view.status_of(task.id).state):
+            specs.add(task.spec)
+    return images_of_specs(view, specs)
+
+
+def is_among(image: PushedImage, names: Set[str]) -> bool:
+    """Return True if `names` has an image's name or one of its IDs."""
+    return not names.isdisjoint((image.name, tagged_name(image.name), *(f"sha256:{id}" for id in image.ids)))
+
+
 def unneeded_images(view: View) -> list[PushedImage]:
     """Return the pushed images that no task, service or possible rollback runs or mounts, oldest first."""
-    containers = [row.spec.container for row in view.specs.values()]
-    mounted = (mount.source for one in containers for mount in one.mounts if mount.type is MountType.IMAGE)
-    needed = set(map(tagged_name, (*mounted, *(one.image for one in containers))))
-    images = view.cluster.images if view.cluster is not None else ()
-    return [one for one in images if needed.isdisjoint((tagged_name(one.name), *(f"sha256:{id}" for id in one.ids)))]
+    needed = images_of_specs(view, view.specs)
+    return [image for image in pushed_images(view) if not is_among(image, needed)]
 
 
 def evictable_images(view: View) -> list[PushedImage]:

@@ -26,6 +26,8 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import RestoreStacks
+from stackd.engine.admit.policy.validation import check_built_images
+from stackd.engine.admit.refusal import refusals_as_errors
 from stackd.engine.forecast import forecast
 from stackd.engine.outcome.legacy_revisions import inherited_failure
 from stackd.engine.outcome.revisions import (
@@ -122,6 +124,8 @@ class RevisionHandlers:
     ) -> tuple[tuple[RevisionChangeView, ...], tuple[str, ...]]:
         """Run a rollback on a copy of the state, and return its changes and warnings. Raises its refusals."""
         view = self._view
+        with refusals_as_errors():
+            check_built_images(view, command)  # admission checks only a user's command, which this isn't yet
         trial = forecast(self._writer.store.fork(), (command,), view.now, ahead=False)
         accepted(trial.replies[0])
         changes = _rollback_changes(view, trial.view, (*command.stack_names, *command.prune))

@@ -57,6 +57,7 @@ async def record_image(
     )
     command = RecordBuild(build=key, image=image, principal=principal, role=role, replaces=replaces, base_digests=base_digests)
     accepted(await writer.submit(command))
+    contents.store.claims.release(principal, (content, *upload.layers))
     recorded = writer.view.builds.get(key)
     return recorded.images[-1].name if recorded is not None and recorded.images else name
 

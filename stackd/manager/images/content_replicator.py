@@ -11,9 +11,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Iterator
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable
 from contextlib import closing
-from itertools import chain
+from functools import partial
 from typing import BinaryIO
 
 from stackd.api.content import (
@@ -34,15 +34,15 @@ from stackd.base.errors import NotFound, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.content.fetcher import ContentFetcher
 from stackd.content.layout import open_joined, stored_layout
+from stackd.content.store import NO_ROOM, check_digest
 from stackd.content.uploads import check_upload
-from stackd.engine.state.model import Cluster, Row, SpecRow
+from stackd.engine.state.pushed_images import pushed_images
 from stackd.engine.state.store import Changes
-from stackd.engine.state.values import PushedImage
-from stackd.engine.state.view import View
 from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.writer import Writer
+from stackd.manager.images.references import contents_of, needed_contents
+from stackd.manager.images.space import Free, ImageSpace
 from stackd.raft import consensus
-from stackd.spec.mounts import contents_of as mounted_contents
 from stackd.util.retry import Backoff, wait_event
 
 log = logging.getLogger(__name__)
@@ -69,23 +69,11 @@ STALL_TIMEOUT_SECONDS = 60.0
 archive.
 """
 
+_LEADER = "leader"
+"""The owner of the claims on content that this manager holds for a record which is yet to come."""
+
 Hold = Callable[[str, HoldContentsRequest], Awaitable[ContentsHeld]]
 """Asks the manager at an address to download and store blobs, and returns which of them it still lacks."""
-
-
-def contents_of(row: Row) -> Iterator[str]:
-    """Yield the digests of the blobs (mounted files and image archives) that a stored record references."""
-    match row:
-        case SpecRow():
-            yield from mounted_contents(row.spec)
-        case Cluster():
-            yield from {image.layout or image.content for image in row.images}
-
-
-def needed_contents(view: View) -> set[str]:
-    """Return the digests of all blobs that the cluster state references. Layouts reference further ones."""
-    rows: Iterable[Row] = chain(view.specs.values(), () if view.cluster is None else (view.cluster,))
-    return {digest for row in rows for digest in contents_of(row)}
 
 
 class ContentReplicator:
@@ -94,10 +82,17 @@ class ContentReplicator:
     """
 
     def __init__(
-        self, carrier: ContentFetcher, writer: Writer, consensus: consensus.Cluster, managers: ManagerPeers, hold: Hold
+        self,
+        carrier: ContentFetcher,
+        writer: Writer,
+        consensus: consensus.Cluster,
+        managers: ManagerPeers,
+        hold: Hold,
+        free: Free,
     ) -> None:
         self._carrier = carrier
         self.store = carrier.store
+        self.space = ImageSpace(self.store, writer, managers, free)
         self._writer = writer
         self._consensus = consensus
         self._managers = managers
@@ -114,7 +109,7 @@ class ContentReplicator:
 
     @handles(FETCH_CONTENT)
     async def fetch(self, request: FetchContentRequest, caller: Caller) -> AsyncGenerator[ContentPiece]:
-        layout = next((image.layout for image in self._pushed_images() if image.content == request.digest), "")
+        layout = next((image.layout for image in pushed_images(self._writer.view) if image.content == request.digest), "")
         with closing(await asyncio.to_thread(self._open, request.digest, layout)) as file:
             size = file.seek(0, os.SEEK_END)
             file.seek(request.offset)
@@ -130,17 +125,25 @@ class ContentReplicator:
             return open_joined(self.store, stored_layout(self.store, layout))
         return open(self.store.path(digest), "rb")
 
-    def _pushed_images(self) -> tuple[PushedImage, ...]:
-        cluster = self._writer.view.cluster
-        return cluster.images if cluster is not None else ()
-
     @handles(SEND_CONTENT)
     async def receive(self, request: SendContentRequest, caller: Caller) -> ContentArrived:
-        arrived = await asyncio.to_thread(self.store.append, request.digest, request.offset, request.data, request.size_bytes)
+        check_digest(request.digest)
+        if request.data:
+            self.store.claims.renew(caller.principal, [request.digest])
+        else:  # an upload begins by asking what is here, and counts on the answer
+            self.store.claims.add(caller.principal, [request.digest])
+        append = partial(self.store.append, request.digest, request.offset, request.data, request.size_bytes)
+        try:
+            arrived = await asyncio.to_thread(append)
+        except StackdError as error:
+            if error.code != NO_ROOM or not await self.space.make_room_for({request.digest: request.size_bytes}):
+                raise
+            arrived = await asyncio.to_thread(append)
         return ContentArrived(arrived_bytes=arrived)
 
     @handles(HOLD_CONTENTS)
     async def hold(self, request: HoldContentsRequest, caller: Caller) -> ContentsHeld:
+        self.store.claims.renew(_LEADER, request.digests)
         missing = await self._fetch_within(request.digests, HOLD_SECONDS)
         return ContentsHeld(missing=tuple(missing), arrived_bytes=sum(map(self.store.received_bytes, missing)))
 
@@ -207,7 +210,7 @@ class ContentReplicator:
 
     async def _read_new_layouts(self) -> set[str]:
         """Bring `_layers` up to date with the pushed images, and return the layers of the layouts that were not read before."""
-        layouts = {image.layout for image in self._pushed_images() if image.layout}
+        layouts = {image.layout for image in pushed_images(self._writer.view) if image.layout}
         found: set[str] = set()
         self._has_unreadable_layout = False
         for digest in layouts - self._layers.keys():
@@ -220,6 +223,7 @@ class ContentReplicator:
                 log.warning("failed to read the layout of an image: digest=%s reason=%s", digest[:12], error)
             else:
                 found.update(self._layers[digest])
+                self.store.claims.release(_LEADER, self._layers[digest])
         self._layers = {digest: layers for digest, layers in self._layers.items() if digest in layouts}
         return found
 
@@ -256,6 +260,8 @@ class ContentReplicator:
             try:
                 response = await self._hold(str(address), request)
             except StackdError as error:
+                if error.code == NO_ROOM and await self._make_room_on(node, digests):
+                    continue
                 log.info("failed to replicate content: node=%s reason=%s", node, error.message)
                 return False
             if not response.missing:
@@ -267,8 +273,13 @@ class ContentReplicator:
                 return False
         return False
 
+    async def _make_room_on(self, node: NodeId, digests: Iterable[str]) -> bool:
+        sizes = await asyncio.to_thread(lambda: {digest: self.store.path(digest).stat().st_size for digest in digests})
+        return await self.space.make_room_for(sizes, node)
+
     def _notice(self, changes: Changes) -> None:
         if found := {digest for row in changes.puts for digest in contents_of(row)}:
+            self.store.claims.release(_LEADER, found)
             self._missing |= found
             self._changed.set()
 

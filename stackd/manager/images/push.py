@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, BinaryIO, NamedTuple
 from stackd.api.control import images as api
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
-from stackd.api.views import rfc3339
 from stackd.base.errors import StackdError
 from stackd.content.layout import open_joined, read_layout
 from stackd.content.store import ContentStore, StoredContent
 from stackd.engine.admit.inputs import SetImages
-from stackd.engine.state.data_history import is_image_lost
-from stackd.engine.state.values import LAYOUTS_LEVEL, PushedImage
+from stackd.engine.state.pushed_images import pushed_images
+from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name
 from stackd.manager.core.reply import accepted
+from stackd.manager.images.listing import list_images
 
 if TYPE_CHECKING:
     from stackd.manager.core.writer import Writer
@@ -43,8 +43,7 @@ class ImagePushHandlers:
 
     @handles(api.PUSHED_IMAGES)
     async def pushed(self, request: Empty, caller: Caller) -> api.PushedImages:
-        cluster = self._view.cluster
-        return _images_view(self._writer.view, cluster.images if cluster is not None else ())
+        return list_images(self._view, pushed_images(self._view))
 
     @handles(api.PUSH_IMAGES)
     async def push(self, request: api.PushImagesRequest, caller: Caller) -> api.PushedImages:
@@ -69,13 +68,17 @@ class ImagePushHandlers:
             for name, ids in upload.names.ids.items()
         )
         command = SetImages(images=images, principal=caller.principal, role=caller.role, archive_names=upload.names.own_names)
-        accepted(await self._writer.submit(command))
-        return _images_view(self._writer.view, images)
+        reply = await self._writer.submit(command)
+        self._contents.store.claims.release(caller.principal, (request.content, *upload.layers))
+        accepted(reply)
+        return list_images(self._view, images)
 
     @handles(api.UNPUSH_IMAGE)
     async def unpush(self, request: api.UnpushImageRequest, caller: Caller) -> Empty:
-        removed = (normalize_image_name(request.name),)
-        accepted(await self._writer.submit(SetImages(removed=removed, principal=caller.principal, role=caller.role)))
+        name = normalize_image_name(request.name)
+        images = [image for image in pushed_images(self._view) if image.name == name]
+        accepted(await self._writer.submit(SetImages(removed=(name,), principal=caller.principal, role=caller.role)))
+        await self._contents.space.free_everywhere(images)
         return Empty()
 
 
@@ -121,16 +124,3 @@ def _names_in(file: BinaryIO, scratch: Path, name: str) -> ArchiveNames:
             "image.archive.bad", "the archive contains no image", hint="create an archive with `docker save NAME -o FILE`"
         )
     return ArchiveNames(found, own_names)
-
-
-def _images_view(view: View, images: tuple[PushedImage, ...]) -> api.PushedImages:
-    by_name: Callable[[PushedImage], str] = lambda image: image.name  # noqa: E731
-    return api.PushedImages(
-        items=tuple(
-            api.PushedImageView(
-                name=one.name, size_bytes=one.size_bytes, pushed_at=rfc3339(one.pushed_at), is_lost=is_image_lost(view, one)
-            )
-            for one in sorted(images, key=by_name)
-        ),
-        takes_layouts=view.cluster is not None and view.cluster.feature_level >= LAYOUTS_LEVEL,
-    )

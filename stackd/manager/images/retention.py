@@ -14,7 +14,7 @@ from stackd.base.ids import ManifestDigest, SpecDigest
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import SetImages
 from stackd.engine.outcome.revisions import last_good_revision
-from stackd.engine.state.built_images import expired_built_images
+from stackd.engine.state.built_images import expired_built_images, waiting_images
 from stackd.engine.state.model import Cluster, Revision, Service
 from stackd.engine.state.pushed_images import unneeded_images
 from stackd.engine.state.release_history import needed_releases, release_histories
@@ -105,6 +105,6 @@ class ImageRetention:
         await asyncio.sleep(DEBOUNCE_SECONDS)
         view = self._writer.view
         retained = retained_images(view)
-        self._announce(retained)
+        self._announce(tuple(sorted({*retained, *filter(is_built_name, waiting_images(view))})))
         if expired := (*expired_images(view, self._writer.deadline_time()), *expired_built_images(view, set(retained))):
             await self._writer.execute(SetImages(removed=expired, principal=SYSTEM))

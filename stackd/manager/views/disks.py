@@ -26,7 +26,8 @@ _CONSUMERS = {
     ConsumerKind.LOADED_IMAGES: ("unused images that were loaded from archives", "run `stackd image prune --all` on {node}"),
     ConsumerKind.PUSHED_IMAGES: (
         "pushed images and files",
-        "choose old images in `stackd image ls --pushed`, and remove them with `stackd image rm --pushed NAME`",
+        "find images marked unused or history in `stackd image ls --pushed`, and remove them with "
+        "`stackd image rm --pushed NAME`; if there are none, enlarge the disk",
     ),
     ConsumerKind.LOGS: ("the logs of removed tasks", "run `stackd cluster update --log-max-size {quarter}m` to keep fewer"),
     ConsumerKind.DOCKER: (

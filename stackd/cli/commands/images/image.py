@@ -52,6 +52,12 @@ if TYPE_CHECKING:
 
 _PUSHED = click.option("--pushed", is_flag=True, help="Operate on images pushed to the cluster with `stackd image push`.")
 
+_REMOVAL_WARNINGS = {
+    "running": "is in use: until it is pushed or built again, its tasks start only on nodes that already have it",
+    "waiting": "was waiting to be deployed, and must be pushed or built again",
+    "rollback": "was kept for a rollback, which may now fail",
+}
+
 
 @click.group(cls=Group, epilog=example("stackd image ls", "docker save shop/web:1.4 | stackd image load", "stackd image prune"))
 def image() -> None:
@@ -71,7 +77,11 @@ image.add_command(set_image)
 @host_option
 @pass_invocation
 def ls(invocation: Invocation, pushed: bool) -> None:
-    """List local images and their tasks, or pushed images."""
+    """List local images and their tasks, or pushed images.
+
+    For a pushed image, USE is `running`, `waiting` to be deployed, kept for the next `rollback`s, in an older release's
+    `history`, or `unused`. A built image also shows its commit.
+    """
     if pushed:
         with invocation.daemon() as daemon:
             shared = daemon.call(PUSHED_IMAGES, Empty()).items
@@ -179,17 +189,28 @@ def save(invocation: Invocation, name: str) -> None:
 def rm(invocation: Invocation, images: tuple[str, ...], pushed: bool) -> None:
     """Remove one or more images by name or ID prefix.
 
-    With --pushed, removes them from the managers; nodes that already have an image can still run it.
+    With --pushed, the managers remove them and free their space at once. An image in use is removed with a warning: only nodes
+    that already have it can still run it.
     """
     if pushed:
         with invocation.daemon() as daemon:
-            for name in images:
-                daemon.call(UNPUSH_IMAGE, UnpushImageRequest(name=name))
-                report(name)
+            _remove_pushed(daemon, images)
         return
     with invocation.local_daemon() as daemon:
         for name in images:
             report(daemon.call(REMOVE_IMAGE, RemoveImageRequest(image=name)).name)
+
+
+def _remove_pushed(daemon: Daemon, names: Sequence[str]) -> None:
+    from stackd.images.reference import normalize_image_name
+
+    uses = {image.name: image.use for image in daemon.call(PUSHED_IMAGES, Empty()).items if not image.is_lost}
+    for name in names:
+        daemon.call(UNPUSH_IMAGE, UnpushImageRequest(name=name))
+        report(name)
+        use = uses.get(normalize_image_name(name), "")
+        if use in _REMOVAL_WARNINGS:
+            click.echo(f"warning: {name} {_REMOVAL_WARNINGS[use]}", err=True)
 
 
 def _stored_images(daemon: Daemon) -> Sequence[ImageView]:
@@ -241,8 +262,17 @@ def _print_progress_and_images(invocation: Invocation, progress: Iterator[ImageP
 
 def _pushed_table(images: Sequence[PushedImageView], now: Instant) -> str:
     lost = " (lost in a cluster restore: push it again)"
-    rows = [(one.name, format_binary_size(one.size_bytes), ago(one.pushed_at, now) + lost * one.is_lost) for one in images]
-    return table(("NAME", "SIZE", "PUSHED"), rows)
+    rows = [
+        (
+            image.name,
+            image.commit[:SHORT_ID],
+            image.use,
+            format_binary_size(image.size_bytes),
+            ago(image.pushed_at, now) + lost * image.is_lost,
+        )
+        for image in sorted(images, key=lambda image: image.pushed_at or "", reverse=True)
+    ]
+    return table(("NAME", "COMMIT", "USE", "SIZE", "PUSHED"), rows)
 
 
 def _format_tasks(image: ImageView) -> str:

@@ -7,6 +7,7 @@ import msgspec
 from stackd.engine.admit.inputs import Applied, SetImages, SetLogin
 from stackd.engine.admit.policy.image_limits import limited_push
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.state.built_images import spare_built_images
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.pushed_images import IMAGES_MAX, evictable_images, room_hint
@@ -53,6 +54,9 @@ def set_images(draft: Draft, given: SetImages) -> Applied:
     if given.role is not UserRole.ADMIN and (built := next(filter(is_built_name, given.removed), "")):
         message = f'cannot remove "{built}": only an admin may remove the image of a build'
         raise Refusal("image.name.reserved", message, "leave it: stackd removes it once no release needs it")
+    if given.makes_room:
+        spare = spare_built_images(draft, retained=())
+        given = msgspec.structs.replace(given, removed=tuple(name for name in given.removed if name in spare))
     return store_images(draft, limited_push(draft, given))
 
 
@@ -77,8 +81,9 @@ def store_images(draft: Draft, given: SetImages) -> Applied:
     draft.put(msgspec.structs.replace(present, images=images))
     for one in given.images:
         draft.event("image.pushed", one.name, "image pushed to the cluster", principal=given.principal)
+    reason = "old built image removed to free disk space" if given.makes_room else "image removed from the cluster"
     for name in given.removed:
-        draft.event("image.removed", name, "image removed from the cluster", principal=given.principal)
+        draft.event("image.removed", name, reason, principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 

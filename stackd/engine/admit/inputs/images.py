@@ -25,3 +25,5 @@ class SetImages(Record):
     removed: tuple[str, ...] = ()
     role: UserRole = UserRole.ADMIN
     archive_names: tuple[str, ...] = ()
+    makes_room: bool = False
+    """True if the `removed` images make way on a short disk. One that is needed again by now, or is gone, is left out."""

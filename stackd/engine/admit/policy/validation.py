@@ -52,7 +52,7 @@ def validate(view: View, given: Input) -> None:
     """Raise Refusal if a command has a name, number or text that must not be stored."""
     _check_storable(given)
     if isinstance(given, DeployRevision) and given.principal != SYSTEM:
-        _check_built_images(view, given)
+        check_built_images(view, given)
     match given:
         case DeployRevision() if not given.is_rollback:  # a revert restores what was accepted before
             for stack in given.stacks:
@@ -136,7 +136,7 @@ def _check_stack(view: View, stack: StackManifest) -> None:
         _check_staged(view, name, one.spec, one.settings, present)
 
 
-def _check_built_images(view: View, given: DeployRevision) -> None:
+def check_built_images(view: View, given: DeployRevision) -> None:
     """Raise Refusal if a service would begin to run a built image that the cluster has removed. Nothing builds it again."""
     stored = {image.name for image in view.cluster.images} if view.cluster is not None else set()
     for stack in given.stacks:

@@ -100,7 +100,7 @@ A_WORKER = """
 A_MANAGER = f"""{A_WORKER}
     Cluster: BecomeManager CheckMembership MoveManager NameSource
     Control: UseSignIn
-    Content: Hold
+    Content: Hold Free
 """
 CALLERS = {
     "viewer": (user("vic", UserRole.VIEWER), VIEWER),

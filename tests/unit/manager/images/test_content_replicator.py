@@ -23,7 +23,7 @@ from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
 
 DATA = b"0123456789" * 10
 NAME = hashlib.sha256(DATA).hexdigest()
-CALLER: Any = None
+CALLER: Any = SimpleNamespace(principal="ann")
 
 
 class Managers:
@@ -57,7 +57,7 @@ class Managers:
         writer = SimpleNamespace(view=SimpleNamespace(specs=self.specs, cluster=None), listen=self.listeners.append)
         around: Any = SimpleNamespace(me=me, address_of=lambda node: node)
         consensus: Any = SimpleNamespace(members=members)
-        return ContentReplicator(ContentFetcher(self.stores[me], fetch), writer, consensus, around, hold)  # type: ignore[arg-type]
+        return ContentReplicator(ContentFetcher(self.stores[me], fetch), writer, consensus, around, hold, None)  # type: ignore[arg-type]
 
     def holders(self) -> list[str]:
         return [name for name, store in self.stores.items() if store.has(NAME)]

@@ -9,7 +9,7 @@ from collections.abc import Collection
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -23,8 +23,9 @@ from stackd.content.store import ContentStore
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.images import content_replicator
-from stackd.manager.images.content_replicator import ContentReplicator, needed_contents
+from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.images.push import ImagePushHandlers
+from stackd.manager.images.references import needed_contents
 from tests.support.builders.live_manager import ANN, LiveManager
 from tests.support.builders.manager import unseal
 from tests.support.images.archives import an_archive, docker_archive, image_config, tar_of
@@ -45,7 +46,7 @@ def test_pushed_image_is_recorded_only_after_its_archive_is_replicated(tmp_path:
                 assert not {one.content for one in manager.view.cluster.images} & set(digests)
                 secured.extend(digests)
 
-            contents: Any = SimpleNamespace(store=store, replicate=replicate)
+            contents: Any = SimpleNamespace(store=store, replicate=replicate, space=AsyncMock())
             desk = ImagePushHandlers(contents, manager.writer)
             session = NodeAssignments(manager.view, NodeId("node9"), unseal)
             session.complete()
@@ -102,7 +103,7 @@ def test_layers_reach_a_new_manager_and_an_older_node_and_leave_with_their_last_
             async def replicate(digests: Collection[str]) -> None:
                 replicated.extend(digests)
 
-            leader: Any = SimpleNamespace(store=cluster.store, replicate=replicate)
+            leader: Any = SimpleNamespace(store=cluster.store, replicate=replicate, space=AsyncMock())
             desk = ImagePushHandlers(leader, manager.writer)
             assert (await desk.pushed(Empty(), ANN)).takes_layouts
             for archive in archives:
@@ -110,7 +111,7 @@ def test_layers_reach_a_new_manager_and_an_older_node_and_leave_with_their_last_
             assert len(set(replicated)) == 5, "two layouts and three layers"
 
             unused: Any = None
-            joined = ContentReplicator(cluster.node, manager.writer, unused, unused, unused)
+            joined = ContentReplicator(cluster.node, manager.writer, unused, unused, unused, unused)
             running = asyncio.create_task(joined.run())
             await until_stored(5)
             await desk.unpush(UnpushImageRequest(name="web:1"), ANN)
@@ -119,7 +120,7 @@ def test_layers_reach_a_new_manager_and_an_older_node_and_leave_with_their_last_
 
             with monkeypatch.context() as patch:
                 patch.setattr(content_replicator, "stored_layout", Mock(side_effect=OSError("too many open files")))
-                restarted = ContentReplicator(cluster.node, manager.writer, unused, unused, unused)
+                restarted = ContentReplicator(cluster.node, manager.writer, unused, unused, unused, unused)
                 with pytest.raises(TimeoutError):
                     await asyncio.wait_for(restarted.run(), 0.2)
 

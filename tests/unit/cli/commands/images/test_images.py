@@ -95,7 +95,7 @@ def test_image_push_resumes_a_partial_upload_in_chunks(stackd: CliRunner, tmp_pa
     pushed = PushedImageView(name="shop/web:1.4", size_bytes=len(data), pushed_at="2026-05-01T11:55:00.000Z")
     stackd.control.handlers |= {SEND_CONTENT: take, PUSH_IMAGES: lambda _: PushedImages(items=(pushed,))}
     done = stackd("image", "push", "--file", str(tmp_path / "web.tar"))
-    assert done.out == "NAME           SIZE       PUSHED\nshop/web:1.4   2.441MiB   5 minutes ago\n", done.err
+    assert " ".join(done.out.split()) == "NAME COMMIT USE SIZE PUSHED shop/web:1.4 2.441MiB 5 minutes ago", done.err
     assert arrived == data
     assert stackd.control.requests[-1] == PushImagesRequest(content=hashlib.sha256(data).hexdigest())
     assert stackd("image", "push").code == 64

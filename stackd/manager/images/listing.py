@@ -1,0 +1,57 @@
+"""Describes pushed images: what needs each, and the commit that it was built for. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from stackd.api.control.images import ImageUse, PushedImages, PushedImageView
+from stackd.api.views import rfc3339
+from stackd.engine.state.built_images import waiting_images
+from stackd.engine.state.data_history import is_image_lost
+from stackd.engine.state.pushed_images import images_of_manifests, images_of_specs, is_among, running_images
+from stackd.engine.state.release_history import releases_of
+from stackd.engine.state.values import LAYOUTS_LEVEL, PushedImage
+from stackd.engine.state.view import View
+from stackd.manager.images.retention import retained_images
+from stackd.spec.build_recipe import is_built_name
+
+
+def list_images(view: View, images: Iterable[PushedImage]) -> PushedImages:
+    uses: dict[ImageUse, set[str]] = {
+        "running": running_images(view),
+        "waiting": waiting_images(view),
+        "rollback": set(retained_images(view)),
+        "history": images_of_specs(view, view.specs),
+    }
+    commits = _commits(view)
+    items = (
+        PushedImageView(
+            name=image.name,
+            size_bytes=image.size_bytes,
+            pushed_at=rfc3339(image.pushed_at),
+            is_lost=is_image_lost(view, image),
+            commit=commits.get(image.name, ""),
+            use=_use_of(image, uses),
+        )
+        for image in sorted(images, key=lambda image: image.name)
+    )
+    takes_layouts = view.cluster is not None and view.cluster.feature_level >= LAYOUTS_LEVEL
+    return PushedImages(items=tuple(items), takes_layouts=takes_layouts)
+
+
+def _use_of(image: PushedImage, uses: dict[ImageUse, set[str]]) -> ImageUse:
+    for use, names in uses.items():
+        if is_among(image, names):
+            return use
+    return "unused"
+
+
+def _commits(view: View) -> dict[str, str]:
+    """Return the commit of each built image: that of its build or, once that is forgotten, of its first release."""
+    commits = {image.name: build.hotfix or build.commit for build in view.builds.values() for image in build.images}
+    built_stacks = {build.stack for build in view.builds.values()}
+    for stack in sorted(built_stacks):
+        for release in releases_of(view, stack):
+            for name in filter(is_built_name, images_of_manifests(view, [release.manifest])):
+                commits.setdefault(name, release.label)
+    return commits
