@@ -26,17 +26,17 @@ from stackd.images.store import ImageSource, ImageStore, ProgressCallback
 _ENTRIES_LIMIT = 100_000
 """Maximum number of files in an image archive. A normal archive has only a few per layer."""
 
-_GZIP = b"\x1f\x8b"
+GZIP_MAGIC = b"\x1f\x8b"
 _CHUNK = 1 << 20
 
-_NAME = "io.containerd.image.name"
+NAME_ANNOTATION = "io.containerd.image.name"
 _REFERENCE = "org.opencontainers.image.ref.name"
 """Annotations that name an image. containerd's holds a full name; OCI's holds a full name or only a tag, depending on the
 tool.
 """
 
 
-class _DockerManifestEntry(msgspec.Struct, frozen=True, rename="pascal"):
+class SavedImage(msgspec.Struct, frozen=True, rename="pascal"):
     """An entry in the manifest.json of a `docker save` archive."""
 
     config: str
@@ -80,7 +80,7 @@ def open_archive(file: BinaryIO, scratch: Path) -> Iterator[ImageArchive]:
     with ExitStack() as open_files:
         try:
             space_guard = DiskSpaceGuard(str(scratch))
-            if not (file.seekable() and _peek_magic(file) != _GZIP):
+            if not (file.seekable() and _peek_magic(file) != GZIP_MAGIC):
                 plain = open_files.enter_context(tempfile.TemporaryFile(dir=scratch))
                 _copy_uncompressed(file, plain, space_guard)
                 file = plain
@@ -94,7 +94,7 @@ def open_archive(file: BinaryIO, scratch: Path) -> Iterator[ImageArchive]:
 
 
 def _copy_uncompressed(file: BinaryIO, plain: BinaryIO, space_guard: DiskSpaceGuard) -> None:
-    packed: BinaryIO = gzip.GzipFile(fileobj=file) if _peek_magic(file) == _GZIP else file  # type: ignore[assignment]
+    packed: BinaryIO = gzip.GzipFile(fileobj=file) if _peek_magic(file) == GZIP_MAGIC else file  # type: ignore[assignment]
     while chunk := packed.read(_CHUNK):
         space_guard.reserve(len(chunk))
         plain.write(chunk)
@@ -116,13 +116,11 @@ class ImageArchive:
 
     def images(self, platform: Platform, name: str = "") -> Iterator[ImageSource]:
         """Yield the images in the archive, ready to be added to the image store."""
-        if "index.json" in self._members:
+        if self.has_oci_index:
             for one in self._indexed_images():
                 yield self._read_oci_image(one, platform, normalize_image_name(name or _annotated_name(one)))
         elif "manifest.json" in self._members:
-            for saved in parse_json(
-                self._read("manifest.json"), tuple[_DockerManifestEntry, ...], "the archive's manifest.json"
-            ):
+            for saved in self.saved_images():
                 for value in (name,) if name else saved.repo_tags or (_raise_unnamed(),):
                     yield self._read_docker_image(saved, platform, normalize_image_name(value))
         else:
@@ -130,14 +128,12 @@ class ImageArchive:
 
     def names(self, name: str = "") -> Iterator[tuple[str, tuple[str, ...]]]:
         """Yield each image's name with its image IDs for all platforms. `name` overrides the name in the archive."""
-        if "index.json" in self._members:
+        if self.has_oci_index:
             for one in self._indexed_images():
                 yield normalize_image_name(name or _annotated_name(one)), tuple(self._ids(one))
         elif "manifest.json" in self._members:
-            for saved in parse_json(
-                self._read("manifest.json"), tuple[_DockerManifestEntry, ...], "the archive's manifest.json"
-            ):
-                id = hashlib.sha256(self._read(saved.config)).hexdigest()
+            for saved in self.saved_images():
+                id = hashlib.sha256(self.read(saved.config)).hexdigest()
                 for value in (name,) if name else saved.repo_tags or (_raise_unnamed(),):
                     yield normalize_image_name(value), (id,)
         else:
@@ -147,31 +143,29 @@ class ImageArchive:
         """Yield every image name that the archive declares, without normalizing it. Both index.json and manifest.json are read,
         because `docker load` tags images with the names from both.
         """
-        if "index.json" in self._members:
-            for one in parse_json(self._read("index.json"), Manifest, "the archive's index").manifests:
-                yield from filter(None, map((one.annotations or {}).get, (_NAME, _REFERENCE)))
+        if self.has_oci_index:
+            for one in parse_json(self.read("index.json"), Manifest, "the archive's index").manifests:
+                yield from filter(None, map((one.annotations or {}).get, (NAME_ANNOTATION, _REFERENCE)))
         if "manifest.json" in self._members:
-            listing = parse_json(self._read("manifest.json"), tuple[_DockerManifestEntry, ...], "the archive's manifest.json")
-            for saved in listing:
+            for saved in self.saved_images():
                 yield from saved.repo_tags or ()
 
     def configs(self) -> Iterator[bytes]:
         """Yield the config of each image that an executor may load, from both listings. Attestations are left out."""
         paths = []
         if self.has_docker_manifest:
-            listing = parse_json(self._read("manifest.json"), tuple[_DockerManifestEntry, ...], "the archive's manifest.json")
-            paths += [saved.config for saved in listing]
-        if "index.json" in self._members:
+            paths += [saved.config for saved in self.saved_images()]
+        if self.has_oci_index:
             paths += [f"blobs/sha256/{image_id}" for top in self._indexed_images() for image_id in self._ids(top)]
-        yield from map(self._read, paths)
+        yield from map(self.read, paths)
 
     def layer_offsets(self) -> Iterator[list[tuple[str, int]]]:
         """Yield the layers of each image in manifest.json, bottom first, each as its diff ID and the offset of its data."""
         if not self.has_docker_manifest:
             return
-        for saved in parse_json(self._read("manifest.json"), tuple[_DockerManifestEntry, ...], "the archive's manifest.json"):
-            config = parse_json(self._read(saved.config), ImageConfig, "the image's config")
-            yield list(zip(config.rootfs.diff_ids, map(self._offset_of, saved.layers), strict=False))
+        for saved in self.saved_images():
+            config = parse_json(self.read(saved.config), ImageConfig, "the image's config")
+            yield list(zip(config.rootfs.diff_ids, map(self.offset_of, saved.layers), strict=False))
 
     def write_without(self, offsets: Container[int], target: BinaryIO) -> None:
         """Write the archive to `target` without the files whose data starts at one of `offsets`."""
@@ -180,7 +174,7 @@ class ImageArchive:
                 if not (member.isreg() and member.offset_data in offsets):
                     copy.addfile(member, self._tar.extractfile(member) if member.isreg() else None)
 
-    def _offset_of(self, name: str) -> int:
+    def offset_of(self, name: str) -> int:
         """Return where a file's data starts. `docker save` writes a repeated layer as a link, which is followed."""
         member = self._members.get(os.path.normpath(name))
         if member is not None and member.issym():
@@ -194,45 +188,52 @@ class ImageArchive:
         """Return True if the archive has the manifest.json that `docker save` writes."""
         return "manifest.json" in self._members
 
+    @property
+    def has_oci_index(self) -> bool:
+        return "index.json" in self._members
+
+    def saved_images(self) -> tuple[SavedImage, ...]:
+        return parse_json(self.read("manifest.json"), tuple[SavedImage, ...], "the archive's manifest.json")
+
     def read_config(self, image_id: str) -> bytes:
         """Return the config of an image in an OCI layout."""
-        return self._read(f"blobs/sha256/{image_id}")
+        return self.read(f"blobs/sha256/{image_id}")
 
     def _indexed_images(self) -> list[Descriptor]:
-        return parse_json(self._read("index.json"), Manifest, "the archive's index").images
+        return parse_json(self.read("index.json"), Manifest, "the archive's index").images
 
     def _ids(self, top: Descriptor) -> Iterator[str]:
-        manifest = parse_json(self._read(_blob_path(top)), Manifest, "the image manifest")
+        manifest = parse_json(self.read(_blob_path(top)), Manifest, "the image manifest")
         variants = [entry for entry in manifest.images if _blob_path(entry) in self._members]  # `docker save` omits the rest
         for one in (
             manifest,
-            *(parse_json(self._read(_blob_path(variant)), Manifest, "the image manifest") for variant in variants),
+            *(parse_json(self.read(_blob_path(variant)), Manifest, "the image manifest") for variant in variants),
         ):
             if one.config is not None:
                 yield one.config.digest.removeprefix("sha256:")
 
     def _read_oci_image(self, top: Descriptor, platform: Platform, name: str) -> ImageSource:
         def read(descriptor: Descriptor) -> bytes:
-            return self._read(_blob_path(descriptor))
+            return self.read(_blob_path(descriptor))
 
         def copy(descriptor: Descriptor, file: BinaryIO) -> None:
-            with self._open(_blob_path(descriptor)) as blob:
+            with self.open(_blob_path(descriptor)) as blob:
                 copy_verified(iter(lambda: blob.read(_CHUNK), b""), file, descriptor, name, self._space_guard)
 
         offer = resolve_image(name, top, platform, read, copy)
         return ImageSource(msgspec.structs.replace(offer.image, is_loaded=True), offer.fetch)
 
-    def _read_docker_image(self, saved: _DockerManifestEntry, platform: Platform, name: str) -> ImageSource:
+    def _read_docker_image(self, saved: SavedImage, platform: Platform, name: str) -> ImageSource:
         """Return an image from a legacy `docker save` archive. Its layer files have no digests, so their diff IDs are verified
         during unpacking.
         """
-        value = self._read(saved.config)
+        value = self.read(saved.config)
         image = image_from_config(name, value, platform, is_loaded=True)
         if len(saved.layers) != len(image.layers):
             raise _invalid_archive(f"{name} has {len(saved.layers)} layers, but its config lists {len(image.layers)}")
 
         def fetch(number: int, file: BinaryIO) -> None:
-            with self._open(saved.layers[number]) as layer:
+            with self.open(saved.layers[number]) as layer:
                 while chunk := layer.read(_CHUNK):
                     self._space_guard.reserve(len(chunk))
                     file.write(chunk)
@@ -247,14 +248,14 @@ class ImageArchive:
                 raise _invalid_archive("too many files")
         return found
 
-    def _read(self, name: str) -> bytes:
-        with self._open(name) as file:
+    def read(self, name: str) -> bytes:
+        with self.open(name) as file:
             data = file.read(MAX_MANIFEST_BYTES + 1)
         if len(data) > MAX_MANIFEST_BYTES:
             raise _invalid_archive(f"{name} is too large")
         return data
 
-    def _open(self, name: str) -> BinaryIO:
+    def open(self, name: str) -> BinaryIO:
         member = self._members.get(os.path.normpath(name))
         try:
             file = self._tar.extractfile(member) if member is not None else None
@@ -271,7 +272,7 @@ def _blob_path(descriptor: Descriptor) -> str:
 
 def _annotated_name(top: Descriptor) -> str:
     value = top.annotations or {}
-    name = value.get(_NAME) or value.get(_REFERENCE, "")
+    name = value.get(NAME_ANNOTATION) or value.get(_REFERENCE, "")
     return name if ":" in name or "/" in name else _raise_unnamed()
 
 

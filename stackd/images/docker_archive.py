@@ -35,9 +35,9 @@ def convert_oci_archive(archive: Path, platform: Platform, name: str, target: Bi
                 layers = [f"{image.id}/{number}.tar" for number in range(len(image.layers))]
                 for number, path in enumerate(layers):
                     _add_layer(converted, path, offer, number, archive.parent)
-                _add(converted, f"{image.id}.json", io.BytesIO(source.read_config(image.id)))
+                add_to_tar(converted, f"{image.id}.json", io.BytesIO(source.read_config(image.id)))
                 listing.append({"Config": f"{image.id}.json", "RepoTags": [image.name], "Layers": layers})
-            _add(converted, "manifest.json", io.BytesIO(json.dumps(listing).encode()))
+            add_to_tar(converted, "manifest.json", io.BytesIO(json.dumps(listing).encode()))
     return True
 
 
@@ -47,7 +47,7 @@ def _add_layer(converted: tarfile.TarFile, path: str, offer: ImageSource, number
         offer.fetch(number, layer)
         layer.seek(0)
         if layer.read(len(zstd.MAGIC)) != zstd.MAGIC:
-            _add(converted, path, layer)
+            add_to_tar(converted, path, layer)
             return
         layer.seek(0)
         reader, space_guard = zstd.ZstdReader(layer), DiskSpaceGuard(str(scratch))
@@ -57,10 +57,10 @@ def _add_layer(converted: tarfile.TarFile, path: str, offer: ImageSource, number
                 plain.write(chunk)
         except ValueError as error:
             raise tarfile.ReadError(str(error)) from error
-        _add(converted, path, plain)
+        add_to_tar(converted, path, plain)
 
 
-def _add(converted: tarfile.TarFile, path: str, file: BinaryIO) -> None:
+def add_to_tar(converted: tarfile.TarFile, path: str, file: BinaryIO) -> None:
     entry = tarfile.TarInfo(path)
     entry.size = file.seek(0, os.SEEK_END)
     file.seek(0)

@@ -21,6 +21,11 @@ log = logging.getLogger(__name__)
 class ImageTarget(Protocol):
     """An executor's image store, into which pushed images are loaded. Its methods raise StackdError."""
 
+    @property
+    def needs_oci_layout(self) -> bool:
+        """Return True if only an archive in the OCI format may leave layers out."""
+        ...
+
     async def has_pushed(self, image: PushedImage, /) -> bool:
         """Return True if the store has this push of the image."""
         ...
@@ -109,7 +114,8 @@ class PushedImages:
             if digest not in omitted.values():
                 await self._fetch(image, digest)
         with self._store.scratch_file() as archive:
-            await asyncio.to_thread(_write_archive, self._store, layout, omitted, archive)
+            as_oci = bool(omitted) and target.needs_oci_layout
+            await asyncio.to_thread(_write_archive, self._store, layout, omitted, archive, as_oci=as_oci)
             await target.load_archive(archive, image)
 
     @property
@@ -146,12 +152,16 @@ def _layer_offsets(store: ContentStore, layout: Layout) -> list[list[tuple[str, 
         return []
 
 
-def _write_archive(store: ContentStore, layout: Layout, omitted: Mapping[int, str], path: Path) -> None:
+def _write_archive(store: ContentStore, layout: Layout, omitted: Mapping[int, str], path: Path, *, as_oci: bool) -> None:
     from stackd.images.archive import open_archive
+    from stackd.images.oci_archive import write_oci_without
 
     with (
         open_joined(store, layout, absent=omitted.values()) as file,
         open_archive(file, store.directory) as archive,
         open(path, "wb") as target,
     ):
-        archive.write_without(omitted, target)
+        if as_oci:
+            write_oci_without(archive, omitted, target)
+        else:
+            archive.write_without(omitted, target)

@@ -296,6 +296,7 @@ def test_another_engine_loads_what_was_read_from_the_builders_store(tmp_path):
 
         assert site.running_code() == {"node1": "two", "node2": "two"}
         assert "docker save" not in site.builder.log.read_text()
+        assert "loading all" not in site.manager.log.read_text()
 
 
 @pytest.mark.parametrize("site", [1], indirect=True)

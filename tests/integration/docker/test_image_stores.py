@@ -89,10 +89,14 @@ def test_pushed_image_is_fetched_without_the_layers_that_docker_has(
             await executor.images.load_pushed(first)
             cluster.served = 0
             await executor.images.load_pushed(second)
-            assert cluster.served // LAYER_BYTES == (3 if USES_CONTAINERD_STORE else 1)
+            assert cluster.served // LAYER_BYTES == 1
             assert cluster.node.store.is_empty
             assert len(bench.dockerd.inspect("layered:2")["RootFS"]["Layers"]) == 3
             executor.images.collector.retained = {"layered:2"}
             assert (await executor.images.collector.collect(0)).names == ("layered:1",)
+        bench.dockerd.docker("save", "--output", str(tmp_path / "saved"), "layered:2")
+        assert (tmp_path / "saved").stat().st_size > 3 * LAYER_BYTES
+        async with bench.executor() as restarted:
+            assert await restarted.images.has_pushed(second)
 
     run(scenario)

@@ -124,7 +124,7 @@ class DockerExecutor:
 
     @property
     def data_directories(self) -> tuple[str, ...]:
-        return tuple(filter(None, (self._engine.data_root, str(self._state_dir.parent))))
+        return tuple(filter(None, (self._engine.data_root, str(self._state_dir.parent), self._engine.image_root)))
 
     async def start(self) -> None:
         await asyncio.to_thread(self._host.ports.reopen)

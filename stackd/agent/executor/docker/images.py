@@ -18,6 +18,7 @@ from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.engine import DockerEngine, Lane
 from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.docker.image_cache import DockerImageCache
+from stackd.agent.executor.docker.loaded_pushes import LoadedPushes
 from stackd.agent.executor.docker.local_images import DockerLocalImages
 from stackd.agent.executor.docker.present_layers import count_present_layers
 from stackd.agent.executor.docker.registry_logins import DockerLogins
@@ -42,10 +43,7 @@ class DockerImages:
         self.logins = logins
         self.pushed = PushedImages()
         self._engine = engine
-        self._loaded: set[str] = set()
-        """Name and content digest of each archive that this daemon has loaded. Some Docker versions report a different image ID
-        than the archive has.
-        """
+        self._loads = LoadedPushes(list_file.with_name("loaded.json"))
         self._built: deque[tuple[str, str]] = deque(maxlen=RECENT_BUILDS)
         """The uploaded content and the ID of images that this node has built."""
         self._pulls = ImagePulls(self._start_pull, logins.find)
@@ -59,6 +57,14 @@ class DockerImages:
     @property
     def data_root(self) -> str:
         return self._engine.data_root
+
+    @property
+    def image_root(self) -> str:
+        return self._engine.image_root
+
+    @property
+    def needs_oci_layout(self) -> bool:
+        return self._engine.uses_containerd_store
 
     def expect_built(self, content: str, image_id: str) -> None:
         """Note that the pushed image with this content will be one that Docker has, so that it needs only its name."""
@@ -122,8 +128,6 @@ class DockerImages:
             await asyncio.wrap_future(self._engine.submit(Lane.CONTROL, lambda client: client.tag(image_id, repository, tag)))
         except DockerApiError as error:
             log.info("failed to name a built image, loading it: image=%s reason=%s", image.name, error.message)
-        else:
-            self._loaded.add(f"{image.name} {image.content}")
 
     async def has_layers(self, diff_ids: Sequence[str]) -> list[bool]:
         with translate_errors("agent.docker.image"):
@@ -134,13 +138,15 @@ class DockerImages:
         with translate_errors("agent.docker.image"):
             async with self._cache.adding(self.pushed.names_in(image), is_pushed=True):
                 await self._load(archive, image.name if image.renamed else "")
-        self._loaded.add(f"{image.name} {image.content}")
+        self._loads.record(image, await self._id_of(image))
 
     async def _load(self, archive: Path, name: str) -> None:
         """Load an archive into Docker. An OCI archive is converted if Docker rejects it, as the classic image store does."""
         try:
             await asyncio.wrap_future(self._engine.load(archive, name))
         except DockerApiError:
+            if self._engine.uses_containerd_store:
+                raise
             from stackd.images.docker_archive import convert_oci_archive  # lazy: most daemons never need it
 
             with tempfile.TemporaryFile(dir=archive.parent, buffering=0) as file:
@@ -150,9 +156,11 @@ class DockerImages:
                 await asyncio.wrap_future(self._engine.load(Path(f"/proc/self/fd/{file.fileno()}")))
 
     async def has_pushed(self, image: PushedImage) -> bool:
+        return self._loads.matches(image, await self._id_of(image))
+
+    async def _id_of(self, image: PushedImage) -> str:
         with translate_errors("agent.docker.image"):
-            id = await asyncio.wrap_future(self._engine.image_id(image.name))
-        return bool(id) and (id.removeprefix("sha256:") in image.ids or f"{image.name} {image.content}" in self._loaded)
+            return await asyncio.wrap_future(self._engine.image_id(image.name))
 
     async def pull_missing(self, spec: ContainerSpec, missing: DockerApiError) -> ContainerSpec:
         """Pull a missing image, and return the spec to use. Re-raise `missing` if the pull policy forbids pulling.

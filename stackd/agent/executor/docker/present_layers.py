@@ -1,6 +1,6 @@
 """Finds the layers that an archive for `docker load` may leave out.
 
-Docker's classic image store doesn't open a layer's file if it has that layer on top of the same lower ones.
+Neither of Docker's image stores opens a layer's file if it has that layer on top of the same lower ones.
 """
 
 from __future__ import annotations
@@ -13,13 +13,9 @@ from stackd.agent.executor.docker.engine.client import DockerApiClient, inspect_
 IMAGES_COMPARED = 64
 """Number of the newest images whose layers are looked at. Each takes a request."""
 
-_CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]
-
 
 def count_present_layers(client: DockerApiClient, diff_ids: Sequence[str]) -> int:
-    """Return how many of an image's lowest layers Docker has. The containerd store needs every file, so there it is none."""
-    if _CONTAINERD_STORE in (client.info().get("DriverStatus") or ()):
-        return 0
+    """Return how many of an image's lowest layers Docker has."""
     newest = sorted(client.images(), key=lambda image: image["Created"], reverse=True)[:IMAGES_COMPARED]
     most = 0
     for image in newest:

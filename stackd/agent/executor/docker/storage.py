@@ -64,7 +64,7 @@ class DockerStorage:
             return []
         with translate_errors("agent.docker.list"):
             usage = await asyncio.wrap_future(engine.submit(Lane.PULL, lambda client: client.df()))
-        return list(_consumers(usage, engine.data_root, services, self._host.images.added))
+        return list(_consumers(usage, engine.image_root, services, self._host.images.added))
 
     def _save(self) -> None:
         write_atomic(self._file, msgspec.json.encode(self._volumes))

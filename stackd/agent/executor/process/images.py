@@ -123,6 +123,10 @@ class ProcessImages:
         await self.pushed.load(pushed, self)
         return await asyncio.to_thread(self.store.find, pushed.name)
 
+    @property
+    def needs_oci_layout(self) -> bool:
+        return False
+
     async def has_pushed(self, pushed: PushedImage) -> bool:
         image = await asyncio.to_thread(self.store.find, pushed.name)
         return image is not None and image.id in pushed.ids

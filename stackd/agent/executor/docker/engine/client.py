@@ -387,11 +387,15 @@ def image_id_of(client: DockerApiClient, name: str) -> str:
 def load_images(client: DockerApiClient, archive: Path, name: str) -> None:
     """Load the images of an archive into Docker. If `name` is given, tag the loaded image with it."""
     with open(archive, "rb") as file:
-        for line in client.load_image(file):
-            if message := line.get("error") or (line.get("errorDetail") or {}).get("message"):
-                raise DockerApiError(500, str(message))
-            if name and (loaded := _LOADED.search(line.get("stream", ""))):
-                client.tag(loaded[1], *parse_repository_tag(name))
+        lines = list(client.load_image(file))
+    for line in lines:
+        if message := line.get("error") or (line.get("errorDetail") or {}).get("message"):
+            raise DockerApiError(500, str(message))
+        if line.get("stream", "").startswith("Error unpacking image"):  # the containerd store reports it as progress
+            raise DockerApiError(500, line["stream"].strip())
+    for line in lines:
+        if name and (loaded := _LOADED.search(line.get("stream", ""))):
+            client.tag(loaded[1], *parse_repository_tag(name))
 
 
 def _credentials(client: DockerApiClient, image: str) -> tuple[Body, str]:

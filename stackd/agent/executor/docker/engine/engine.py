@@ -15,6 +15,7 @@ import re
 import threading
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import Protocol, TypeVar
@@ -34,6 +35,7 @@ from stackd.agent.executor.docker.engine.client import (
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL, ApiVersion, Body
 from stackd.agent.executor.docker.engine.external_stop import HISTORY_EVENTS, EngineHistory
 from stackd.agent.executor.docker.engine.host_network import EngineNetwork, Obstacle
+from stackd.agent.executor.docker.engine.image_store import find_image_root, uses_containerd_store
 from stackd.agent.executor.docker.engine.parent_cgroup import ParentCgroup, choose_parent_cgroup, prepare_parent_cgroup
 from stackd.agent.executor.docker.engine.records import (
     WATCHED_ACTIONS,
@@ -116,6 +118,9 @@ class DockerEngine:
         self._client: DockerApiClient | None = None
         self._root = ""
         """Docker's data root directory, or "" if Docker runs on another host."""
+        self.image_root = ""
+        """Likewise, the directory of its images and layers. With the containerd store, it may be on another disk."""
+        self.uses_containerd_store = False
         self.root_owner = 0, 0
         """The host's UID and GID of root in containers, which `userns-remap` changes."""
         self.parent_cgroup: ParentCgroup | None = None
@@ -178,14 +183,14 @@ class DockerEngine:
 
     @property
     def free_bytes(self) -> int | None:
-        """Return the free bytes in Docker's data root, or None if that directory isn't visible from here."""
-        try:
-            disk = os.statvfs(self._root) if self._root else None
-        except OSError:
-            return None
-        if disk is None:
-            return None
-        return 0 if disk.f_files and not disk.f_ffree else disk.f_bfree * disk.f_frsize
+        """Return the free bytes on the fuller of Docker's disks, or None if its directories aren't visible from here."""
+        free = []
+        for directory in {self._root, self.image_root} - {""}:
+            with suppress(OSError):
+                disk = os.statvfs(directory)
+                lacks_inodes = disk.f_files and not disk.f_ffree
+                free.append(0 if lacks_inodes else disk.f_bfree * disk.f_frsize)
+        return min(free, default=None)
 
     def create(self, name: str, body: Body, platform: str) -> Future[str]:
         """Create a container and return its ID. An empty `platform` uses the image's platform."""
@@ -351,6 +356,8 @@ class DockerEngine:
                 events = client.events(since=_seconds(parse_timestamp(info["SystemTime"])), filters=self._filters, decode=True)
                 self.root_owner = remapped_root(info)
                 self._root = info.get("DockerRootDir", "") if self._base_url.startswith("unix:") else ""
+                self.image_root = find_image_root(info) if self._root else ""
+                self.uses_containerd_store = uses_containerd_store(info)
                 self.parent_cgroup = prepare_parent_cgroup(choose_parent_cgroup(info)) if self._root else None
                 self.detect_network(client, info, data_dir)
                 self._client = client
