@@ -257,6 +257,8 @@ class Agent:
             directories = {kind: path for kind, path in own.items() if path is not None}
             self._disk_keeper = DiskKeeper(storage, tasks, self._describer, self._clock, directories)
             group.create_task(self._disk_keeper.run(), name="disk keeper")
+            if collector is not None:
+                collector.remove_task_layers = self._disk_keeper.remove_layers_now
         if self._archive is not None:
             group.create_task(self._archive.run(), name="log archive")
         if self._host.offline is not None and self._host.monitor is not None:

@@ -55,6 +55,10 @@ class DiskKeeper:
         """If a disk is filling, remove the layers of tasks that ended at least so long ago. Return the bytes gained."""
         if self._node.disk_percent() < PRESSURE_PERCENT:
             return 0
+        return await self.remove_layers_now(ended_seconds)
+
+    async def remove_layers_now(self, ended_seconds: float = 0.0) -> int:
+        """Remove those layers whatever the last measurement said, as when a build has just filled a disk."""
         before = self._used_bytes()
         for runner in self._tasks.runners():
             if not 0 <= self._clock.now() - runner.status.at < ended_seconds * SECOND:

@@ -54,7 +54,7 @@ class LayerDigests(dict[str, ImageContent]):
 def export_image(
     image_id: str,
     environment: Mapping[str, str],
-    data_root: str,
+    image_root: str,
     scratch: Path,
     known: LayerDigests,
     check_disks: Callable[[], None],
@@ -64,7 +64,7 @@ def export_image(
         spool = cleanup.enter_context(tempfile.TemporaryFile(dir=scratch))
         image: ExportedImage
         try:
-            image = _ImageInStore(find_image(Path(data_root), image_id), known, _Spool(spool, check_disks))
+            image = _ImageInStore(find_image(Path(image_root), image_id), known, _Spool(spool, check_disks))
         except OSError as error:
             log.info("exporting with docker save, since single layers can't be read: image=%s reason=%s", image_id, error)
             spool.truncate(0)

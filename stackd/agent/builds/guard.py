@@ -11,26 +11,36 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
+from stackd.agent.disk_usage import measure_disks
+from stackd.agent.executor.image_cache import PRESSURE_PERCENT
 from stackd.agent.executor.memory_reserve import LOW_BYTES
 from stackd.agent.executor.proc_stats import read_kernel_file
 from stackd.base.errors import StackdError
 from stackd.base.formatting import format_binary_size
-from stackd.content.store import RESERVED_DISK_DIVISOR
+from stackd.content.store import build_reserve_bytes
 from stackd.util import oom_score
 
 RESERVED_MEMORY_BYTES = 2 * LOW_BYTES
 """Available memory at which a build is stopped. At half of it, the limit for all tasks stops them from growing."""
 
-MIN_RESERVED_DISK_BYTES = 256 << 20
-MAX_RESERVED_DISK_BYTES = 2 << 30
 RESERVED_INODES = 5000
 
 
-class HostGuard:
-    """Watches the host during one build. `directory` has the build's files, and `data_root` is Docker's, or "" if unknown."""
+class DiskFull(StackdError):
+    """A build has reached the reserve of a disk. `is_data_disk` means that it lacks bytes where a manager stores images."""
 
-    def __init__(self, directory: Path, data_root: str, proc: Path = Path("/proc")) -> None:
-        self._disks = [path for path in (str(directory), data_root) if os.path.isdir(path)]
+    def __init__(self, path: str, *, is_data_disk: bool) -> None:
+        message = f"the build was stopped, because the disk of {path} is almost full"
+        super().__init__("build.disk", message, hint="free some space there, or choose another builder")
+        self.is_data_disk = is_data_disk
+
+
+class HostGuard:
+    """Watches the host during one build. `directory` has the build's files. The roots are Docker's, or "" if unknown."""
+
+    def __init__(self, directory: Path, data_root: str, proc: Path = Path("/proc"), *, image_root: str = "") -> None:
+        self._directory = str(directory)
+        self._disks = [path for path in dict.fromkeys((self._directory, data_root, image_root)) if os.path.isdir(path)]
         self._step_mark = f"{data_root}/buildkit/executor/"
         self._proc = proc
         self._reserved_memory = min(RESERVED_MEMORY_BYTES, self._available_memory() // 2)  # some hosts never report more
@@ -45,25 +55,25 @@ class HostGuard:
             raise StackdError("build.memory", message, hint="add memory or swap, or choose another builder")
 
     def check_disks(self) -> None:
-        """Raise StackdError if a disk that the build writes to is almost full."""
+        """Raise DiskFull if a disk that the build writes to is almost full."""
         if (path := self.find_full_disk()) is not None:
-            message = f"the build was stopped, because the disk of {path} is almost full"
-            raise StackdError("build.disk", message, hint="free some space there, or choose another builder")
+            is_data_disk = os.stat(path).st_dev == os.stat(self._directory).st_dev
+            raise DiskFull(path, is_data_disk=is_data_disk and not _lacks_inodes(os.statvfs(path)))
 
     def find_full_disk(self) -> str | None:
         for path in self._disks:
             disk = os.statvfs(path)
-            share = disk.f_blocks * disk.f_frsize // RESERVED_DISK_DIVISOR
-            reserved = min(max(share, MIN_RESERVED_DISK_BYTES), MAX_RESERVED_DISK_BYTES)
-            lacks_inodes = disk.f_files > 0 and disk.f_favail < RESERVED_INODES
-            if disk.f_bavail * disk.f_frsize < reserved or lacks_inodes:
+            if disk.f_bavail * disk.f_frsize < build_reserve_bytes(disk.f_blocks * disk.f_frsize) or _lacks_inodes(disk):
                 return path
         return None
+
+    def is_filling(self) -> bool:
+        return any(disk.fullest_percent >= PRESSURE_PERCENT for disk in measure_disks(self._disks))
 
     def room_bytes(self) -> int:
         """Return the free space on the fullest disk. One that lacks inodes has none."""
         disks = [os.statvfs(path) for path in self._disks]
-        if any(disk.f_files > 0 and disk.f_favail < RESERVED_INODES for disk in disks):
+        if any(map(_lacks_inodes, disks)):
             return 0
         return min((disk.f_bavail * disk.f_frsize for disk in disks), default=0)
 
@@ -93,3 +103,7 @@ class HostGuard:
         """Return the available memory with the free swap, or 0 if the kernel doesn't tell."""
         found = re.findall(r"(?m)^(?:MemAvailable|SwapFree): +(\d+)", read_kernel_file(self._proc / "meminfo"))
         return sum(map(int, found)) << 10
+
+
+def _lacks_inodes(disk: os.statvfs_result) -> bool:
+    return disk.f_files > 0 and disk.f_favail < RESERVED_INODES

@@ -22,7 +22,6 @@ from stackd.images.model import ImageConfig, Manifest, parse_json
 
 _CHUNK_BYTES = 1024 * 1024
 _FILE = 1
-_SYSTEM_CONTAINERD = Path("/var/lib/containerd")
 
 
 class UnreadableStore(OSError):
@@ -54,13 +53,12 @@ class StoredImage(NamedTuple):
     layers: list[StoredLayer]
 
 
-def find_image(data_root: Path, image_id: str) -> StoredImage:
-    """Find an image in the store of the engine with this `data_root`. Raises OSError for another store, or without access."""
-    for containerd_root in (data_root / "containerd/daemon", _SYSTEM_CONTAINERD):
-        store = _ContainerdStore(containerd_root)
-        if store.has(image_id):
-            return store.find(image_id)
-    return _OverlayStore(data_root).find(image_id)
+def find_image(image_root: Path, image_id: str) -> StoredImage:
+    """Find an image in the store in this directory. Raises OSError for an unknown kind of store, or without access."""
+    store = _ContainerdStore(image_root)
+    if store.has(image_id):
+        return store.find(image_id)
+    return _OverlayStore(image_root).find(image_id)
 
 
 class _ContainerdStore:

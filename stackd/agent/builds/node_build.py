@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import TypeVar
 
 from stackd.agent.builds.export import ExportedImage, LayerDigests, export_image
-from stackd.agent.builds.guard import HostGuard
+from stackd.agent.builds.guard import DiskFull, HostGuard
 from stackd.agent.builds.logs import BuildLogs
-from stackd.agent.builds.upkeep import prune_cache, trim_cache, use_folder
+from stackd.agent.builds.room import MIN_GAIN_BYTES, clear_room, prepare_room
+from stackd.agent.builds.upkeep import trim_cache, use_folder
 from stackd.agent.executor.docker.images import DockerImages
 from stackd.api.agent.builds import WATCH_SECONDS, BeginBuild, BuildPhase, BuildReport, FilePiece, SendFiles
 from stackd.base.errors import StackdError
@@ -61,10 +62,13 @@ class Workshop:
     def room_bytes(self) -> int:
         """Return the free space for builds, or 0 if it can't be measured."""
         try:
-            self.directory.mkdir(mode=0o700, exist_ok=True)
-            return HostGuard(self.directory, self.images.data_root).room_bytes()
+            return self.guard().room_bytes()
         except OSError:
             return 0
+
+    def guard(self) -> HostGuard:
+        self.directory.mkdir(mode=0o700, exist_ok=True)
+        return HostGuard(self.directory, self.images.data_root, image_root=self.images.image_root)
 
 
 class NodeBuild:
@@ -84,6 +88,7 @@ class NodeBuild:
         self._deadline = 0.0
         self._room_bytes = workshop.room_bytes()
         self._base_digests: Pairs = ()
+        self._has_gained_room = False
         self._image: ExportedImage | None = None
         self._error: StackdError | None = None
         self._wants_files = asyncio.Event()
@@ -130,6 +135,10 @@ class NodeBuild:
             return self._report()
         try:
             data = await asyncio.to_thread(self._image.read, digest, offset)
+        except DiskFull as error:
+            self._error = error
+            self._enter(BuildPhase.FAILED)
+            return self._report()
         except (ValueError, OSError):
             if self.is_ended:  # its files were closed meanwhile
                 return BuildReport()
@@ -151,6 +160,8 @@ class NodeBuild:
             hint=(self._error.hint or "") if self._error else "",
             code=self._error.code if self._error else "",
             room_bytes=self._room_bytes,
+            has_gained_room=self._has_gained_room,
+            is_data_disk_full=isinstance(self._error, DiskFull) and self._error.is_data_disk,
         )
 
     async def run(self) -> None:
@@ -162,7 +173,7 @@ class NodeBuild:
                     await self._build_or_fail(resources)
                     await self._ended.wait()
                 with suppress(StackdError, OSError):  # the next build tries again
-                    await _in_thread(trim_cache, self._workshop.engine_address, self._workshop.images.data_root)
+                    await _in_thread(trim_cache, self._workshop.engine_address, self._workshop.images.image_root)
 
     async def _end_if_abandoned(self) -> None:
         async def wait_for_silence() -> None:
@@ -176,6 +187,10 @@ class NodeBuild:
         try:
             async with self._workshop.logs.recording(self._order.label):
                 await self._build(resources)
+        except DiskFull as error:
+            self._error = error
+            await clear_room(self._workshop.images, self._workshop.engine_address)
+            self._has_gained_room = self._workshop.room_bytes() >= self._room_bytes + MIN_GAIN_BYTES
         except StackdError as error:
             self._error = error
         except OSError as error:
@@ -196,10 +211,9 @@ class NodeBuild:
     async def _build(self, resources: ExitStack) -> None:
         workshop = self._workshop
         self._check_wanted()
-        workshop.directory.mkdir(mode=0o700, exist_ok=True)
-        guard = HostGuard(workshop.directory, workshop.images.data_root)
-        if guard.find_full_disk() is not None:
-            await _in_thread(prune_cache, workshop.engine_address)
+        guard = workshop.guard()
+        await prepare_room(guard, workshop.images, workshop.engine_address)
+        self._room_bytes = workshop.room_bytes()
         folder = BuildFolder(await _in_thread(use_folder, workshop.directory, self._order.folder))
         await self._receive_files(folder, guard)
         self._deadline = asyncio.get_running_loop().time() + TIMEOUT_SECONDS
@@ -213,8 +227,12 @@ class NodeBuild:
         with workshop.images.logins.also_trusting(self._order.logins):
             image_id = await self._run_docker(plan, environment, guard)
         workshop.images.own_built(image_id)
-        export = partial(export_image, image_id, environment, workshop.images.data_root, workshop.directory)
-        self._image = await _in_thread(export, workshop.layer_digests, guard.check_disks)
+        export = partial(export_image, image_id, environment, workshop.images.image_root, workshop.directory)
+        try:
+            self._image = await _in_thread(export, workshop.layer_digests, guard.check_disks)
+        except DiskFull:
+            workshop.images.abandon_built(image_id)
+            raise
         resources.callback(self._image.close)
         workshop.images.expect_built(self._image.contents[-1].digest, image_id)
 
@@ -280,11 +298,9 @@ class NodeBuild:
             async with self._workshop.images.adding(docker.base_images, is_pushed=False):
                 running = asyncio.wrap_future(run_detached(docker.run, "docker build"))
                 await self._supervise(running, guard)
-        except StackdError as error:
+        except StackdError:
             docker.cancel()
             await asyncio.gather(running, return_exceptions=True)
-            if error.code == "build.disk":
-                await _in_thread(prune_cache, self._workshop.engine_address)
             raise
         finally:
             docker.cancel()

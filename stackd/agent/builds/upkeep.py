@@ -32,11 +32,11 @@ def use_folder(directory: Path, name: str) -> Path:
     return folder
 
 
-def trim_cache(engine_address: str, data_root: str) -> None:
+def trim_cache(engine_address: str, image_root: str) -> None:
     """Bring BuildKit's cache within its bounds. Raises StackdError."""
     kept_bytes = MAX_CACHE_BYTES
-    if os.path.isdir(data_root):
-        kept_bytes = min(kept_bytes, shutil.disk_usage(data_root).total // CACHE_DISK_DIVISOR)
+    if os.path.isdir(image_root):
+        kept_bytes = min(kept_bytes, shutil.disk_usage(image_root).total // CACHE_DISK_DIVISOR)
     prune_cache(engine_address, kept_bytes)
 
 

@@ -77,6 +77,8 @@ class ImageCollector:
         self._keep_only = keep_only
         self._kept: Set[str] | None = None
         self.retained: Set[str] | None = None
+        self.remove_task_layers: Callable[[], Awaitable[object]] | None = None
+        """Removes the layers of ended tasks, so that their images become unused. The agent sets it."""
         self._cache = cache
         self._lock = asyncio.Lock()
 

@@ -114,6 +114,8 @@ class BuildReport(QueryResponse, tag="build-report"):
     - `contents`: the image's layers, and last its layout or whole archive.
     - `code`: that of the `error`, or "" if trying again can't help or the node has 1.3.
     - `room_bytes`: the free space on its fullest disk. For a failed build, the lesser of that before and after it.
+    - `has_gained_room`: a full disk has stopped the build, and the node has since freed more than the build began with.
+    - `is_data_disk_full`: that disk has the node's data directory.
     """
 
     phase: BuildPhase = BuildPhase.UNKNOWN
@@ -128,6 +130,8 @@ class BuildReport(QueryResponse, tag="build-report"):
     code: str = ""
     room_bytes: int = 0
     base_digests: Pairs = ()
+    has_gained_room: bool = False
+    is_data_disk_full: bool = False
 
     def __repr__(self) -> str:
         return f"BuildReport(phase={self.phase}, error={self.error!r})"

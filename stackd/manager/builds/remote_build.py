@@ -33,6 +33,7 @@ from stackd.gitops.snapshot import OpenCommit
 from stackd.images.logins import RegistryLogin
 from stackd.manager.builds.progress import BuildLog
 from stackd.manager.builds.retries import FailedOnNode
+from stackd.manager.builds.room import Reserve
 from stackd.spec.build_recipe import SecretValues
 
 MAX_LISTING_BYTES = MAX_MESSAGE_BYTES // 2
@@ -61,7 +62,7 @@ class RemoteBuild:
     base_digests: list[tuple[str, str]] = field(default_factory=list, init=False)
     """The tags and digests of the base images, once `run` has returned."""
 
-    async def run(self) -> str:
+    async def run(self, reserve: Reserve | None = None) -> str:
         """Start or continue the build, and return the digest of its image in `store`.
 
         Raises Unavailable if another attempt may help, and any other StackdError if the build has failed.
@@ -74,6 +75,8 @@ class RemoteBuild:
             report = await self._take(WatchBuild(first_line=self.log.next_line))
         self.log.activity = f"storing the image from {self.node}"
         self.log.step = ""
+        if reserve is not None:
+            await reserve(report.contents)
         for content in report.contents:
             await self._fetch(content)
         self.base_digests[:] = report.base_digests

@@ -22,6 +22,7 @@ from stackd.gitops.snapshot import Preview, SourceSnapshot
 from stackd.manager.builds.builders import BuildJob, base_images_of, plan_builds
 from stackd.manager.builds.progress import BuildLog, BuildProgress
 from stackd.manager.builds.retries import FailedOnNode, failure_kind, retry_jobs
+from stackd.manager.builds.room import build_with_room, reservation
 from stackd.manager.builds.secrets import open_secrets
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import BlobSealer
@@ -106,7 +107,7 @@ class BuildRunner:
         started = set()
         while True:
             try:
-                return await self._build(job, output)
+                return await build_with_room(partial(self._build, job, output), job.node, self._contents)
             except StackdError as error:
                 if not isinstance(error, Unavailable) and error.code != "source.git.failed":  # a new mirror is being fetched
                     raise
@@ -139,9 +140,12 @@ class BuildRunner:
             store=self._contents.store,
             log=output,
         )
-        content = await remote.run()
-        base_digests = tuple(remote.base_digests)
-        await record_image(self._writer, self._contents, build.key, content, self._principal(job), base_digests=base_digests)
+        with reservation(self._contents) as reserve:
+            content = await remote.run(reserve)
+            base_digests = tuple(remote.base_digests)
+            await record_image(
+                self._writer, self._contents, build.key, content, self._principal(job), base_digests=base_digests
+            )
 
     async def _find_commit(self, build: Build) -> SourceSnapshot:
         """Return a commit that has a build's files. Raises Unavailable if the source's poll will bring it."""

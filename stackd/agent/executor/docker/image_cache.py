@@ -25,11 +25,15 @@ from stackd.agent.executor.image_cache import CollectedImages, UnavailableImages
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import StackdError
 from stackd.images.reference import KEPT_REPOSITORY, normalize_image_name
+from stackd.spec.build_recipe import is_built_name
 from stackd.util.files import write_atomic
 
 T = TypeVar("T")
 
 log = logging.getLogger(__name__)
+
+NEW_BUILD_SECONDS = 15.0
+"""Time for which the copy of a built image stays even if a build lacks room. By then the leader has listed it."""
 
 
 class _Owned(msgspec.Struct, frozen=True):
@@ -38,6 +42,7 @@ class _Owned(msgspec.Struct, frozen=True):
     tags: frozenset[str]
     used_at: float
     is_pushed: bool
+    added_at: float = 0.0
 
 
 class _Listed(NamedTuple):
@@ -80,15 +85,20 @@ class DockerImageCache:
             known, former = self._owned.get(image.id), before.get(image.id)
             if image.names & wanted and (known is not None or former is None):
                 tags = (known.tags if known else frozenset()) | (image.tags - (former.tags if former else frozenset()))
-                self._owned[image.id] = _Owned(tags, time.time(), is_pushed)
+                self._owned[image.id] = _Owned(tags, time.time(), is_pushed, added_at=time.time())
         self._save()
 
     def own_built(self, image_id: str, tags: Iterable[str] = ()) -> None:
         """Record an image that stackd has built, and names that it is about to get. It then counts as a pushed image's copy."""
         known = self._owned.get(image_id)
         earlier_tags = known.tags if known else frozenset()
-        self._owned[image_id] = _Owned(earlier_tags | _normalized(tags), time.time(), is_pushed=True)
+        self._owned[image_id] = _Owned(earlier_tags | _normalized(tags), time.time(), is_pushed=True, added_at=time.time())
         self._save()
+
+    def abandon_built(self, image_id: str) -> None:
+        """Let an image go at once that was built, but couldn't be stored."""
+        if (known := self._owned.get(image_id)) is not None:
+            self._owned[image_id] = msgspec.structs.replace(known, added_at=0.0)
 
     async def _list_if_possible(self) -> dict[str, _Listed] | None:
         """Return Docker's images, or None if it can't list them, which must not fail a pull."""
@@ -101,13 +111,26 @@ class DockerImageCache:
     async def remove_unused(
         self, retained: Set[str] | None, unused_seconds: float, *, last_copies: bool = False
     ) -> CollectedImages:
-        if not self._owned:
+        return await self._remove_among(dict(self._owned), retained, unused_seconds, last_copies=last_copies)
+
+    async def remove_old_builds(self, retained: Set[str]) -> CollectedImages:
+        """Remove the unused copies of built images that aren't `retained`. Raises StackdError."""
+        built = {id: entry for id, entry in self._owned.items() if entry.is_pushed and all(map(is_built_name, entry.tags))}
+        old = {id: entry for id, entry in built.items() if time.time() - entry.added_at >= NEW_BUILD_SECONDS}
+        return await self._remove_among(old, retained, 0.0, last_copies=True)
+
+    async def _remove_among(
+        self, owned: dict[str, _Owned], retained: Set[str] | None, unused_seconds: float, *, last_copies: bool
+    ) -> CollectedImages:
+        if not owned:
             return CollectedImages()
-        owned, removed = dict(self._owned), []
+        removed = []
         needed = retained or frozenset()
         with translate_errors("agent.docker.image"):
             images, used = await self._call(Lane.CONTROL, _list_images), await self._call(Lane.CONTROL, _used_images)
             for id, entry in owned.items():
+                if self._owned.get(id) is not entry:  # it was named, used or removed meanwhile
+                    continue
                 image = images.get(id)
                 if image is None or image.tags - entry.tags:  # a user has removed the image, or tagged it as their own
                     self._owned.pop(id, None)

@@ -53,6 +53,7 @@ class DockerImages:
         self.added = self._cache.added
         self.adding = self._cache.adding
         self.own_built = self._cache.own_built
+        self.abandon_built = self._cache.abandon_built
 
     @property
     def data_root(self) -> str:
@@ -69,6 +70,14 @@ class DockerImages:
     def expect_built(self, content: str, image_id: str) -> None:
         """Note that the pushed image with this content will be one that Docker has, so that it needs only its name."""
         self._built.append((content, image_id))
+
+    async def remove_old_builds(self) -> None:
+        """Remove Docker's copies of the built images that nothing needs, once the leader has said which. Raises StackdError."""
+        if self.collector.retained is None:
+            return
+        removed = await self._cache.remove_old_builds(self.collector.retained)
+        if removed.names:
+            log.info("removed old built images to make room: images=%s", ",".join(removed.names))
 
     def _start_pull(self, image: str, platform: str) -> Future[None]:
         async def pull() -> None:

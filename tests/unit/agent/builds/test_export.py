@@ -114,7 +114,7 @@ def test_the_containerd_store_gives_the_image_without_its_attestation(engine):
     attestation = blobs.put_image([b"provenance"], {}) | {"platform": {"os": "unknown", "architecture": "unknown"}}
     index = blobs.put_index(image, attestation)
     for digest, data in blobs.items():
-        engine._write(f"containerd/daemon/io.containerd.content.v1.content/blobs/sha256/{digest[7:]}", data)
+        engine._write(f"io.containerd.content.v1.content/blobs/sha256/{digest[7:]}", data)
 
     layout = engine.export(index["digest"])
 

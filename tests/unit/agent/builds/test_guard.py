@@ -1,8 +1,11 @@
 """The guard of a build reads a stand-in for /proc."""
 
+import os
+from types import SimpleNamespace
+
 import pytest
 
-from stackd.agent.builds.guard import HostGuard
+from stackd.agent.builds.guard import DiskFull, HostGuard
 from stackd.base.errors import StackdError
 from stackd.util import oom_score
 
@@ -53,3 +56,16 @@ def test_only_the_steps_of_a_build_are_offered_to_the_kernel(tmp_path, monkeypat
     guard.expose_steps()
 
     assert offered == [20, 21]
+
+
+def test_a_build_is_stopped_when_only_the_disk_of_containerd_is_full(tmp_path, monkeypatch):
+    other_disk = "/proc"
+
+    def measure(path):
+        return SimpleNamespace(f_frsize=1 << 20, f_blocks=2048, f_bavail=200 if path == other_disk else 1000, f_files=0)
+
+    monkeypatch.setattr(os, "statvfs", measure)
+    HostGuard(tmp_path, str(tmp_path)).check_disks()
+    with pytest.raises(DiskFull, match=other_disk) as raised:
+        HostGuard(tmp_path, str(tmp_path), image_root=other_disk).check_disks()
+    assert not raised.value.is_data_disk

@@ -6,6 +6,7 @@ import os
 from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -49,6 +50,9 @@ class Bench:
         self.messages = []
         images = SimpleNamespace(
             data_root="",
+            image_root="",
+            collector=SimpleNamespace(remove_task_layers=None),
+            remove_old_builds=AsyncMock(),
             logins=DockerLogins("id", home / "certs"),
             adding=lambda *_, **__: nullcontext(),
             own_built=print,

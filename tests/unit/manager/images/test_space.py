@@ -3,10 +3,12 @@
 import asyncio
 import hashlib
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
+from stackd.api.agent.builds import BuildReport, ImageContent
 from stackd.api.content import ContentRoom, FreeContentsRequest, SendContentRequest
 from stackd.api.control.images import PushImagesRequest, UnpushImageRequest
 from stackd.api.control.releases import PREVIEW_STACK_ROLLBACK, RollbackStackRequest
@@ -20,6 +22,9 @@ from stackd.engine.admit.inputs import RecordBuild, SetImages
 from stackd.engine.state.built_images import spare_built_images
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.auth.authorization import Authorizer
+from stackd.manager.builds.retries import FailedOnNode
+from stackd.manager.builds.room import build_with_room, reservation
+from stackd.manager.images import space_plan
 from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.images.push import ImagePushHandlers
 from stackd.manager.images.retention import retained_images
@@ -156,6 +161,39 @@ def test_room_is_made_for_a_copy_on_another_manager_and_for_an_upload_that_can_f
         assert project.kept() == "234567"
         await project.leader.receive(SendContentRequest(digest="b" * 64, size_bytes=2 * UNIT), ANN)
         assert project.kept() == "4567"
+
+    after_six_releases(story)
+
+
+def test_a_stopped_build_starts_again_as_long_as_room_can_be_made_on_its_disk(after_six_releases, monkeypatch):
+    monkeypatch.setattr(space_plan, "build_reserve_bytes", lambda _: 5 * UNIT)
+    monkeypatch.setattr(space_plan, "MIN_GROWTH_BYTES", 0)
+
+    async def story(project):
+        async def starts_on(node, **facts):
+            build = AsyncMock(side_effect=FailedOnNode(node, BuildReport(code="build.disk", **facts)))
+            with pytest.raises(FailedOnNode):
+                await build_with_room(build, node, project.leader)
+            return build.call_count, project.kept()
+
+        project.store.fill_to(94.5)
+        assert await starts_on("worker", is_data_disk_full=True) == (1, "123456")
+        assert await starts_on("leader") == (1, "123456"), "Docker's own disk is full"
+        assert await starts_on("leader", is_data_disk_full=True, has_gained_room=True) == (9, "123456")
+        assert await starts_on("leader", is_data_disk_full=True) == (3, "456")
+
+    after_six_releases(story)
+
+
+def test_a_new_image_keeps_a_layer_of_the_old_one_that_makes_way_for_it(after_six_releases):
+    async def story(project):
+        _, shared = stored_layout(project.store, project.view.cluster.images[0].layout).digests
+        project.store.fill_to(94.5)
+        with reservation(project.leader) as reserve:
+            await reserve([ImageContent(digest=digest, size_bytes=UNIT) for digest in (shared, "a" * 64)])
+            assert (project.kept(), project.store.has(shared)) == ("3456", True)
+        await project.leader.space.free_everywhere(())
+        assert not project.store.has(shared)
 
     after_six_releases(story)
 
