@@ -74,7 +74,7 @@ class ContentStore:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.claims = ContentClaims()
-        """Only the event loop may use these."""
+        """Claims are not thread-safe, so use them on the event loop."""
 
     def has(self, digest: str) -> bool:
         """Return True if the file with this digest is completely stored, and update its time of last use."""

@@ -38,6 +38,11 @@ def images_of_manifests(view: View, manifests: Iterable[str]) -> set[str]:
     return images_of_specs(view, {service.spec for row in rows for service in row.stack.services})
 
 
+def images_of_history(view: View) -> set[str]:
+    """Return the images of every stored task spec, which includes those of old releases."""
+    return images_of_specs(view, (row.key for row in view.specs.values()))
+
+
 def running_images(view: View) -> set[str]:
     """Return the images of the services, and of the tasks that haven't ended."""
     specs = {service.spec for service in view.services.values()}
@@ -54,7 +59,7 @@ def is_among(image: PushedImage, names: Set[str]) -> bool:
 
 def unneeded_images(view: View) -> list[PushedImage]:
     """Return the pushed images that no task, service or possible rollback runs or mounts, oldest first."""
-    needed = images_of_specs(view, view.specs)
+    needed = images_of_history(view)
     return [image for image in pushed_images(view) if not is_among(image, needed)]
 
 

@@ -8,7 +8,7 @@ from stackd.api.control.images import ImageUse, PushedImages, PushedImageView
 from stackd.api.views import rfc3339
 from stackd.engine.state.built_images import waiting_images
 from stackd.engine.state.data_history import is_image_lost
-from stackd.engine.state.pushed_images import images_of_manifests, images_of_specs, is_among, running_images
+from stackd.engine.state.pushed_images import images_of_history, images_of_manifests, is_among, running_images
 from stackd.engine.state.release_history import releases_of
 from stackd.engine.state.values import LAYOUTS_LEVEL, PushedImage
 from stackd.engine.state.view import View
@@ -21,7 +21,7 @@ def list_images(view: View, images: Iterable[PushedImage]) -> PushedImages:
         "running": running_images(view),
         "waiting": waiting_images(view),
         "rollback": set(retained_images(view)),
-        "history": images_of_specs(view, view.specs),
+        "history": images_of_history(view),
     }
     commits = _commits(view)
     items = (

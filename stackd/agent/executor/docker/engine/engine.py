@@ -119,7 +119,7 @@ class DockerEngine:
         self._root = ""
         """Docker's data root directory, or "" if Docker runs on another host."""
         self.image_root = ""
-        """Likewise, the directory of its images and layers. With the containerd store, it may be on another disk."""
+        """The directory of its images and layers, or "". With the containerd store, it may be on another disk."""
         self.uses_containerd_store = False
         self.root_owner = 0, 0
         """The host's UID and GID of root in containers, which `userns-remap` changes."""

@@ -1,4 +1,4 @@
-"""What a node knows about Docker's containerd store."""
+"""Tests of a node's use of Docker's containerd store."""
 
 import gzip
 import io
