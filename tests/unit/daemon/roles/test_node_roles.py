@@ -25,6 +25,7 @@ from stackd.daemon.roles.base import NO_CLUSTER, NOT_A_MANAGER, NonManagerHandle
 from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.images.push import ImagePushHandlers
+from stackd.manager.images.space import ImageSpace
 from stackd.manager.networks.attached_containers import AttachedContainerHandlers
 from tests.support.builders.live_manager import LiveManager, play
 
@@ -95,6 +96,7 @@ def test_every_rpc_method_has_exactly_one_handler() -> None:
                 HostShutdownHandlers,
                 DashboardListener,
                 ImagePushHandlers,
+                ImageSpace,
             )
         ),
     ]

@@ -161,6 +161,7 @@ def test_nodes_may_call_only_the_rpcs_for_their_role() -> None:
         ("manager", "DetachContainer"),
         ("manager", "Fetch"),
         ("manager", "Hold"),
+        ("manager", "Free"),
         ("manager", "UseSignIn"),
         ("manager", "BecomeManager"),
         ("manager", "CheckMembership"),
