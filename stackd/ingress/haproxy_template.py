@@ -44,11 +44,12 @@ defaults abandonable from common
   option abortonclose
 
 # Older versions notice a closed HTTP/1 connection only if the frontend has the option too. The backend decides what follows.
-.if version_atleast(2.9)
-frontend entry from common
-.else
-frontend entry from abandonable
+defaults frontends from common
+.if !version_atleast(2.9)
+  option abortonclose
 .endif
+
+frontend entry from frontends
 {binds}
   maxconn {connections}
   option idle-close-on-response
@@ -193,7 +194,7 @@ backend assets from common
   server hop unix@/hop.sock {with_ticket} pool-max-conn 0
 
 # The socket belongs to the newest process, whose backends may have other names than those of the ticket's process.
-frontend hop from common
+frontend hop from frontends
   bind unix@{folder}/{room}/hop.sock uid {nobody} mode 600 accept-proxy
   unique-id-format %[fc_pp_unique_id]
   timeout client 24d

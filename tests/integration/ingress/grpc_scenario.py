@@ -70,6 +70,13 @@ def result_of(responses: grpc.Call) -> str:
     return " ".join([*words, "OK"])
 
 
+def cancel(responses: grpc.Call, task: subprocess.Popen[str]) -> str:
+    """Cancel a call after its first message, and return what the task has noticed."""
+    next(responses)
+    responses.cancel()
+    return task.stdout.readline().strip()
+
+
 def make_calls(folder: Path, proxy: IngressReconciler, task: subprocess.Popen[str]) -> Iterator[tuple[str, object]]:
     def serve(**fields: object) -> None:
         proxy.submit(NodeIngress(ports=(80, 443), sites=(a_route("a.test", http2=True, secure=False, **fields),)))
@@ -99,12 +106,12 @@ def make_calls(folder: Path, proxy: IngressReconciler, task: subprocess.Popen[st
     requests.put(b"fail")
     yield "dialogue", result_of(responses)
 
-    responses = method(iter([b"watch"]), timeout=2 * TIMEOUT_SECONDS)
-    next(responses)
-    responses.cancel()
-    yield "watch", task.stdout.readline().strip()
+    unfinished = SimpleQueue[bytes]()
+    unfinished.put(b"watch")
+    yield "cancel while sending", cancel(method(iter(unfinished.get, b"")), task)
+    yield "cancel after sending", cancel(channel.unary_stream("/shop/call")(b"watch"), task)
 
-    yield "crash", result_of(method(iter([b"crash"]), timeout=TIMEOUT_SECONDS))
+    yield "crash", result_of(channel.unary_stream("/shop/call")(b"crash", timeout=TIMEOUT_SECONDS))
 
 
 def main(folder: Path) -> None:

@@ -144,4 +144,10 @@ def test_grpc_calls_keep_their_status_streams_and_cancellation(tmp_path) -> None
     seen = run_scenario(Path(__file__).with_name("grpc_scenario.py"), tmp_path)
     results = ["a b OK", "NOT_FOUND no such order", "a NOT_FOUND no such order"]
     assert "502" in seen.pop("crash"), "a repeated call would have found no task, and got 503"
-    assert seen == {"held": results, "direct": results, "dialogue": "NOT_FOUND no such order", "watch": "cancelled"}
+    assert seen == {
+        "held": results,
+        "direct": results,
+        "dialogue": "NOT_FOUND no such order",
+        "cancel while sending": "cancelled",
+        "cancel after sending": "cancelled",
+    }

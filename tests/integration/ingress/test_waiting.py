@@ -89,11 +89,11 @@ def test_only_requests_whose_clients_stay_are_delivered_of_those_that_arrive_tog
     assert proxy.task.requests == ["/stays"] * 20
 
 
-def send_and_half_close(proxy: ProxyUnderTest, url: str, header: str = "Accept: */*") -> int:
+def send_and_half_close(proxy: ProxyUnderTest, url: str, header: str = "Accept: */*", method: str = "GET") -> int:
     """Send a request and the end of the stream in one segment, and return the response's status."""
     host, _, path = url.partition("/")
     with proxy.inside(lambda: socket.create_connection(("127.0.0.1", 80), 30)) as client:
-        client.sendall(f"GET /{path} HTTP/1.0\r\nHost: {host}\r\n{header}\r\n\r\n".encode(), socket.MSG_MORE)
+        client.sendall(f"{method} /{path} HTTP/1.0\r\nHost: {host}\r\n{header}\r\n\r\n".encode(), socket.MSG_MORE)
         client.shutdown(socket.SHUT_WR)
         return int(client.recv(100).split()[1])
 
@@ -101,6 +101,7 @@ def send_and_half_close(proxy: ProxyUnderTest, url: str, header: str = "Accept: 
 def test_request_that_does_not_wait_is_answered_although_its_client_has_finished_sending(proxy) -> None:
     proxy.serve(a_route("a.test", secure=False))
     assert send_and_half_close(proxy, "a.test/sleep/0.1") == 200
+    assert send_and_half_close(proxy, "a.test/sleep/0.1", "Content-Length: 0", "POST") == 200
 
 
 @pytest.mark.parametrize("kind", ["service", "hash"])
