@@ -44,7 +44,8 @@ def deploy_stacks(node: DemoNode, port: int) -> None:
             tasks = daemon.call(TASKS, ListRequest()).items
             for task in tasks:
                 if task.error and task.state != "pending":  # the node would retry for minutes
-                    raise RolloutFailed("rollout.failed", f"cannot start {task.name}: {task.error}", hint=hint)
+                    log = "".join(f"\n  | {line}" for line in task.last_lines)
+                    raise RolloutFailed("rollout.failed", f"cannot start {task.name}: {task.error}{log}", hint=hint)
             if tasks and all(task.state == "running" for task in tasks):
                 tally.request(port, timeout_seconds=1)
         return tally.latest
