@@ -12,6 +12,7 @@ import os
 import random
 import shutil
 import socket
+from collections import deque
 from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -81,6 +82,7 @@ class ProcessHost:
             self.roots.chmod(0o755)  # the task's user must be able to traverse its root directory
         self.images = ProcessImages(state_dir)
         self.zygote = Zygote(self.tasks)
+        self._recent_ports: deque[int] = deque(maxlen=len(ASSIGNABLE_PORTS) // 2)
         self._owner = self.state_dir = state_dir
 
     def describe(self) -> NodeDescription:
@@ -300,9 +302,11 @@ class ProcessHost:
         TaskFault if there is none.
         """
         taken = {port.target for _, record in self._live_tasks() for port in record.relayed or ()}
+        taken.update(self._recent_ports)  # their tasks may still be in preparation, and have no record yet
         free = [number for number in ASSIGNABLE_PORTS if number not in taken]
         for number in random.sample(free, len(free)):
             if is_port_free(("tcp", number)) and is_port_free(("udp", number)):
+                self._recent_ports.append(number)
                 return number
         text = f"all ports from {ASSIGNABLE_PORTS.start} to {ASSIGNABLE_PORTS.stop - 1} are in use"
         raise TaskFault("agent.process.port_in_use", text, retry=Retry.LATER)
