@@ -48,6 +48,8 @@ ELECTION_SECONDS = 5.0
 WAIT_SECONDS = 60.0
 """Default timeout for waits: several hundred times the usual duration on an idle machine."""
 POLL_INTERVAL_SECONDS = 0.03
+MAX_POLL_INTERVAL_SECONDS = 0.2
+"""A long wait polls less often, because each poll takes CPU from what it waits for."""
 NOT_YET = (StackdError, OSError, LookupError, StopIteration, ValueError, subprocess.SubprocessError)
 """Exceptions that polling retries, because they mean that an object doesn't exist yet or a daemon is briefly unreachable."""
 NOBODY = 65534
@@ -422,7 +424,8 @@ def by_name(services: Sequence[ServiceView]) -> Services:
 
 def poll_until(probe: Callable[[], T], what: str, seconds: float, report: Callable[[], str]) -> T:
     """Poll a condition until its result is true, and return the result. Exceptions in `NOT_YET` are retried."""
-    deadline = time.monotonic() + seconds
+    began = time.monotonic()
+    deadline = began + seconds
     while True:
         last_error = ""
         try:
@@ -432,7 +435,8 @@ def poll_until(probe: Callable[[], T], what: str, seconds: float, report: Callab
             last_error = f" ({error!r})"
         if time.monotonic() > deadline:
             raise AssertionError(f"timed out after {seconds} s waiting for: {what}{last_error}\n{report()}")
-        time.sleep(POLL_INTERVAL_SECONDS)
+        waited = time.monotonic() - began
+        time.sleep(min(POLL_INTERVAL_SECONDS + waited / 20, MAX_POLL_INTERVAL_SECONDS))
 
 
 def free_port(row: int = 1) -> int:
