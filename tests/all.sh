@@ -2,11 +2,12 @@
 # Usage: tests/all.sh PYTEST [PART...]. The parts are unit, simulation and integration; the default is all three.
 # Runs the tests that `make test` leaves out. With STACKD_LONG=1, only the tests marked `long` run.
 #
-# The first two are CPU-bound, and run before the third, which they would starve. The integration tests mostly wait, so several
-# groups, each a pytest of its own, take their files from one queue (tests/support/file_queue.py). STACKD_SHUFFLE=SEED shuffles it.
+# The unit tests run before the integration tests, which they would starve. Those often wait, so several groups, each a pytest
+# of its own, take their files from one queue (tests/support/file_queue.py). STACKD_SHUFFLE=SEED shuffles it. The simulations
+# run in virtual time, on the CPU that the other parts leave idle.
 # A group's output appears when it ends, and the failures of all groups are listed again at the end.
 #
-# Each group has its own process group, so Ctrl-C reaches only this script and not the daemons of the tests.
+# Each group has its own session, so Ctrl-C reaches only this script and not the daemons of the tests.
 # The script asks each pytest to stop, and waits until it has removed what it started (see tests/support/interruption.py).
 set -uo pipefail
 pytest=$1
@@ -18,7 +19,7 @@ done
 unit=(tests/unit tests/property)
 simulation=(tests/simulation tests/explore tests/age)
 selection="not basic"
-at_once=4
+at_once=3
 [ -z "${STACKD_LONG:-}" ] || selection=long at_once=5
 reports=$(mktemp -d)
 touch "$reports"/.{passed,failed}
@@ -28,15 +29,13 @@ failed=0
 start() { # NAME COMMAND...: start a group in the background
   echo "Starting $1"
   : >"$reports/$1"
-  set -m # gives the job its own process group
-  "${@:2}" -m "$selection" --durations=5 >"$reports/$1" 2>&1 </dev/null &
+  setsid "${@:2}" -m "$selection" --durations=5 >"$reports/$1" 2>&1 </dev/null &
   groups[$1]=$!
-  set +m
 }
 
-wait_for_groups() { # report groups as they end, and show the progress of the others on a terminal
+wait_for() { # NAME...: wait for these groups. Report any group that ends, and show the progress of the others on a terminal.
   local name
-  while [ "${#groups[@]}" -gt 0 ]; do
+  while any_runs "$@"; do
     [ ! -t 1 ] || for name in "${!groups[@]}"; do
       printf '%s %s  ' "$name" "$(grep -aoE '[0-9]+%\]$' "$reports/$name" | tail -1 | tr -d ']')"
     done
@@ -46,6 +45,14 @@ wait_for_groups() { # report groups as they end, and show the progress of the ot
       kill -0 "${groups[$name]}" 2>/dev/null || report "$name"
     done
   done
+}
+
+any_runs() { # NAME...
+  local name
+  for name; do
+    [ -z "${groups[$name]:-}" ] || return 0
+  done
+  return 1
 }
 
 report() { # NAME: show the output of a group that has ended, and add its result to the summary
@@ -77,9 +84,15 @@ trap 'exit 143' TERM
 # Every run tries the same Hypothesis examples, so that a release can't fail by chance. `make check` searches for new ones.
 parallel=(--numprocesses=auto --dist=loadfile --timeout=900 --hypothesis-profile=ci)
 [[ $parts != *unit* ]] || start unit "$pytest" "${parallel[@]}" "${unit[@]}"
-# Simulations run in virtual time. At a lower priority, they don't delay the unit tests that run in real time.
-[[ $parts != *simulation* ]] || start simulation nice -n 10 "$pytest" "${parallel[@]}" "${simulation[@]}"
-wait_for_groups
+if [[ $parts == *simulation* && $selection == long ]]; then # some of these start real daemons
+  start simulation "$pytest" "${parallel[@]}" "${simulation[@]}"
+  wait_for simulation
+elif [[ $parts == *simulation* ]]; then
+  # Linux may share the CPU by session, so that gets the lowest priority too. A limit on CPU time replaces the one on real time.
+  when_idle='{ echo 19 >/proc/self/autogroup; } 2>/dev/null; ulimit -t 1800; exec nice -n 19 "$@"'
+  start simulation bash -c "$when_idle" bash "$pytest" "${parallel[@]}" --timeout=0 "${simulation[@]}"
+fi
+wait_for unit
 
 if [[ $parts == *integration* ]]; then
   covered=("${unit[@]}" "${simulation[@]}")
@@ -91,8 +104,8 @@ if [[ $parts == *integration* ]]; then
   for number in $(seq "$at_once"); do
     STACKD_FILE_QUEUE=$reports/.queue start "integration-$number" "$pytest" "${folders[@]}"
   done
-  wait_for_groups
 fi
+wait_for "${!groups[@]}"
 
 echo "Results of all groups:"
 cat "$reports"/.{passed,failed}

@@ -70,7 +70,10 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselect the tests marked `long`, unless STACKD_LONG is set."""
+    """Deselect the tests marked `long`, unless STACKD_LONG is set. Let `--timeout=0` lift the tests' own limits too."""
+    if config.getoption("timeout", None) == 0:
+        for item in items:
+            item.add_marker(pytest.mark.timeout(0), append=False)
     if not os.environ.get("STACKD_LONG"):
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
         items[:] = [item for item in items if not item.get_closest_marker("long")]

@@ -53,12 +53,14 @@ def test_next():
 def test_ctrl_c_ends_all_groups_after_their_cleanup_and_starts_no_other_test(moment, tmp_path):
     (tmp_path / "test_sample.py").write_text(TESTS)
     wrapper = tmp_path / "pytest"
-    wrapper.write_text(f"#!/bin/sh\nexec '{sys.executable}' -m pytest -p tests.conftest -k '{moment} or next' test_sample.py\n")
+    sample = f"'{sys.executable}' -m pytest -p tests.conftest -k '{moment} or next' test_sample.py"
+    wrapper.write_text(f"#!/bin/sh\nSTACKD_FILE_QUEUE=$(mktemp -d -p .) exec {sample}\n")
     wrapper.chmod(0o755)
     environment = {**os.environ, "PYTHONPATH": str(CHECKOUT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    with subprocess.Popen([CHECKOUT / "tests/all.sh", wrapper], cwd=tmp_path, env=environment, process_group=0) as run:
+    command = [CHECKOUT / "tests/all.sh", wrapper, "integration"]
+    with subprocess.Popen(command, cwd=tmp_path, env=environment, process_group=0) as run:
         try:
-            poll_until(lambda: len(list(tmp_path.glob("*.pid"))) == 2, "both groups run a test", WAIT_SECONDS, str)
+            poll_until(lambda: len(list(tmp_path.glob("*.pid"))) == 3, "all groups run a test", WAIT_SECONDS, str)
         finally:
             os.killpg(run.pid, signal.SIGINT)
     assert run.returncode == 130
