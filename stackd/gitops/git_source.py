@@ -97,7 +97,7 @@ class GitSource:
         self._git = MergingMirror(home, remote, credentials)
         self._ref_check = RefCheck(remote, credentials, git_environment(home, os.environ))
         self._refs: dict[str, str] = {}
-        """The refs that git has listed last, unless it has failed since."""
+        """The refs that were listed last, unless git has failed to list them since."""
         self._new_reader = partial(StackReader, environment, new_names=new_names)
         self._reader = self._new_reader(named_environment=named_environment)
         self._other_readers: dict[NamedEnvironment, tuple[StackReader, MountPacker | None]] = {}
@@ -176,9 +176,9 @@ class GitSource:
         )
 
     async def _list_refs(self, names: Sequence[str]) -> dict[str, str]:
-        known = self._refs
-        if await self._ref_check.confirms(names, known):
-            return known
+        if (refs := await self._ref_check.refresh(names, self._refs)) is not None:
+            self._refs = refs
+            return refs
         self._refs = {}
         self._refs = await self._git.remote_refs(*names, *(f"{name}^{{}}" for name in names))
         return self._refs

@@ -1,6 +1,6 @@
 """Finds out without starting git that a remote's refs are still as git last listed them (design/087).
 
-Any result other than "unchanged" leaves the poll to git, so git alone finds commits and reports errors.
+A branch that has moved is fetched at once. Any other result leaves the listing to git, which alone reports errors.
 """
 
 from __future__ import annotations
@@ -34,15 +34,15 @@ class RefCheck:
         self._polls_to_skip = 0
         self._listing: Future[dict[str, str]] | None = None
 
-    async def confirms(self, names: Sequence[str], known: Mapping[str, str]) -> bool:
-        """Return True if one of the refs `names` exists, and each is as in `known`: absent, or with the same object ID."""
+    async def refresh(self, names: Sequence[str], known: Mapping[str, str]) -> dict[str, str] | None:
+        """Return `known` with the present commit of each branch among `names`, or None if git must list the refs."""
         if known.keys().isdisjoint(names) or (list_refs := self._choose_listing(names, known)) is None:
-            return False
+            return None
         if self._polls_to_skip:
             self._polls_to_skip -= 1
-            return False
+            return None
         if self._listing is not None and not self._listing.done():
-            return False
+            return None
         try:
             self._listing = run_detached(list_refs, "git refs")
             async with asyncio.timeout(TIMEOUT_SECONDS):
@@ -50,8 +50,17 @@ class RefCheck:
         except (OSError, ValueError, RuntimeError) as error:  # RuntimeError: no thread could be started
             log.info("cannot list the refs directly, so git does: repository=%s error=%r", self._remote.name, error)
             self._polls_to_skip = POLLS_AFTER_FAILURE
-            return False
-        return all(listed.get(name) == known.get(name) for name in names)
+            return None
+        refs = dict(known)
+        for name in names:
+            if listed.get(name) == known.get(name):
+                continue
+            is_branch = name == "HEAD" or name.startswith("refs/heads/")
+            has_moved = len(listed.get(name, "")) == len(known.get(name, ""))  # neither new, deleted nor malformed
+            if not (is_branch and has_moved):
+                return None
+            refs[name] = listed[name]
+        return refs
 
     def _choose_listing(self, names: Sequence[str], known: Mapping[str, str]) -> Callable[[], dict[str, str]] | None:
         if directories := self._remote.local_directories():

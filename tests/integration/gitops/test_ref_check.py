@@ -81,6 +81,15 @@ def test_only_a_move_of_the_tracked_ref_starts_git(polled):
     assert [polled.poll(), polled.poll()] == [(second, True), (second, False)]
 
 
+def test_a_pushed_branch_is_fetched_without_a_second_listing(polled):
+    polled.poll()
+    second = polled.repository.commit({})
+    with mock.patch.object(GitCommand, "run", autospec=True, side_effect=GitCommand.run) as run:
+        assert asyncio.run(polled.source.snapshot()).label == second
+    commands = {call.args[1] for call in run.call_args_list}
+    assert commands & {"ls-remote", "fetch"} == {"fetch"}
+
+
 @pytest.mark.parametrize("ref", ["live"])
 def test_a_new_branch_takes_over_from_the_annotated_tag_of_its_name(polled):
     polled.repository.git("tag", "--message=live", "live")
@@ -117,7 +126,7 @@ def test_a_server_that_does_not_understand_the_request_is_left_to_git_for_a_whil
 def test_nothing_is_confirmed_with_a_wrong_token_an_untrusted_server_or_past_a_proxy(polled, forge, tmp_path):
     def confirms(credentials, **environment):
         refs = ref_check.RefCheck(Remote(polled.url, "https"), credentials, environment)
-        return asyncio.run(refs.confirms(["HEAD"], {"HEAD": polled.first}))
+        return asyncio.run(refs.refresh(["HEAD"], {"HEAD": polled.first}))
 
     trusted = {"GIT_SSL_CAINFO": str(forge[0].certificate)}
     stranger = Authority(tmp_path).certificate.read_text()
