@@ -116,7 +116,7 @@ lua: http-request lua.request
   http-request deny deny_status 503 if !{{ var(txn.passed) -m found }} !{{ var(txn.recheck) -m found }}
   use_backend recheck if {{ var(txn.recheck) -m found }}
 .if !version_atleast(3.0)
-  use_backend to_hop if !safe !waits
+  use_backend to_hop if !safe !waits !{{ http_first_req }}
 .endif
   acl has_two_versions var(txn.route),field(1,|),concat(.mixed),{versions} -m found
   {use_canary}

@@ -81,6 +81,13 @@ def test_request_that_the_task_does_not_answer_gets_502_and_runs_once(proxy, pro
     assert proxy.task.requests.count(path) == ROUNDS
 
 
+@each_protocol
+@pytest.mark.parametrize("path", ["/closed", "/reset"])
+def test_first_request_of_a_connection_gets_502_and_runs_once(proxy, protocol, path) -> None:
+    assert proxy.get(f"a.test{path}", protocol, "-d", "order=1").status == 502
+    assert proxy.task.requests == [path]
+
+
 def test_request_runs_once_on_a_task_that_was_added_to_the_running_proxy(proxy) -> None:
     proxy.serve(a_route("a.test", service="later", port=FAILING_PORT))
     assert send_after_a_page(proxy, "--http2", "/closed", "-d", "order=1") == ["502"] * ROUNDS
