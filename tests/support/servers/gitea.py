@@ -51,6 +51,12 @@ class Gitea:
         )
         return json.loads(done.stdout or "null")
 
+    def add_webhook(self, url, secret, roots):
+        """Send the repository's pushes to `url`. Gitea reads the trusted `roots` when it first needs them."""
+        self.certificate.with_name("roots.pem").write_text(roots)
+        config = {"url": url, "secret": secret, "content_type": "json"}
+        assert self.api(f"repos/{REPOSITORY}/hooks", {"type": "gitea", "active": True, "events": ["push"], "config": config})
+
     def statuses(self, commit, context):
         """Return every status of that name that a commit has had, oldest first."""
         found = self.api(f"repos/{REPOSITORY}/statuses/{commit}?limit=50") or ()
@@ -58,17 +64,35 @@ class Gitea:
 
 
 @contextmanager
-def gitea_server(enter=(), address=ADDRESS):
-    """Run Gitea in the namespace that the command `enter` selects. It refuses to run as root, which runs it as nobody."""
+def gitea_server(enter=(), address=ADDRESS, names=None, settings=""):
+    """Run Gitea in the namespace that the command `enter` selects. It refuses to run as root, which runs it as nobody.
+
+    `names` has the address of each host name to which it may send webhooks. `settings` are added to its app.ini.
+    """
     with tempfile.TemporaryDirectory(prefix="gitea-") as folder:
         home = Path(folder)
         url = urlsplit(address)
-        (home / "app.ini").write_text(_SETTINGS.format(scheme=url.scheme, host=url.hostname, port=url.port))
+        with_names = ()
+        if names:
+            (home / "hosts").write_text("127.0.0.1 localhost\n" + "".join(f"{names[name]} {name}\n" for name in names))
+            with_names = ("unshare", "--mount", "sh", "-c", f'mount --bind {home}/hosts /etc/hosts && exec "$@"', "sh")
+            settings += f"[webhook]\nALLOWED_HOST_LIST = {','.join(names)}\n"
+        (home / "app.ini").write_text(_SETTINGS.format(scheme=url.scheme, host=url.hostname, port=url.port) + settings)
         for path in (home, home / "app.ini"):
             os.chown(path, os.geteuid() or NOBODY, -1)
         user = [] if os.geteuid() else ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
-        program = [*enter, *user, shutil.copy(shutil.which("gitea"), home), "--work-path", home, "--config", home / "app.ini"]
+        program = [
+            *enter,
+            *with_names,
+            *user,
+            shutil.copy(shutil.which("gitea"), home),
+            "--work-path",
+            home,
+            "--config",
+            home / "app.ini",
+        ]
         place = {"cwd": home, "env": {"PATH": "/usr/bin:/bin:/usr/sbin", "HOME": folder, "USER": "nobody"}}
+        place["env"]["SSL_CERT_FILE"] = f"{home}/roots.pem"
 
         def run(command):
             return subprocess.check_output([*program, *command.split()], text=True, **place)
