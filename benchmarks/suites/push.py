@@ -126,14 +126,13 @@ def main(arguments: Sequence[str] = ()) -> int:
     """Print one JSON line for each figure."""
     parser = argparse.ArgumentParser(prog="push", description=__doc__)
     parser.add_argument("--rounds", type=int, default=5, help="number of changed lines (default: %(default)s)")
-    parser.add_argument("--gitea-queue", choices=("level", "channel"), default="level", help="Gitea polls its default, level")
     options = parser.parse_args(arguments)
     ours = []
     theirs = []
     with (
         tempfile.TemporaryDirectory() as folder,
         redirect_stdout(io.StringIO()),  # the laptop echoes its commands
-        laptop_with_servers(Path(folder), 1, f"[queue]\nTYPE = {options.gitea_queue}\n") as laptop,
+        laptop_with_servers(Path(folder), 1) as laptop,
     ):
         comparison = Comparison(laptop)
         comparison.release_with_compose()

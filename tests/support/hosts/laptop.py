@@ -22,13 +22,13 @@ SECONDS = 400
 
 
 class Laptop:
-    def __init__(self, home, cluster, hosts, exits, gitea_settings):
+    def __init__(self, home, cluster, hosts, exits):
         self.home = home
         self.cluster = cluster
         self.addresses = [host.address for host in hosts]
         self.where = cluster[len(hosts) - 1].where
         names = {"shop.test": hosts[0].address}
-        self.gitea = exits.enter_context(gitea_server(self.where, f"https://{hosts[-1].address}:3000", names, gitea_settings))
+        self.gitea = exits.enter_context(gitea_server(self.where, f"https://{hosts[-1].address}:3000", names))
         self.folder = home
         self.environment = {
             "HOME": str(home),
@@ -99,7 +99,7 @@ class Laptop:
 
 
 @contextmanager
-def laptop_with_servers(home, count, gitea_settings=""):
+def laptop_with_servers(home, count):
     """Provide a laptop, and `count` servers whose daemons run but have no cluster. Each has `base:1` and `store:1`."""
     with ExitStack() as exits:
         network = exits.enter_context(network_of_hosts(count + 1))
@@ -114,7 +114,7 @@ def laptop_with_servers(home, count, gitea_settings=""):
         cluster = exits.enter_context(cluster_of(count + 1, engines=engines, network=network, started=False))
         for number, host in enumerate(servers):
             _start_server(cluster[number], home / host.address, exits)
-        yield Laptop(home, cluster, network.hosts, exits, gitea_settings)
+        yield Laptop(home, cluster, network.hosts, exits)
 
 
 def _start_server(node, folder, exits):

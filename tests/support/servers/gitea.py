@@ -64,20 +64,21 @@ class Gitea:
 
 
 @contextmanager
-def gitea_server(enter=(), address=ADDRESS, names=None, settings=""):
+def gitea_server(enter=(), address=ADDRESS, names=None):
     """Run Gitea in the namespace that the command `enter` selects. It refuses to run as root, which runs it as nobody.
 
-    `names` has the address of each host name to which it may send webhooks. `settings` are added to its app.ini.
+    `names` has the address of each host name to which it may send webhooks.
     """
     with tempfile.TemporaryDirectory(prefix="gitea-") as folder:
         home = Path(folder)
         url = urlsplit(address)
+        settings = _SETTINGS.format(scheme=url.scheme, host=url.hostname, port=url.port)
         with_names = ()
         if names:
             (home / "hosts").write_text("127.0.0.1 localhost\n" + "".join(f"{names[name]} {name}\n" for name in names))
             with_names = ("unshare", "--mount", "sh", "-c", f'mount --bind {home}/hosts /etc/hosts && exec "$@"', "sh")
             settings += f"[webhook]\nALLOWED_HOST_LIST = {','.join(names)}\n"
-        (home / "app.ini").write_text(_SETTINGS.format(scheme=url.scheme, host=url.hostname, port=url.port) + settings)
+        (home / "app.ini").write_text(settings)
         for path in (home, home / "app.ini"):
             os.chown(path, os.geteuid() or NOBODY, -1)
         user = [] if os.geteuid() else ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
