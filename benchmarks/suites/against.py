@@ -35,6 +35,11 @@ def export(commit: str, directory: Path) -> None:
     compile_sources(directory)
 
 
+def has_ready_key(tree: Path) -> bool:
+    """Return True if the stackd in `tree` knows `x-stackd.ready`, which `stackd launch` writes."""
+    return '"ready":' in (tree / "schemas/stack.schema.json").read_text()
+
+
 def measure(tree: Path, benchmark: Sequence[str]) -> Iterator[tuple[str, float]]:
     """Run a benchmark on the code in `tree`, and yield the name and value of each figure, with its system if it has one."""
     command, environment = [sys.executable, "-m", "benchmarks.run", *benchmark], os.environ | {"PYTHONPATH": str(tree)}

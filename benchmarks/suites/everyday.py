@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 from benchmarks.peers.kubernetes import DAEMONS, kubernetes_on
 from benchmarks.peers.nomad import nomad_on
-from benchmarks.suites.against import PROJECT, compile_sources, export
+from benchmarks.suites.against import PROJECT, compile_sources, export, has_ready_key
 from benchmarks.support.example_application import ExampleApplication
 from benchmarks.support.figures import figure, ratio
 from benchmarks.support.samples import Samples
@@ -102,11 +102,6 @@ class Stackd(NamedTuple):
     defaults: str = "1.3"
     tree: Path | None = None
 
-    @property
-    def has_ready_key(self) -> bool:
-        """Return True if this version knows `x-stackd.ready`, which `stackd launch` writes."""
-        return '"ready":' in ((self.tree or PROJECT) / "schemas/stack.schema.json").read_text()
-
 
 class Shop:
     """The stack file of the releases, for stackd or Compose. `keys` are those that its service has in every release."""
@@ -142,7 +137,7 @@ def measure_stackd(samples: Samples, network: Network, home: Path, *, on_docker:
         _stackd(node, "node", "update", "--entry", "on", "self")
         site = Site(node.host_of, 80)
         extension: dict[str, Any] = {"route": {"host": SITE, "port": 8000, "tls": "off"}}
-        if stackd.has_ready_key:
+        if has_ready_key(stackd.tree or PROJECT):
             extension["ready"] = "/"
         shop = Shop(home, stackd.defaults, {"x-stackd": extension})
         apply = partial(_stackd, node, "apply", "-f", shop.file, "--yes")

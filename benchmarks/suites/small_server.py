@@ -27,7 +27,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 from benchmarks.scale.idle_memory import memory_megabytes
-from benchmarks.suites.against import PROJECT, compile_sources, export
+from benchmarks.suites.against import PROJECT, compile_sources, export, has_ready_key
 from benchmarks.support.figures import ratio
 from benchmarks.support.rebooting_server import Boot, booted, cpu_seconds
 from benchmarks.support.samples import Samples
@@ -54,9 +54,9 @@ class Server:
 
     def __init__(self, name: str, directory: Path) -> None:
         self.samples = Samples(name, 1, PARTS)
-        self.repositories = directory / "repositories"
+        self.repositories = directory / name / "repositories"
         self.home = directory / name
-        self.home.mkdir(exist_ok=True)
+        self.home.mkdir()
         self.environment = build_client(self.home) | {"DOCKER_HOST": f"unix://{self.home}/docker.sock"}
 
     def booted(self) -> AbstractContextManager[Boot]:
@@ -65,6 +65,7 @@ class Server:
     def deploy(self, boot: Boot) -> None:
         wait_until((self.home / "docker.sock").exists, TIMEOUT_SECONDS, "Docker did not start")
         for name in APPLICATIONS:
+            create_repository(self.repositories / name, declares_request=False)
             self.run("docker", "build", "--tag", f"{name}-web", self.repositories / name)
             self.run("docker-compose", "--project-directory", self.repositories / name, "up", "--detach", "--no-build")
 
@@ -109,6 +110,7 @@ class StackdServer(Server):
 
     def __init__(self, name: str, directory: Path, tree: Path) -> None:
         super().__init__(name, directory)
+        self._tree = tree
         self._authority = Authority(self.home)
         # As with a public git host, the CA is one of many, which git has to load.
         trusted = self.home / "trusted.pem"
@@ -123,6 +125,7 @@ class StackdServer(Server):
         self.run(*self.program, "cluster", "init", "--advertise-addr", boot.host.address)
         self.run(*self.program, "node", "update", "--entry", "on", "self")
         for name in APPLICATIONS:
+            create_repository(self.repositories / name, declares_request=has_ready_key(self._tree))
             self.run(*self.program, "source", "add", name, "--git", self.repositories / name, "--builder", "self")
 
     def connect(self, boot: Boot, application: str) -> socket.socket:
@@ -144,10 +147,12 @@ class StackdServer(Server):
             yield
 
 
-def create_repository(folder: Path) -> None:
+def create_repository(folder: Path, *, declares_request: bool) -> None:
     """Commit an application with the settings that `stackd launch` writes."""
     port = f"{APPLICATIONS[folder.name]}:8000"
-    extension = {"route": f"{folder.name}.localhost:8000", "ready": "/"}
+    extension = {"route": f"{folder.name}.localhost:8000"}
+    if declares_request:
+        extension["ready"] = "/"
     files = {
         "compose.yaml": {"services": {"web": {"build": ".", "restart": "unless-stopped"}}},
         "compose.override.yaml": {"services": {"web": {"ports": [port]}}},
@@ -255,8 +260,6 @@ def main(arguments: Sequence[str] = ()) -> int:
             tree.mkdir()
             export(options.base, tree)
             servers.append(StackdServer("base", directory, tree))
-        for name in APPLICATIONS:
-            create_repository(servers[0].repositories / name)
         try:
             _measure(servers, options)
         finally:
