@@ -105,7 +105,7 @@ class LoadedStack:
     build_secrets: Mapping[str, SecretOrigin] = field(default_factory=dict)
     """The secrets of its `builds`, by key. `spec` has only those that a service uses too."""
     reviewed_spec: StackSpec | None = None
-    """What an approval is for, if that comes before the builds: `spec` without the images that it covers in advance."""
+    """The subject of an approval that comes before the builds: `spec` without the images that it covers in advance."""
 
     @property
     def has_secret_builds(self) -> bool:
