@@ -138,7 +138,7 @@ class SetWebhookRequest(Message, frozen=True, kw_only=True):
 
 
 class WebhookView(View, frozen=True, kw_only=True):
-    """What a forge needs. `secret` is "" if the source's credentials have one, since those are never shown."""
+    """The values for a forge. `secret` is "" if the source's credentials have one, since those are never shown."""
 
     source: str
     url: str = ""

@@ -1,4 +1,4 @@
-"""Where the entry nodes serve the webhook of a source: at one path of a host name that they serve anyway (design/086)."""
+"""The place of a source's webhook: one path of a host name that the entry nodes serve anyway (design/086)."""
 
 from __future__ import annotations
 
