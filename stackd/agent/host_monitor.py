@@ -54,7 +54,7 @@ class HostMonitor:
         self._interfaces = LinkCache(HostInterfaces.read)
         self._judged: tuple[HostInterfaces, HostRuleset] | None = None
         self._findings = _HostState()
-        """What follows from the `_judged` interfaces and rules, including the warnings that may not last."""
+        """The results for the `_judged` interfaces and rules, including the warnings that may not last."""
         self._notify: Callable[[], object] = lambda: None
         self._prober = Prober(self._changed)
         self._thread = ReconcilerThread[None]("host", lambda _is_requested: self._check(), lambda: CHECK_INTERVAL_SECONDS)
