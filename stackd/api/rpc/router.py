@@ -178,7 +178,7 @@ class RpcRouter:
 
     def _handler(self, method: AnyMethod) -> Callable[[Any, Caller], Any]:
         if (handler := self._handlers.get(method)) is None:
-            raise self._no_handler_error
+            raise self._no_handler_error.with_traceback(None)
         return handler
 
     def _forward_target(self, method: AnyMethod, caller: Caller) -> Leader | None:

@@ -220,7 +220,7 @@ class SwarmHandlers:
         own = self._require_local("unlock")
         state = (await own.call(LOCAL_NODE, Empty(), caller)).state
         if state == IDLE:
-            raise NO_CLUSTER
+            raise NO_CLUSTER.with_traceback(None)
         if state == WORKER:
             raise Refused("daemon.not_a_manager", "only a manager can be locked")
         await own.call(UNLOCK, UnlockRequest(key=key), caller)

@@ -124,7 +124,7 @@ def build_dashboard_listener(supervisor: Supervisor, address: str, url: str) -> 
 
     def role() -> ManagerRole:
         if not is_manager(supervisor.role):
-            raise NOT_A_MANAGER
+            raise NOT_A_MANAGER.with_traceback(None)
         return supervisor.role
 
     def places() -> tuple[str, ...]:

@@ -73,7 +73,7 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
     def manager() -> Manager:
         role = supervisor.role
         if not is_manager(role):
-            raise NOT_A_MANAGER
+            raise NOT_A_MANAGER.with_traceback(None)
         return role.manager
 
     new_api = partial(_OnDemandApi, lambda: supervisor.role, node_id, engine_address, attachments=NodeAttachments(supervisor))

@@ -145,7 +145,7 @@ class ImageHandlers:
         """
         identity = self._data_dir.saved_identity
         if identity is None:
-            raise NO_CLUSTER
+            raise NO_CLUSTER.with_traceback(None)
         if identity.executor != PROCESS:
             hint = "use `docker image` to manage this node's images"
             raise Refused("image.engine", "this node's images are managed by its Docker Engine", hint=hint)

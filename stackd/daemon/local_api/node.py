@@ -220,7 +220,7 @@ class NodeHandlers:
         async with self._command():
             role = self._supervisor.role
             if role.state == base.IDLE:
-                raise base.NO_CLUSTER
+                raise base.NO_CLUSTER.with_traceback(None)
             if not request.force:
                 self._progress = "asking the managers to remove this node"
                 await self._request_leave(role)

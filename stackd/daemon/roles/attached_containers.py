@@ -122,7 +122,7 @@ async def _call_cluster(supervisor: Supervisor, method: Unary[Q, A], request: Q,
 def _docker(supervisor: Supervisor) -> DockerExecutor:
     executor = supervisor.executor
     if executor is None:
-        raise NO_CLUSTER
+        raise NO_CLUSTER.with_traceback(None)
     if executor.name != "docker":
         text = "cannot attach containers: this node does not use the Docker executor"
         raise Refused("network.attach.refused", text, hint="run this command on the container's node")

@@ -77,7 +77,7 @@ class NonManagerHandlers:
             hint = "there are no stacks to remove; if the daemon is running, stop it with `stackd down --keep-tasks`"
             raise Refused(NO_CLUSTER.code, NO_CLUSTER.message, hint=hint)
         if request.remove:
-            raise self._why
+            raise self._why.with_traceback(None)
         yield DownProgress(remaining=0, done=True)
         await self._stop()
 

@@ -214,7 +214,7 @@ class UnreadableOrigin:
         self._error = why
 
     async def snapshot(self) -> SourceSnapshot:
-        raise self._error
+        raise self._error.with_traceback(None)
 
     async def changed(self) -> None:
         await asyncio.Event().wait()

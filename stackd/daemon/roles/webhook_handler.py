@@ -20,7 +20,6 @@ MAX_PAYLOAD_BYTES = 25 * 1024 * 1024
 """Maximum size of a webhook payload, which is GitHub's limit. The payload is read to verify its signature, but not stored."""
 
 WEBHOOK_LIMITS = Limits(connections=256, head_bytes=16 * 1024, idle_seconds=30.0, stalled_seconds=10.0)
-_REFUSAL = HttpError(403, "unknown webhook or invalid signature")
 
 
 class WebhookHandler:
@@ -65,7 +64,7 @@ class WebhookHandler:
         if not signature.is_valid():
             address = request.address or request.head.headers.get("x-real-ip", "")  # the proxy uses a Unix socket
             log.warning("webhook rejected: source=%s address=%s", name, address)
-            raise _REFUSAL
+            raise HttpError(403, "unknown webhook or invalid signature")
 
     def _queue_poll(self, name: str) -> asyncio.Task[PushResult]:
         """Return an asyncio task that checks the git repository `name` for new commits, starting after this call. Webhooks that

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import hashlib
 import hmac
 import json
+import weakref
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -16,6 +18,7 @@ from stackd.api.control.service import SYNC, SyncRequest
 from stackd.base.errors import Refused, StackdError
 from stackd.daemon.listeners import webhooks
 from stackd.daemon.listeners.webhooks import serve_hooks
+from stackd.daemon.roles import webhook_handler
 from stackd.daemon.roles.manager import ManagerRole
 from stackd.util.http import tls_context
 from tests.support.clients.raw_http import connected
@@ -135,3 +138,21 @@ def test_public_webhook_listener_requires_a_certificate_and_reloads_it(tmp_path:
 def trusting(authority: Authority) -> Any:
 
     return tls_context(authority.certificate.read_text())
+
+
+def test_a_rejected_webhook_leaves_nothing_in_memory(monkeypatch) -> None:
+    signatures = weakref.WeakSet()
+
+    class Signature(webhook_handler.WebhookSignature):
+        def is_valid(self):
+            signatures.add(self)
+            return super().is_valid()
+
+    async def main() -> None:
+        async with serve_hooks("127.0.0.1", 0, Manager, None, None) as port:
+            assert (await send_request(port, message(secret="guessed")))[0] == 403
+
+    monkeypatch.setattr(webhook_handler, "WebhookSignature", Signature)
+    asyncio.run(main())
+    gc.collect()
+    assert not signatures
