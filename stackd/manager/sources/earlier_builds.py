@@ -17,7 +17,7 @@ from stackd.spec.load import LoadedStack
 def with_earlier_builds(view: View, source: str, snapshot: SourceSnapshot) -> SourceSnapshot:
     """Return a commit whose stacks name such builds, until the first commit after the upgrade of all managers."""
     status = view.source_statuses.get(source)
-    if status is None or view.cluster is None or not any(map(_has_bases, snapshot.stacks)):
+    if status is None or view.cluster is None or not any(_has_bases(stack) for stack in snapshot.stacks if stack.recipes):
         return snapshot
     if status.seen != snapshot.label and view.cluster.feature_level >= field_level(BuildRecipe, "bases"):
         return snapshot
