@@ -23,7 +23,7 @@ from stackd.base.errors import Position, Problem, StackdError
 from stackd.spec import shorthand
 from stackd.spec.build_recipe import BuildRecipe, ServiceBuild
 from stackd.spec.build_secrets import SecretOrigin, find_origins
-from stackd.spec.commit_id import COMMIT_MARKER
+from stackd.spec.commit_id import COMMIT_MARKER, COMMIT_VARIABLE
 from stackd.spec.compose_dialect import written_text
 from stackd.spec.compose_keys import UNSUPPORTED, key_path
 from stackd.spec.decoding import decoded
@@ -212,6 +212,24 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
 
     Raises SpecErrors only for invalid YAML. Other errors are returned in the result.
     """
+    loaded = _load_with_env_files(text, around, overrides)
+    misplaced = [error for error in loaded.problems.errors() if error.code == "spec.variable.commit"]
+    if not misplaced:
+        return loaded
+    # stackd 1.3 didn't set the commit's ID, so a file that has defaults for it may be deployed already.
+    plain = _load_with_env_files(text, replace(around, offers_commit=False), overrides)
+    objects = (*plain.document.configs.values(), *plain.document.secrets.values())
+    without_default = _unset_names(plain) | {item.environment for item in objects}
+    if plain.problems.codes or COMMIT_VARIABLE in without_default:
+        return loaded
+    for error in misplaced:
+        message = f"{error.message}; it stays unset in this stack"
+        plain.problems.warning(error.code, message, error.position, error.hint)
+    return plain
+
+
+def _load_with_env_files(text: bytes, around: LoadContext, overrides: Sequence[FileText]) -> LoadedDocument:
+    """Load a stack with the env files that its `defaults` line lets it read."""
     defaults = around.defaults
     for layer in (FileText(text, around.file), *overrides):  # these two keys decide how env files are read
         if _EARLY_KEYS.search(layer.text.replace(b"\0", b"")):

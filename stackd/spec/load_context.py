@@ -93,6 +93,7 @@ class LoadContext:
     """The source's settings say `on_failure: keep`, which the `defaults` line must not overrule."""
     source_builds: bool = False
     """The source's settings say `build: true`."""
+    offers_commit: bool = True
 
     @property
     def is_from_git(self) -> bool:

@@ -205,7 +205,7 @@ def with_variable_files(
 
     With `prefers_own`, the stack's files beat the environment of a source's daemon. Errors are added to `problems`.
     """
-    built_in = {COMMIT_VARIABLE: COMMIT_MARKER} if around.is_from_git else {}
+    built_in = {COMMIT_VARIABLE: COMMIT_MARKER} if around.is_from_git and around.offers_commit else {}
     files = VariableFiles(around, problems, skip_encrypted, EncryptedVariables(built_in), withheld=withheld)
     paths = [dotenv.VARIABLES_FILE] if around.variable_files is None else []
     given = {}

@@ -8,9 +8,10 @@ from stackd.api.control.builds import BUILD_ORDERS, BuildsRequest
 from stackd.base.errors import SpecErrors
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
+from stackd.gitops.reader import StackReader
 from tests.explore import virtual_cli
 from tests.support.builders.live_manager import ANN, play
-from tests.support.builders.planned_source import PlannedSource
+from tests.support.builders.planned_source import PlannedSource, text_tree
 from tests.unit.manager.sources.builds_support import Project, image, pipeline
 
 USES_ID = "environment: {RELEASE: '${STACKD_COMMIT}'}"
@@ -164,6 +165,13 @@ def test_the_id_is_refused_where_nothing_would_fill_it_in(text):
         assert [problem.code for problem in raised.value.problems] == ["spec.variable.commit"]
 
     play(story)
+
+
+def test_a_file_that_deployed_with_its_default_for_the_id_keeps_that():
+    files = {"blog/stack.yaml": "services: {web: {image: 'a:${STACKD_COMMIT:-latest}'}}"}
+    (stack,) = StackReader({}).read(text_tree(files), "ops").snapshot("1" * 40).stacks
+    assert stack.spec.services[0].task.container.image == "a:latest"
+    assert "spec.variable.commit" in [warning.code for warning in stack.warnings]
 
 
 def test_the_id_waits_for_the_last_managers_upgrade():
