@@ -55,6 +55,8 @@ class TaskOperations:
         self._context = context
         self._hooks = hooks
         self._is_forwarded: bool | None = None
+        self._was_found_ended = False
+        """True if `adopt` has found the task ended. If it is cancelled afterwards, another operation reports the end."""
         self._observer = TaskObserver(task, controller)
         self._probe = ReadyProbe(task, controller, self._observer)
 
@@ -73,7 +75,8 @@ class TaskOperations:
         if is_terminal(state):
             return
         if found is not None and found.exit is not None:
-            await self._finish(found.exit, found.handle, is_adopted=True)
+            self._was_found_ended = True
+            await self._finish(found.exit, found.handle)
         elif _is_lost(state, found):
             self._task.transition(TaskState.FAILED, "adopted", error="the task no longer exists on the host")
         elif found is None and state == TaskState.READY:
@@ -222,7 +225,7 @@ class TaskOperations:
         await self._controller.remove()
         self.presence = Presence.REMOVED
 
-    async def _finish(self, ended: ExitStatus, handle: TaskHandle | None = None, *, is_adopted: bool = False) -> None:
+    async def _finish(self, ended: ExitStatus, handle: TaskHandle | None = None) -> None:
         has_failed = ended.code != 0 or bool(ended.error)
         state = TaskState.FAILED if has_failed else TaskState.COMPLETE
         lines = await self._observer.last_lines() if has_failed or not self._task.is_job else ()  # only a job is meant to exit
@@ -236,7 +239,7 @@ class TaskOperations:
             handle=handle,
             last_lines=lines,
             is_interrupted=ended.is_interrupted,
-            is_adopted=is_adopted,
+            is_adopted=self._was_found_ended,
         )
 
     def _report_checking(self, interval: Duration) -> None:

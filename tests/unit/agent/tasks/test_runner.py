@@ -291,7 +291,11 @@ def test_only_an_interruption_while_the_agent_was_down_is_marked_as_found(monkey
         async with working(host) as bench:
             await bench.reach(TaskState.RUNNING)
         monkeypatch.setattr("tests.support.simulator.executor._exit", lambda _container: ended)
+        monkeypatch.setattr("stackd.agent.tasks.observer.TaskObserver.last_lines", lambda _self: asyncio.sleep(1, ()))
+        host.end(host.containers[TaskId("t1")], 255)
         async with working(host, state=TaskState.RUNNING) as bench:
+            await bench.runner.adopted.wait()
+            bench.runner.reconsider()  # as when the leader's first message arrives while the log is being read
             await bench.reach(TaskState.FAILED)
             assert bench.runner.status.was_found_interrupted is is_interrupted
 
