@@ -19,7 +19,8 @@ FAILURES_PER_COMMIT = 8
 
 def remember_result(draft: Draft, key: str) -> None:
     """Add a build's failure to its commit's entry in the history, or remove it once the build has succeeded."""
-    build = draft.builds[key]
+    build = draft.builds.get(key)
+    assert build is not None
     status = draft.source_statuses.get(build.source)
     if status is None or not build.is_current:
         return

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 
 from stackd.api.agent.build_logs import BuildAttempt, BuildAttempts, BuildAttemptsRequest, BuildLinesRequest
@@ -18,6 +18,7 @@ from stackd.base.errors import NotFound, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
 from stackd.engine.state.builds import Build, BuildState
+from stackd.engine.state.model import Source
 from stackd.engine.state.view import View
 from stackd.manager.builds.log_choice import choose_logs, is_for_services, requested_builds
 from stackd.manager.core.lookup import find_builder, node_name
@@ -39,8 +40,8 @@ class BuildLogHandlers:
         view = self._view()
         builds = requested_builds(view, request)
         failed = [build for build in builds if build.state is BuildState.FAILED]
-        failures = tuple(build_view(view, view.sources[build.source], build) for build in failed)
-        running = {build.key for build in builds if is_building(view, view.sources[build.source], build)}
+        failures = tuple(build_view(view, source, build) for source, build in _with_sources(view, failed))
+        running = {build.key for source, build in _with_sources(view, builds) if is_building(view, source, build)}
         answers = await self._ask(_builders_of(view, builds), request.stack)
         logs = _chosen_logs(view, request, answers)
         explained = running | {log.build for log in logs}
@@ -80,9 +81,15 @@ class BuildLogHandlers:
         )
 
 
+def _with_sources(view: View, builds: Iterable[Build]) -> Iterator[tuple[Source, Build]]:
+    for build in builds:
+        if (source := view.sources.get(build.source)) is not None:
+            yield source, build
+
+
 def _builders_of(view: View, builds: Iterable[Build]) -> list[NodeId]:
     nodes = set()
-    for name in filter(None, (view.sources[build.source].builder for build in builds)):
+    for name in filter(None, (source.builder for source, _ in _with_sources(view, builds))):
         with suppress(StackdError):  # `status` reports an unknown builder
             nodes.add(find_builder(view, name))
     return sorted(nodes)

@@ -24,7 +24,7 @@ from stackd.spec.stack import ServiceSpec
 
 def with_platforms(view: View, source: Source, stack: LoadedStack, builds: Sequence[Build]) -> list[Build]:
     """Give each of a stack's builds a platform. Builds that use each other's images get the same."""
-    chosen = {}
+    chosen: dict[str, str] = {}
     for group in _linked_groups(builds):
         named = next((build.recipe.platform for build in group if build.recipe.platform), "")
         platform = named or _choose(view, source, stack, group)
