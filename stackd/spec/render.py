@@ -15,6 +15,7 @@ from msgspec.structs import fields
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR, MILLISECOND, MINUTE, SECOND
 from stackd.spec.document import (
+    BuildDocument,
     CanaryDocument,
     EnvFileDocument,
     Extension,
@@ -41,8 +42,10 @@ _SIZES = frozenset({"memory", "mem_limit", "mem_reservation", "memswap_limit"})
 _TRISTATE = frozenset(key.name for key in PLAIN_KEYS if key.kind.keeps_false)
 """Boolean service fields for which an explicit `false` differs from unset."""
 
-_NOT_PRINTED = frozenset({"other_keys", "inherited", "relabel", "pull", "no_cache", "platforms", "additional_contexts"})
+_NOT_PRINTED = frozenset({"other_keys", "inherited", "relabel"})
 """Fields that `docker stack config` doesn't print."""
+
+_NOT_PRINTED_IN_BUILD = _NOT_PRINTED | {"pull", "no_cache", "platforms", "additional_contexts", "secrets"}
 
 _ALREADY_APPLIED = frozenset({"env_file", "profiles"})
 """Service keys to leave out when a loaded stack is written back as a stack file, because they have already been applied: env
@@ -230,10 +233,11 @@ def _object(item: Any) -> dict[str, Any]:
 def _record(record: Any) -> dict[str, Any]:
     """Convert one parsed section of a stack file to a dict for printing, omitting empty and default fields."""
     rendered: dict[str, Any] = {}
+    hidden = _NOT_PRINTED_IN_BUILD if isinstance(record, BuildDocument) else _NOT_PRINTED
     for field in fields(record):
         value = getattr(record, field.name)
         if (
-            field.name in _NOT_PRINTED
+            field.name in hidden
             or value is None
             or value == field.default
             or (field.default not in (None, True) and _is_empty(value))
