@@ -194,11 +194,12 @@ def staging_inputs(prepared: PreparedStacks, view: View) -> Iterator[StageConten
     specs: list[SpecRow] = []
     blobs: list[Blob] = []
     size = 0
+    room = STAGE_BYTES - len(encode(StageContent())) - 8  # the length of each list takes up to 4 more bytes
     rows: list[SpecRow | Blob] = [row for row in prepared.specs if row.digest not in view.specs]
     rows += (row for row in prepared.blobs if row.digest not in view.blobs)
     for row in rows:
         row_size = len(encode(row))
-        if size and size + row_size > STAGE_BYTES:
+        if size and size + row_size > room:
             yield StageContent(specs=tuple(specs), blobs=tuple(blobs))
             specs, blobs, size = [], [], 0
         size += row_size
