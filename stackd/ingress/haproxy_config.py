@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from stackd.engine.state.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.values import IngressSettings
-from stackd.engine.state.webhooks import WEBHOOK_PATH
+from stackd.engine.state.values.sources import WEBHOOK_PATH
 from stackd.ingress import error_pages
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
 from stackd.ingress.desired_state import CANARY_HEADER

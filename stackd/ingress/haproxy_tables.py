@@ -33,7 +33,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
-from stackd.engine.state.webhooks import WEBHOOK_PATH
+from stackd.engine.state.values.sources import WEBHOOK_PATH
 from stackd.ingress import haproxy_config as config
 from stackd.ingress.desired_state import EXACT_END, AuthService, IngressRoute, Listener, NodeIngress, RouteBackend, map_paths
 from stackd.ingress.rule_encoding import encode_detour, encode_rules, encode_status

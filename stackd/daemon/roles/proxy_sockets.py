@@ -9,7 +9,7 @@ from stackd.agent.daemon_socket import DaemonSocket, DaemonSockets
 from stackd.api.control.sources import REPORT_PUSH, ReportPushRequest
 from stackd.daemon.roles.dashboard_relay import DashboardRelay, ManagerChannels
 from stackd.daemon.roles.webhook_handler import WEBHOOK_LIMITS, WebhookHandler
-from stackd.engine.state.webhooks import WEBHOOK_PATH
+from stackd.engine.state.values.sources import WEBHOOK_PATH
 from stackd.http.routes import Route, Routes
 from stackd.http.server import Limits
 from stackd.ingress.haproxy_config import DASHBOARD_SOCKET, WEBHOOK_SOCKET

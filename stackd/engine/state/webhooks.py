@@ -7,11 +7,9 @@ from typing import NamedTuple
 from stackd.engine.state.model import Source
 from stackd.engine.state.node_features import LEVEL_10_SPECS
 from stackd.engine.state.routes import dashboard_host, has_ingress_node, https_origins, older_entry_nodes, routes_of
+from stackd.engine.state.values.sources import WEBHOOK_PATH
 from stackd.engine.state.view import View
 from stackd.spec.stack import TLS_OFF
-
-WEBHOOK_PATH = "/.stackd/hooks/"
-"""The path of a webhook, up to the name of its source."""
 
 
 class WebhookObstacle(NamedTuple):

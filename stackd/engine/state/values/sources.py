@@ -30,6 +30,10 @@ class SealedCredentials(Record):
         return f"SealedCredentials({', '.join(self.parts)})"
 
 
+WEBHOOK_PATH = "/.stackd/hooks/"
+"""The path of a webhook, up to the name of its source."""
+
+
 class Webhook(Record):
     """The host name under which the entry nodes accept a source's push notifications, and the secret generated for them."""
 
