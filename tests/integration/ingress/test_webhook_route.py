@@ -33,10 +33,11 @@ def visit(proxy):
         proxy.reconciler.barrier().result(60)
         assert not proxy.reconciler.warning
 
-    def post(url, body=b"{}", secret=SECRET):
+    def post(url, body=b"{}", secret=SECRET, protocol="--http1.1"):
+        """Send a signed request. With HTTP/2, HAProxy 2.6 may lose a refusal that precedes the end of the body."""
         (proxy.folder / "body").write_bytes(body)
         signature = hmac.new(secret.encode(), body, "sha256").hexdigest()
-        return proxy.get(url, "--data-binary", f"@{proxy.folder}/body", X_Hub_Signature_256=f"sha256={signature}")
+        return proxy.get(url, protocol, "--data-binary", f"@{proxy.folder}/body", X_Hub_Signature_256=f"sha256={signature}")
 
     serve()
     denied = post(URL)
@@ -48,7 +49,7 @@ def visit(proxy):
     assert post(f"http://{URL}").status == 308
     assert {post(URL + rest).body for rest in ("2", "/", "/../../../admin")} == {denied.body}
     assert post(f"open.test{PATH}").seen["path"] == PATH
-    assert post(URL).status == 202
+    assert post(URL, protocol="--http2").status == 202
     assert json.loads(post(f"{URL}?wait", bytes(MAX_PAYLOAD_BYTES)).body) == {"commit": "b", "revision": "a", "state": "ok"}
     serve()
     assert post(URL).body == denied.body
