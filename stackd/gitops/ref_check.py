@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from functools import partial
@@ -56,8 +57,9 @@ class RefCheck:
             if listed.get(name) == known.get(name):
                 continue
             is_branch = name == "HEAD" or name.startswith("refs/heads/")
-            has_moved = len(listed.get(name, "")) == len(known.get(name, ""))  # neither new, deleted nor malformed
-            if not (is_branch and has_moved):
+            has_moved = len(listed.get(name, "")) == len(known.get(name, ""))  # neither new nor deleted
+            is_object_id = re.fullmatch("[0-9a-f]+", listed.get(name, "")) is not None
+            if not (is_branch and has_moved and is_object_id):
                 return None
             refs[name] = listed[name]
         return refs
