@@ -14,6 +14,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
 
 from stackd import __version__
+from stackd.api.views import ACT, KNOW
 from stackd.base.errors import StackdError
 from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND, Instant
@@ -32,7 +33,6 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.problem_list import current_problems
-from stackd.manager.views.problems import ACT, KNOW
 from stackd.manager.volumes.backup_policy import backup_ages
 from stackd.raft.consensus import Member
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from stackd.api.views import ProblemView
+from stackd.api.views import ACT, ProblemView
 from stackd.base.waiting import APPROVAL
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import ConditionKind
@@ -22,7 +22,7 @@ from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.problem_folding import FoldedProblem, fold_problems
 from stackd.manager.views.canaries import CANARY
 from stackd.manager.views.outages import without_outage
-from stackd.manager.views.problems import ACT, Troubles
+from stackd.manager.views.problems import Troubles
 from stackd.manager.views.traffic import SERVER_ERRORS
 from stackd.notify.message import Notification
 

@@ -20,7 +20,7 @@ from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.sources.decision import Decision, progress_after
 from stackd.manager.sources.renames import with_rename_hints
 from stackd.manager.sources.reports import format_error, format_warnings, notification_targets, refusal_error, skipped_files
-from stackd.manager.views.problems import COMMIT_DIGITS
+from stackd.notify.message import COMMIT_DIGITS
 
 _NON_COMMIT_ERRORS = ("source.suspended", "source.not_found", "source.changing")
 """Codes of the refusals that are due to the source, and don't count against its commit."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from stackd.api.control.commits import CommitState
-from stackd.api.views import ProblemView, rfc3339
+from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.ids import NodeId
 from stackd.base.waiting import build_log_command
 from stackd.engine.state.build_retries import will_retry
@@ -15,8 +15,8 @@ from stackd.engine.state.source_builds import awaited_builds, wanted_builds
 from stackd.engine.state.values import FailureEvidence, Wait
 from stackd.engine.state.view import View
 from stackd.manager.views.commit_builds import build_hint, build_view, builder_obstacle, describe_failure
-from stackd.manager.views.problems import ACT, COMMIT_DIGITS, KNOW
 from stackd.manager.views.stack_results import Finding
+from stackd.notify.message import COMMIT_DIGITS
 
 
 def build_finding(view: View, source: Source, waits: Iterable[Wait]) -> Finding | None:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from stackd.api.views import ProblemView, rfc3339
+from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.formatting import describe_expiry
 from stackd.base.time import DAY, HOUR, Instant
 from stackd.engine.state.host_certificates import is_near_expiry, served_certificate
@@ -15,7 +15,6 @@ from stackd.engine.state.routes import dashboard_host, routes_of
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.problems import ACT, KNOW
 from stackd.security.authority import RECOVER_HINT, roots_expiry
 from stackd.security.internal_ca import is_private_name
 

@@ -15,7 +15,19 @@ import msgspec
 
 from stackd.api.control.revisions import RevisionView
 from stackd.api.control.why import WhyView
-from stackd.api.views import EventView, NodeView, ProblemView, ServiceView, SourceView, StackView, TaskView, VolumeView, rfc3339
+from stackd.api.views import (
+    ACT,
+    KNOW,
+    EventView,
+    NodeView,
+    ProblemView,
+    ServiceView,
+    SourceView,
+    StackView,
+    TaskView,
+    VolumeView,
+    rfc3339,
+)
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.base.time import Instant
@@ -30,7 +42,7 @@ from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.nodes import node_view
-from stackd.manager.views.problems import ACT, KNOW, Troubles, service_problem
+from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.revisions import history, revision_view
 from stackd.manager.views.services import service_view
 from stackd.manager.views.stacks import shown_stacks, source_view, stack_view

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from stackd.api.views import ProblemView, rfc3339
+from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.data_history import (
@@ -26,7 +26,6 @@ from stackd.engine.state.volume_copies import (
 )
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.data_warnings import data_warnings
-from stackd.manager.views.problems import ACT, KNOW
 from stackd.manager.volumes.views import volume_view
 
 

@@ -25,10 +25,10 @@ from stackd.engine.state.releases import Release, StackHold
 from stackd.engine.state.view import View
 from stackd.manager.views.drift import requested_release, rollback_cause
 from stackd.manager.views.ports import UNSERVED_PORT
-from stackd.manager.views.problems import COMMIT_DIGITS
 from stackd.manager.views.remains import describe_return, remains_of, with_remains
 from stackd.manager.views.service_health import failure_cause
 from stackd.manager.views.traffic import SERVER_ERRORS
+from stackd.notify.message import COMMIT_DIGITS
 
 _HOLDS = ("held", "stack-held")
 SERVICE_FAILURES = frozenset({*ConditionKind, "rolled-back", "unavailable"})

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from stackd.api.views import ProblemView, WarningView
+from stackd.api.views import ACT, KNOW, ProblemView, WarningView
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.host_groups import HostGroups, TieKind
 from stackd.engine.slots.slots import is_live
@@ -16,7 +16,6 @@ from stackd.engine.state.persistent_volumes import is_folder, writable_folders
 from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import reports_data
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.problems import ACT, KNOW
 from stackd.manager.views.warnings import describe_placement
 from stackd.spec.stack import MountType, TaskSpec
 from stackd.spec.stack.service import HostFolders

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Set
 
 from msgspec.structs import replace
 
-from stackd.api.views import NETWORK_PROBLEM, ProblemView
+from stackd.api.views import ACT, KNOW, NETWORK_PROBLEM, ProblemView
 from stackd.base.ids import NodeId
 from stackd.engine.allocate.networks import hidden_routes
 from stackd.engine.state.blocked_paths import BlockedPath, blocked_paths
@@ -20,7 +20,6 @@ from stackd.manager.core.local_problems import MAX_SENDERS_SHOWN, warning_proble
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.narrow_paths import narrow_path_problems
 from stackd.manager.views.nodes import node_warnings
-from stackd.manager.views.problems import ACT, KNOW
 from stackd.net.constants import WIREGUARD_PORT
 from stackd.net.firewall.commands import Firewall
 from stackd.net.probes.advice import carrier_of, how_to_cross_nat, how_to_open, port_of

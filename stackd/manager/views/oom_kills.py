@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from stackd.api.views import ProblemView, rfc3339
+from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.base.formatting import format_binary_size
 from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND, Instant
@@ -14,7 +14,6 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import SET_MEMORY_LIMIT
-from stackd.manager.views.problems import KNOW
 
 SHOWN_FOR_NS = 3600 * SECOND
 """Time after the last out-of-memory kill for which the problem stays listed. The event stays in the history."""

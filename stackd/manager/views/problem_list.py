@@ -5,13 +5,13 @@ To report a new kind of problem, write a function that derives it from the clust
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
 import msgspec
 
-from stackd.api.views import ProblemView, SourceView, rfc3339
+from stackd.api.views import ACT, KNOW, ProblemView, SourceView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.ownership import source_of
@@ -39,23 +39,22 @@ from stackd.manager.views.outages import lead_with_outages
 from stackd.manager.views.outdated_nodes import outdated_node_problems
 from stackd.manager.views.overview import Overview, overview_of
 from stackd.manager.views.ports import port_problems
-from stackd.manager.views.problems import (
-    Troubles,
-    by_urgency,
-    notification_problems,
-    source_problems,
-    stack_problems,
-)
+from stackd.manager.views.problems import Troubles
 from stackd.manager.views.pushed_images import pushed_image_problems
 from stackd.manager.views.ready_answers import answer_problems
 from stackd.manager.views.releases import hold_problems
 from stackd.manager.views.remains import failed_revert_problems, revert_problems
 from stackd.manager.views.restores import drill_problems, snapshots_before
 from stackd.manager.views.runs import run_problems
+from stackd.manager.views.source_problems import source_problems
 from stackd.manager.views.unenforced_limits import limit_problems
 from stackd.manager.views.users import user_expiry_problems, user_problems
 from stackd.manager.views.volume_options import volume_option_problems
+from stackd.manager.views.warnings import stack_problems
 from stackd.manager.views.webhooks import webhook_problems
+
+_CAUSES_FIRST = {"restore": -1, "volume": 0, "duplicate-node": 0, "node": 0, "disk": 0, "waiting": 1, "unavailable": 1}
+"""Rank of the kinds of problems that tend to cause others, and are therefore listed above them."""
 
 
 class Finder(NamedTuple):
@@ -151,3 +150,19 @@ def _with_evidence(view: View, source: SourceView, problem: ProblemView) -> Prob
         problem = problem if was_undone else msgspec.structs.replace(problem, next=f"{problem.next}; {hint}")
     lines = tuple(line for one in own[-1].evidence for line in (f"{one.task}: {one.message}", *one.last_lines))
     return msgspec.structs.replace(problem, why=f"{problem.why}. The cause: {own[-1].message}", evidence=lines)
+
+
+def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
+    """Sort the problems for `stackd status`: those that need action before the informational ones, then likely causes
+    before their effects, then the newest first.
+    """
+    latest_first = sorted(dict.fromkeys(problems), key=lambda one: one.since or "", reverse=True)
+    return tuple(sorted(latest_first, key=lambda one: (one.level != ACT, _CAUSES_FIRST.get(one.kind, 2))))
+
+
+def notification_problems(view: View) -> Iterator[ProblemView]:
+    """Yield a warning if notifications to the cluster-wide targets cannot be delivered."""
+    if view.cluster is not None and view.cluster.notify_error:
+        then = "correct the target, then run `stackd cluster notify` to test it"
+        what = "cluster-wide notifications are failing"
+        yield ProblemView(level=KNOW, kind="news", subject="cluster", what=what, why=view.cluster.notify_error, next=then)

@@ -1,22 +1,12 @@
-"""Problem reports for users: what is wrong, since when, the cause, the evidence and the next step.
-
-All problem texts are composed here. `engine.slots.explain` diagnoses services, and agents report their node's faults. Status,
-lists, `apply` and notifications all show these reports.
-"""
+"""The problem of a service that has not converged: what is wrong, since when, the cause, the evidence and the next step."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 
-import msgspec
-
-from stackd.api.views import ACT as ACT
-from stackd.api.views import KNOW as KNOW
-from stackd.api.views import ProblemView, SourceView, StackView, WaitView, rfc3339
-from stackd.base.formatting import describe_principal
+from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
-from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.admit.commands.retries import is_retryable
 from stackd.engine.outcome.failure_evidence import find_witness
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
@@ -30,10 +20,8 @@ from stackd.engine.state.outcomes import CauseKind
 from stackd.engine.state.ownership import source_of
 from stackd.engine.state.stops import Stop
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import RevisionState, TrialState, WaitReason
+from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
-from stackd.gitops.broken_stacks import STACKS_SKIPPED
-from stackd.gitops.git_hints import hint_for_git_error, is_host_outage
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.broken_tiers import find_broken_tier
 from stackd.manager.views.canaries import canary_problem
@@ -49,7 +37,6 @@ from stackd.manager.views.hints import (
     retry_step,
     rollback_command,
     rolls_back_stack,
-    steps_after_rollback,
     undo_drift_step,
 )
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
@@ -63,32 +50,11 @@ from stackd.manager.views.tasks import task_name
 Troubles = Mapping[ServiceId, ServiceCondition | None]
 """The reason why each service has not converged, or None if it has."""
 
-COMMIT_DIGITS = 12
-"""Number of commit ID characters shown to users."""
-
 PERSISTENT_FAILURES = 3
 """Number of consecutive failures after which a failure is considered persistent."""
 
 RECENT_UPDATE_NS = 10 * MINUTE
 """A failure that begins within this time after an update may be caused by it, so a rollback is suggested."""
-
-_CAUSES_FIRST = {"restore": -1, "volume": 0, "duplicate-node": 0, "node": 0, "disk": 0, "waiting": 1, "unavailable": 1}
-"""Rank of the kinds of problems that tend to cause others, and are therefore listed above them."""
-
-
-_EXPECTED = ("suspended", "held", "window", "promotion", "image")
-"""Kinds of warnings about a git source that only reflect an operator's decision."""
-
-
-def by_urgency(problems: Iterable[ProblemView]) -> tuple[ProblemView, ...]:
-    """Sort the problems for `stackd status`: those that need action before the informational ones, then likely causes
-    before their effects, then the newest first.
-    """
-    latest_first = sorted(dict.fromkeys(problems), key=lambda one: one.since or "", reverse=True)
-    return tuple(sorted(latest_first, key=lambda one: (one.level != ACT, _CAUSES_FIRST.get(one.kind, 2))))
-
-
-# Services.
 
 
 def service_problem(
@@ -397,160 +363,3 @@ def _last_failed(view: View, service: Service) -> Task | None:
     newest = max((task.spec_version for task in others), default=0)
     witness = find_witness(view, (task for task in others if task.spec_version == newest))
     return witness.task if witness is not None else None
-
-
-# Sources and stacks.
-
-
-def _promotion_step(source: SourceView, wait: WaitView) -> str:
-    """Return what a user can do about a stack that waits for its own promotion."""
-    approve = f"stackd approve {source.name} --stack {wait.stack}"
-    match wait.trial:
-        case TrialState.HEALTHY:
-            return f"run `{approve} --now` to deploy them immediately"
-        case TrialState.HOTFIX:
-            return f"merge the hotfix; once {source.after} runs it, run `{approve}`"
-        case TrialState.LINKED:
-            return f"run `stackd source inspect {source.name}` to see all that waits"
-    return f"run `stackd history --source {source.after}` for details"
-
-
-def source_problems(source: SourceView, since: str | None = None) -> Iterator[ProblemView]:
-    """Yield the problems of a git repository or directory that the cluster deploys from, such as sync errors and commits that
-    await approval. `since` is the time at which they were detected.
-    """
-
-    def problem(
-        kind: str,
-        level: str,
-        what: str,
-        why: str,
-        then: str = "",
-        code: str = "",
-        since: str | None = since,
-        effect: str = "",
-    ) -> ProblemView:
-        return ProblemView(
-            level=level,
-            kind=kind,
-            code=code,
-            subject=source.name,
-            since=since,
-            what=what,
-            why=why,
-            next=then,
-            revision=source.seen,
-            effect=effect,
-            source=source.name,
-            expected=level == KNOW and kind in _EXPECTED,
-        )
-
-    if source.suspended is not None:
-        why = source.suspended.reason or f"suspended by {describe_principal(source.suspended.principal)}"
-        then = RESUMPTION.hint(source.name)
-        yield problem("suspended", KNOW, f"source {source.name} is suspended", why, then)
-        return
-    skipped = [one for one in source.skipped if one.stack] if source.error_code == STACKS_SKIPPED else []
-    for one in skipped:
-        what, then = f"stack {one.stack} of source {source.name} was skipped", f"fix the error in {one.path}"
-        found = problem("source", ACT, what, one.reason, then, source.error_code, effect="the other stacks are deployed")
-        yield msgspec.structs.replace(found, subject=one.stack, stack=one.stack)
-    if source.error and not skipped:
-        what, then = _describe_sync_error(source)
-        yield problem("source", ACT, what, source.error, then, source.error_code, effect="running services are not affected")
-    if source.hold is not None:
-        what = f"source {source.name} was rolled back to {source.label[:COMMIT_DIGITS]}, and is {NEW_COMMIT.state}"
-        commit, has_failed = source.hold.commit[:COMMIT_DIGITS], source.hold.is_automatic
-        went = (
-            f"commit {commit} has failed"
-            if has_failed
-            else f"{describe_principal(source.hold.principal)} rolled back from {commit}"
-        )
-        stacks = ", ".join(source.held_stacks)
-        why = f"{went}; each rolled back stack ({stacks}) waits for a change of its own" if stacks else went
-        yield problem(
-            "held",
-            ACT if has_failed else KNOW,
-            what,
-            why,
-            steps_after_rollback(source, commit, has_failed=has_failed),
-            since=source.hold.at,
-        )
-    if source.awaits:
-        what = f"commit {source.awaits[:COMMIT_DIGITS]} of source {source.name} is {APPROVAL.state}"
-        waiting = [wait for wait in source.waits if wait.reason == WaitReason.APPROVAL]
-        stacks = ", ".join(wait.stack for wait in waiting if wait.stack)
-        why = (
-            f"the source's settings require approval for {stacks}"
-            if stacks
-            else "the source requires approval for every commit"
-            if source.needs_approval
-            else "it does not descend from the deployed commit"
-        )
-        began = min((wait.since for wait in waiting if wait.since), default=since)
-        yield problem("approval", ACT, what, why, APPROVAL.hint(source.name), since=began)
-    for wait in source.waits:
-        if wait.reason == WaitReason.WINDOW:
-            what = f"changes to {wait.stack} are waiting for their deployment window"
-            why = f"the window opens at {wait.until}" if wait.until else "the window never opens"
-            then = WINDOW.hint(source.name)
-            yield problem("window", KNOW, what, why, then, since=wait.since)
-        elif wait.reason == WaitReason.PROMOTION:
-            what = f"changes to {wait.stack} are waiting for their promotion to {source.name}"
-            why = f"{wait.message} until {wait.until}" if wait.until else wait.message
-            found = problem("promotion", KNOW, what, why, _promotion_step(source, wait), since=wait.since)
-            yield msgspec.structs.replace(found, stack=wait.stack)
-        elif wait.reason == WaitReason.IMAGE:
-            what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is waiting for the image {wait.image}"
-            why = f"its registry doesn't have it yet; the wait ends at {wait.until}"
-            then = f"push the image, or run `stackd approve {source.name} --now` if the nodes have it"
-            yield problem("image", KNOW, what, why, then, since=wait.since, effect="the current release keeps running")
-    if (promotion := source.promotion) is not None:
-        why = f"it deploys only commits that have converged on {promotion.after} and stayed healthy there"
-        now = f"run `stackd approve {source.name} --now` to deploy it immediately"
-        then = now if promotion.state == "healthy" else f"run `stackd history --source {promotion.after}` for details"
-        yield problem("promotion", KNOW, f"{source.name}: {promotion.message}", why, then)
-    if source.held_prune:
-        place = "location, environment or suffix" if source.environment or source.suffix else "location"
-        lost = f"points to a new {place}, which lacks" if source.moved else "no longer has"
-        what = f"source {source.name} {lost} {', '.join(source.held_prune)}"
-        then = f"run `stackd sync {source.name} --approve-prune` to remove them, or restore their files to keep them"
-        yield problem("held-back", ACT, what, f"the removal is {LOSS_APPROVAL.state}", then, effect="the stacks keep running")
-    if source.untold:
-        then = f"correct the address or token; if the source has `notify` targets, run `stackd source notify {source.name}`"
-        yield problem("news", KNOW, f"notifications for source {source.name} are failing", source.untold, then)
-    for warning in source.warnings:
-        yield problem("source", KNOW, f"source {source.name}", warning)
-
-
-def notification_problems(view: View) -> Iterator[ProblemView]:
-    """Yield a warning if notifications to the cluster-wide targets cannot be delivered."""
-    if view.cluster is not None and view.cluster.notify_error:
-        then = "correct the target, then run `stackd cluster notify` to test it"
-        what = "cluster-wide notifications are failing"
-        yield ProblemView(level=KNOW, kind="news", subject="cluster", what=what, why=view.cluster.notify_error, next=then)
-
-
-def stack_problems(stack: StackView) -> Iterator[ProblemView]:
-    """Yield the warnings of an otherwise healthy stack as problems."""
-    for warning in stack.warnings:
-        yield ProblemView(
-            level=KNOW, kind="warning", subject=stack.name, stack=stack.name, what=warning.message, next=warning.hint
-        )
-
-
-def _describe_sync_error(source: SourceView) -> tuple[str, str]:
-    """Return the summary of a source's error, and the next step."""
-    code = source.error_code
-    git_hint = hint_for_git_error(source.name, code, source.error)
-    if is_host_outage(code, source.error):
-        return f"the git host of source {source.name} is unavailable", git_hint
-    if code.startswith("volume."):
-        what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is waiting for a decision about data"
-        return what, "push a commit that keeps the data, or run the command in the message"
-    what = f"source {source.name} cannot be synced"
-    if code.startswith("source.git."):
-        return what, git_hint or f"stackd retries automatically, or run `stackd sync {source.name}` to retry now"
-    if code.startswith("spec."):
-        return what, "fix the error in the source; run `stackd validate` to list all errors"
-    return what, "fix the error in the source"

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from stackd.api.views import ProblemView
+from stackd.api.views import ACT, KNOW, ProblemView
 from stackd.base.time import Instant
 from stackd.engine.state.pushed_images import IMAGES_MAX, evictable_images, room_hint
 from stackd.engine.state.view import View
-from stackd.manager.views.problems import ACT, KNOW
 
 LOW_ROOM, URGENT_ROOM = 96, 64
 """Numbers of remaining pushes at which the problem appears, and needs action: about ten and six days of ten builds."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence, Set
 from msgspec.structs import replace
 
 from stackd.api.control.releases import StackReleaseView
-from stackd.api.views import ProblemView, rfc3339
+from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.formatting import describe_principal
 from stackd.base.time import SECOND
 from stackd.base.waiting import AFTER_STACK_ROLLBACK
@@ -19,10 +19,10 @@ from stackd.engine.state.stack_data import stack_data
 from stackd.engine.state.view import View
 from stackd.manager.views.drift import rollback_cause
 from stackd.manager.views.hints import retry_command
-from stackd.manager.views.problems import ACT, COMMIT_DIGITS, KNOW
 from stackd.manager.views.restores import saved_view
 from stackd.manager.views.revisions import revision_view
 from stackd.manager.views.stack_results import rollback_of
+from stackd.notify.message import COMMIT_DIGITS
 
 
 def release_views(view: View, stack: str) -> tuple[StackReleaseView, ...]:

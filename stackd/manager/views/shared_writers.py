@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
-from stackd.api.views import ProblemView, WarningView
+from stackd.api.views import KNOW, ProblemView, WarningView
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.disposable import disposable_targets
@@ -21,7 +21,6 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volume_copies import reports_data
 from stackd.engine.state.written_directories import SHARING_HINT, Directory, written_directories
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.problems import KNOW
 from stackd.spec.mount_targets import holds_database, is_database_directory
 from stackd.spec.shared_mounts import is_shareable
 from stackd.spec.stack import TaskSpec, UpdateOrder

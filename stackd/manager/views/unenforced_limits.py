@@ -5,11 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from stackd.api.views import ProblemView
+from stackd.api.views import KNOW, ProblemView
 from stackd.engine.state.task_state import has_process
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.problems import KNOW
 
 MAX_NODES_SHOWN = 3
 

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from stackd.api.views import ProblemView, WarningView
+from stackd.api.views import ACT, ProblemView, WarningView
 from stackd.base.records import Pairs
 from stackd.engine.state.task_state import has_process
 from stackd.engine.state.view import View
-from stackd.manager.views.problems import ACT
 from stackd.spec.mounts import LOCAL_DRIVER
 from stackd.spec.stack import MountType
 

@@ -7,9 +7,9 @@ a stack from another git repository.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
-from stackd.api.views import WarningView
+from stackd.api.views import KNOW, ProblemView, StackView, WarningView
 from stackd.base.ids import NodeId
 from stackd.engine.admit.policy.host_policy import foreign_secrets
 from stackd.engine.state.host_policy import HOST
@@ -111,3 +111,11 @@ def _join_first(number: int, words: Iterable[str], between: str) -> str:
     known = list(words)
     more = f" and {len(known) - number} more" if len(known) > number else ""
     return f"{between.join(known[:number])}{more}"
+
+
+def stack_problems(stack: StackView) -> Iterator[ProblemView]:
+    """Yield the warnings of an otherwise healthy stack as problems."""
+    for warning in stack.warnings:
+        yield ProblemView(
+            level=KNOW, kind="warning", subject=stack.name, stack=stack.name, what=warning.message, next=warning.hint
+        )

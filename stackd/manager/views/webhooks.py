@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from stackd.api.views import ProblemView
+from stackd.api.views import KNOW, ProblemView
 from stackd.engine.state.view import View
 from stackd.engine.state.webhooks import find_obstacle
-from stackd.manager.views.problems import KNOW
 
 
 def webhook_problems(view: View) -> Iterator[ProblemView]:

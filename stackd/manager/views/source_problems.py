@@ -1,0 +1,159 @@
+"""The problems of a git source or a watched directory: its errors, and what its commits wait for."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from stackd.api.views import ACT, KNOW, ProblemView, SourceView, WaitView
+from stackd.base.formatting import describe_principal
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
+from stackd.engine.state.values import TrialState, WaitReason
+from stackd.gitops.broken_stacks import STACKS_SKIPPED
+from stackd.gitops.git_hints import hint_for_git_error, is_host_outage
+from stackd.manager.views.hints import (
+    steps_after_rollback,
+)
+from stackd.notify.message import COMMIT_DIGITS
+
+_EXPECTED = ("suspended", "held", "window", "promotion", "image")
+"""Kinds of warnings about a git source that only reflect an operator's decision."""
+
+
+def _promotion_step(source: SourceView, wait: WaitView) -> str:
+    """Return what a user can do about a stack that waits for its own promotion."""
+    approve = f"stackd approve {source.name} --stack {wait.stack}"
+    match wait.trial:
+        case TrialState.HEALTHY:
+            return f"run `{approve} --now` to deploy them immediately"
+        case TrialState.HOTFIX:
+            return f"merge the hotfix; once {source.after} runs it, run `{approve}`"
+        case TrialState.LINKED:
+            return f"run `stackd source inspect {source.name}` to see all that waits"
+    return f"run `stackd history --source {source.after}` for details"
+
+
+def source_problems(source: SourceView, since: str | None = None) -> Iterator[ProblemView]:
+    """Yield the problems of a git repository or directory that the cluster deploys from, such as sync errors and commits that
+    await approval. `since` is the time at which they were detected.
+    """
+
+    def problem(
+        kind: str,
+        level: str,
+        what: str,
+        why: str,
+        then: str = "",
+        code: str = "",
+        since: str | None = since,
+        effect: str = "",
+    ) -> ProblemView:
+        return ProblemView(
+            level=level,
+            kind=kind,
+            code=code,
+            subject=source.name,
+            since=since,
+            what=what,
+            why=why,
+            next=then,
+            revision=source.seen,
+            effect=effect,
+            source=source.name,
+            expected=level == KNOW and kind in _EXPECTED,
+        )
+
+    if source.suspended is not None:
+        why = source.suspended.reason or f"suspended by {describe_principal(source.suspended.principal)}"
+        then = RESUMPTION.hint(source.name)
+        yield problem("suspended", KNOW, f"source {source.name} is suspended", why, then)
+        return
+    skipped = [one for one in source.skipped if one.stack] if source.error_code == STACKS_SKIPPED else []
+    for one in skipped:
+        what, then = f"stack {one.stack} of source {source.name} was skipped", f"fix the error in {one.path}"
+        found = problem("source", ACT, what, one.reason, then, source.error_code, effect="the other stacks are deployed")
+        yield msgspec.structs.replace(found, subject=one.stack, stack=one.stack)
+    if source.error and not skipped:
+        what, then = _describe_sync_error(source)
+        yield problem("source", ACT, what, source.error, then, source.error_code, effect="running services are not affected")
+    if source.hold is not None:
+        what = f"source {source.name} was rolled back to {source.label[:COMMIT_DIGITS]}, and is {NEW_COMMIT.state}"
+        commit, has_failed = source.hold.commit[:COMMIT_DIGITS], source.hold.is_automatic
+        went = (
+            f"commit {commit} has failed"
+            if has_failed
+            else f"{describe_principal(source.hold.principal)} rolled back from {commit}"
+        )
+        stacks = ", ".join(source.held_stacks)
+        why = f"{went}; each rolled back stack ({stacks}) waits for a change of its own" if stacks else went
+        yield problem(
+            "held",
+            ACT if has_failed else KNOW,
+            what,
+            why,
+            steps_after_rollback(source, commit, has_failed=has_failed),
+            since=source.hold.at,
+        )
+    if source.awaits:
+        what = f"commit {source.awaits[:COMMIT_DIGITS]} of source {source.name} is {APPROVAL.state}"
+        waiting = [wait for wait in source.waits if wait.reason == WaitReason.APPROVAL]
+        stacks = ", ".join(wait.stack for wait in waiting if wait.stack)
+        why = (
+            f"the source's settings require approval for {stacks}"
+            if stacks
+            else "the source requires approval for every commit"
+            if source.needs_approval
+            else "it does not descend from the deployed commit"
+        )
+        began = min((wait.since for wait in waiting if wait.since), default=since)
+        yield problem("approval", ACT, what, why, APPROVAL.hint(source.name), since=began)
+    for wait in source.waits:
+        if wait.reason == WaitReason.WINDOW:
+            what = f"changes to {wait.stack} are waiting for their deployment window"
+            why = f"the window opens at {wait.until}" if wait.until else "the window never opens"
+            then = WINDOW.hint(source.name)
+            yield problem("window", KNOW, what, why, then, since=wait.since)
+        elif wait.reason == WaitReason.PROMOTION:
+            what = f"changes to {wait.stack} are waiting for their promotion to {source.name}"
+            why = f"{wait.message} until {wait.until}" if wait.until else wait.message
+            found = problem("promotion", KNOW, what, why, _promotion_step(source, wait), since=wait.since)
+            yield msgspec.structs.replace(found, stack=wait.stack)
+        elif wait.reason == WaitReason.IMAGE:
+            what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is waiting for the image {wait.image}"
+            why = f"its registry doesn't have it yet; the wait ends at {wait.until}"
+            then = f"push the image, or run `stackd approve {source.name} --now` if the nodes have it"
+            yield problem("image", KNOW, what, why, then, since=wait.since, effect="the current release keeps running")
+    if (promotion := source.promotion) is not None:
+        why = f"it deploys only commits that have converged on {promotion.after} and stayed healthy there"
+        now = f"run `stackd approve {source.name} --now` to deploy it immediately"
+        then = now if promotion.state == "healthy" else f"run `stackd history --source {promotion.after}` for details"
+        yield problem("promotion", KNOW, f"{source.name}: {promotion.message}", why, then)
+    if source.held_prune:
+        place = "location, environment or suffix" if source.environment or source.suffix else "location"
+        lost = f"points to a new {place}, which lacks" if source.moved else "no longer has"
+        what = f"source {source.name} {lost} {', '.join(source.held_prune)}"
+        then = f"run `stackd sync {source.name} --approve-prune` to remove them, or restore their files to keep them"
+        yield problem("held-back", ACT, what, f"the removal is {LOSS_APPROVAL.state}", then, effect="the stacks keep running")
+    if source.untold:
+        then = f"correct the address or token; if the source has `notify` targets, run `stackd source notify {source.name}`"
+        yield problem("news", KNOW, f"notifications for source {source.name} are failing", source.untold, then)
+    for warning in source.warnings:
+        yield problem("source", KNOW, f"source {source.name}", warning)
+
+
+def _describe_sync_error(source: SourceView) -> tuple[str, str]:
+    """Return the summary of a source's error, and the next step."""
+    code = source.error_code
+    git_hint = hint_for_git_error(source.name, code, source.error)
+    if is_host_outage(code, source.error):
+        return f"the git host of source {source.name} is unavailable", git_hint
+    if code.startswith("volume."):
+        what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is waiting for a decision about data"
+        return what, "push a commit that keeps the data, or run the command in the message"
+    what = f"source {source.name} cannot be synced"
+    if code.startswith("source.git."):
+        return what, git_hint or f"stackd retries automatically, or run `stackd sync {source.name}` to retry now"
+    if code.startswith("spec."):
+        return what, "fix the error in the source; run `stackd validate` to list all errors"
+    return what, "fix the error in the source"
