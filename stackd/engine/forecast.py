@@ -31,8 +31,8 @@ from stackd.engine.admit.inputs import (
     Wake,
 )
 from stackd.engine.orchestrate.served_ports import awaited_ports
-from stackd.engine.slots.health_checks import has_health_check
 from stackd.engine.slots.job_attempts import is_finishing
+from stackd.engine.slots.readiness import has_health_check
 from stackd.engine.slots.ready_answers import declared_path, ready_tasks
 from stackd.engine.slots.reported_data import assumed_data, shared_folders
 from stackd.engine.slots.restart_policy import restart_policy_of

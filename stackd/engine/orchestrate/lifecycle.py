@@ -26,7 +26,6 @@ from stackd.engine.orchestrate.failed_pulls import pull_given_up_at, restart_old
 from stackd.engine.orchestrate.member_waits import members_holding_eviction
 from stackd.engine.orchestrate.stop_order import attempts_holding_eviction, eviction_version
 from stackd.engine.orchestrate.suspension import stays_suspended
-from stackd.engine.slots.dependent_waits import waits_for_dependents
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.job_attempts import next_review
 from stackd.engine.slots.readiness import is_ready, takes_over_at
@@ -52,7 +51,7 @@ from stackd.engine.slots.slots import (
     is_unplaceable,
     task_eviction_reason,
 )
-from stackd.engine.slots.stops_before import may_delay_eviction, stays_for_database
+from stackd.engine.slots.stops_before import may_delay_eviction, stays_for_database, waits_for_dependents
 from stackd.engine.slots.stranded import may_strand
 from stackd.engine.slots.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
 from stackd.engine.state.dirty import GLOBAL_MODES

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND, Duration, Instant, after
 from stackd.engine.slots.canary_state import unfinished_canary
-from stackd.engine.slots.dependent_waits import awaited_dependents
 from stackd.engine.slots.health import FAILED, ConditionKind, service_condition
 from stackd.engine.slots.job_attempts import migrations_using
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import Slot, accepts_tasks, is_live, task_eviction_reason
 from stackd.engine.slots.stops_before import (
+    awaited_dependents,
     databases_of,
     dependents_stopping_first,
     has_queued_spec,

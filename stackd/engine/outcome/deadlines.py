@@ -20,10 +20,9 @@ from stackd.engine.slots.data_waits import find_data_wait
 from stackd.engine.slots.entry_reach import nodes_holding_update
 from stackd.engine.slots.group_turns import find_group_wait
 from stackd.engine.slots.health import ConditionKind, service_condition
-from stackd.engine.slots.health_checks import start_period
 from stackd.engine.slots.job_attempts import is_finishing
 from stackd.engine.slots.port_waits import find_port_wait
-from stackd.engine.slots.readiness import is_ready, ready_at, stable_at, takes_over_at
+from stackd.engine.slots.readiness import is_ready, ready_at, stable_at, start_period, takes_over_at
 from stackd.engine.slots.restart_order import is_restart_due
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slots import begins_eviction, is_live, is_lost, slots_of, spec_of

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from stackd.base.time import MILLISECOND, MINUTE, SECOND, Duration, Instant, after
-from stackd.engine.slots.health_checks import has_health_check, is_checked
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet
@@ -20,6 +19,7 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, EarlyCheck, TaskState, is_terminal
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
+from stackd.spec.stack import TaskSpec
 
 EARLY_FAILURE_WINDOW = Duration(500 * MILLISECOND)
 """Time within which a broken program usually exits, for example on a missing file or a bad setting."""
@@ -197,3 +197,20 @@ def schedule_stability_check(slots: SlotSet) -> None:
     if not service.iteration:
         times = (stable_at(draft, service, slot, task) for slot in slots for task in slot.live if is_ready(draft, task))
         draft.wake(max(times, default=Instant(0)), stability_wakeup_key(service.id))
+
+
+def has_health_check(spec: TaskSpec) -> bool:
+    """Return True if a spec names a command that checks its tasks. Only a node can tell whether the image has one."""
+    check = spec.container.healthcheck
+    return check is not None and check.test[:1] in (("CMD",), ("CMD-SHELL",))
+
+
+def is_checked(view: View, task: Task) -> bool:
+    """Return True if a task that has started has a health check, from its spec or from its image."""
+    return bool(view.status_of(task.id).check_interval_ns) or has_health_check(spec_of(view, task.spec))
+
+
+def start_period(spec: TaskSpec) -> Duration:
+    """Return the time that a spec's health check allows for starting."""
+    check = spec.container.healthcheck
+    return Duration(0) if check is None or check.test[:1] == ("NONE",) else check.start_period_ns

@@ -6,11 +6,12 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from stackd.base.ids import ManifestDigest
+from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.base.time import Instant
+from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Revision
-from stackd.engine.state.releases import Release
+from stackd.engine.state.releases import Release, Revert
 from stackd.engine.state.revision_kind import RevisionKind
 from stackd.engine.state.values import Owner, RevisionState
 from stackd.engine.state.view import View
@@ -84,3 +85,21 @@ def as_replaced(release: Release, at: Instant) -> Release:
     if release.state is RevisionState.ROLLING:
         release = replace(release, state=RevisionState.SUPERSEDED, finished_at=at)
     return replace(release, replaced_at=release.replaced_at or at)
+
+
+def record_revert(draft: Draft, stack: str, revision: RevisionId, revert: Revert) -> None:
+    """Add `revert` to the release that `revision` has just given a stack, if any."""
+    for release in draft.stored_releases(stack)[-1:]:
+        if release.revision == revision:
+            draft.put(replace(release, revert=revert))
+
+
+def settle_revert(draft: Draft, stack: str, service: str = "") -> None:
+    """Keep a reverted stack, or only its `service`, on the old version even if that doesn't start."""
+    for release in draft.stored_releases(stack)[-1:]:
+        if release.revert is None or not release.may_reinstate:
+            continue
+        displaced: tuple[str, ...] = ()
+        if service:
+            displaced = tuple(key for key in release.revert.displaced if draft.full_service_name(stack, key) != service)
+        draft.put(replace(release, revert=replace(release.revert, displaced=displaced)))

@@ -10,8 +10,7 @@ from msgspec.structs import replace
 
 from stackd.base.levels import field_level
 from stackd.base.time import SECOND, Duration, Instant
-from stackd.engine.slots.health_checks import has_health_check
-from stackd.engine.slots.readiness import is_proven
+from stackd.engine.slots.readiness import has_health_check, is_proven
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.dirty import slot_key

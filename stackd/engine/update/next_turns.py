@@ -9,8 +9,7 @@ from collections.abc import Sequence
 
 from stackd.base.levels import field_level
 from stackd.base.time import MILLISECOND, Duration, Instant
-from stackd.engine.slots.health_checks import is_checked
-from stackd.engine.slots.readiness import has_proof, stable_at, takes_over_at
+from stackd.engine.slots.readiness import has_proof, is_checked, stable_at, takes_over_at
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.model import Task

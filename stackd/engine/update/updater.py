@@ -10,7 +10,7 @@ from itertools import islice
 
 from stackd.base.time import Instant, after
 from stackd.engine.slots import readiness
-from stackd.engine.slots.health_checks import is_checked
+from stackd.engine.slots.readiness import is_checked
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet

@@ -64,7 +64,7 @@ from stackd.http.messages import HttpError
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.views.kept_builds import kept_build_warnings
+from stackd.manager.views.newer_images import kept_build_warnings
 from stackd.spec.digest import spec_digest
 from stackd.spec.docker.body import NAMESPACE_LABEL, omit_empty
 from stackd.spec.docker_socket import SOCKET_LABEL

@@ -32,7 +32,7 @@ from stackd.manager.core.lookup import find_service
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.jobs.results import Outcome, outcome_of
-from stackd.manager.views.kept_builds import kept_build_warnings
+from stackd.manager.views.newer_images import kept_build_warnings
 from stackd.manager.views.runs import wait_reason
 from stackd.spec.stack import MountType
 

@@ -14,7 +14,7 @@ from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import Input
 from stackd.engine.failure_forecast import forecast_crash, forecast_node_loss, working_tasks
 from stackd.engine.slots.health import service_health
-from stackd.engine.slots.health_checks import has_health_check
+from stackd.engine.slots.readiness import has_health_check
 from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.slots.unless_data import failure_action_yields
 from stackd.engine.state.dirty import slot_key

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from stackd.base.time import SECOND
 from stackd.engine.orchestrate.served_ports import awaited_ports
-from stackd.engine.slots.health_checks import is_checked
+from stackd.engine.slots.readiness import is_checked
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.exclusive_data import keeps_exclusive_volume, mounts_exclusive_volume
 from stackd.engine.state.inner_ports import is_inner_tier, numbered_ports

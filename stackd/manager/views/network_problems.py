@@ -5,6 +5,7 @@ route. Read-only.
 from __future__ import annotations
 
 from collections.abc import Iterator, Set
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -12,13 +13,13 @@ from stackd.api.views import ACT, KNOW, NETWORK_PROBLEM, ProblemView
 from stackd.base.ids import NodeId
 from stackd.engine.allocate.networks import hidden_routes
 from stackd.engine.state.blocked_paths import BlockedPath, blocked_paths
-from stackd.engine.state.node_addresses import data_path_address_of, is_behind_nat
+from stackd.engine.state.node_addresses import data_path_address_of, host_of, is_behind_nat
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.tunnel_stage import TUNNEL_PATH
+from stackd.engine.state.values import NarrowSender, NodeState
 from stackd.engine.state.view import View
-from stackd.manager.core.local_problems import MAX_SENDERS_SHOWN, warning_problem
+from stackd.manager.core.local_problems import MAX_SENDERS_SHOWN, narrow_path_problem, warning_problem
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.narrow_paths import narrow_path_problems
 from stackd.manager.views.nodes import node_warnings
 from stackd.net.constants import WIREGUARD_PORT
 from stackd.net.firewall.commands import Firewall
@@ -151,3 +152,30 @@ def _double_nat_problem(view: View, blocked: BlockedPath) -> ProblemView:
 def _describe_senders(view: View, blocked: BlockedPath) -> str:
     others = len(blocked.senders) - 1
     return node_name(view, blocked.senders[0].id) + (f" and {others} other nodes" if others else "")
+
+
+class _NarrowPath(NamedTuple):
+    receiver: str
+    sender: str
+    sizes: NarrowSender
+
+
+def narrow_path_problems(view: View) -> Iterator[ProblemView]:
+    """Yield one problem, for the narrowest path, because the setting that cures it cures the others too."""
+    paths = list(_narrow_paths(view))
+    if not paths:
+        return
+    worst = min(paths, key=lambda path: (path.sizes.passing_bytes, path.receiver, path.sender))
+    other_pairs = len({frozenset((path.receiver, path.sender)) for path in paths}) - 1
+    yield narrow_path_problem(worst.receiver, worst.sender, worst.sizes, other_pairs)
+
+
+def _narrow_paths(view: View) -> Iterator[_NarrowPath]:
+    ready = view.nodes_in(NodeState.READY)
+    reported = [(status, sizes) for status in ready for report in status.description.paths for sizes in report.narrow]
+    if not reported:
+        return
+    senders = {host_of(status): status for status in ready}
+    for receiver, sizes in reported:
+        if (sender := senders.get(sizes.host)) is not None:
+            yield _NarrowPath(node_name(view, receiver.id), node_name(view, sender.id), sizes)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.base.time import SECOND, Instant
-from stackd.engine.slots.health_checks import is_checked
+from stackd.engine.slots.readiness import is_checked
 from stackd.engine.slots.slots import is_live, is_running
 from stackd.engine.state.inner_ports import inner_ports, is_inner_tier, numbered_ports
 from stackd.engine.state.listening import SILENCE_WAIT, format_ports, format_sockets, misplaced_sockets, reachable_ports

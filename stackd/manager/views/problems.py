@@ -40,7 +40,7 @@ from stackd.manager.views.hints import (
     undo_drift_step,
 )
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
-from stackd.manager.views.placement_advice import advice_on_placement
+from stackd.manager.views.placement import advice_on_placement
 from stackd.manager.views.ports import with_port_switch
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.revisions import change_position, revision_label

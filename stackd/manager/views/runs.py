@@ -20,7 +20,7 @@ from stackd.engine.state.runs import Run, Runs
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import scale_command
-from stackd.manager.views.placement_advice import advice_on_placement
+from stackd.manager.views.placement import advice_on_placement
 from stackd.spec.cron import load_time_zone, next_after, next_times, parse_schedule
 from stackd.spec.stack import ServiceMode
 

@@ -18,9 +18,8 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import manifest_of
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.release_records import releases_with
+from stackd.engine.state.release_records import releases_with, settle_revert
 from stackd.engine.state.releases import Release
-from stackd.engine.state.reverts import settle_revert
 from stackd.engine.state.runs import RunResult
 from stackd.engine.state.stack_data import active_rollback, target_of, update_stack_data, uses_data
 from stackd.engine.state.view import View

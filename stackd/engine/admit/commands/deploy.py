@@ -44,8 +44,8 @@ from stackd.engine.state.base_version import base_version
 from stackd.engine.state.dirty import CONTENT, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.release_records import settle_revert
 from stackd.engine.state.releases import RELEASES_LEVEL
-from stackd.engine.state.reverts import settle_revert
 from stackd.engine.state.view import View
 from stackd.spec.digest import blob_digest, spec_digest
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.ids import ServiceId
-from stackd.engine.admit.commands.implicit_stacks import ensure_stack
+from stackd.engine.admit.commands.objects import ensure_stack
 from stackd.engine.admit.commands.services import existing_spec
 from stackd.engine.admit.commands.stack_objects import check_networks
 from stackd.engine.admit.inputs import Applied, CreateService, RecordTaskAction

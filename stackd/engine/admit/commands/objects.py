@@ -10,7 +10,6 @@ import re
 import msgspec
 
 from stackd.base.ids import NetworkId
-from stackd.engine.admit.commands.implicit_stacks import ensure_stack
 from stackd.engine.admit.inputs import Applied, CreateFile, CreateNetwork, RelabelFile, RemoveObject
 from stackd.engine.admit.references import (
     attached_container_names,
@@ -25,9 +24,9 @@ from stackd.engine.allocate.networks import initial_status
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import FileManifest
-from stackd.engine.state.model import Config, Network, Secret
+from stackd.engine.state.model import Config, Network, Secret, Stack
 from stackd.engine.state.networks import PREDEFINED
-from stackd.engine.state.values import Principal
+from stackd.engine.state.values import Owner, Principal
 from stackd.engine.state.view import View
 from stackd.spec.names import MAX_FILE_OBJECT_NAME, MAX_NETWORK_NAME
 from stackd.spec.stack import ExternalKind, NetworkSpec
@@ -213,3 +212,11 @@ def remove_object(draft: Draft, dirty: Dirty, given: RemoveObject) -> Applied:
     delete_object(draft, row)
     dirty.garbage = dirty.subnets = True
     return Applied(changed=True, version=draft.next_version)
+
+
+def ensure_stack(draft: Draft, name: str, principal: Principal) -> None:
+    """Create the stack if it does not exist. An empty name means no stack."""
+    if not name or name in draft.stacks:
+        return
+    draft.put(Stack(name=name, owner=Owner(), created_at=draft.now, updated_at=draft.now, version=draft.next_version))
+    draft.event("stack.created", name, "created manually", stack=name, principal=principal)

@@ -24,8 +24,8 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.manifest import ServiceManifest, StackManifest, mix_stacks
 from stackd.engine.state.outcomes import OutcomeState
 from stackd.engine.state.release_history import rejected_release, rejected_stack, restorable_manifest
+from stackd.engine.state.release_records import record_revert, settle_revert
 from stackd.engine.state.releases import Release
-from stackd.engine.state.reverts import record_revert, settle_revert
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 

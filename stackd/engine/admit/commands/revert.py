@@ -34,9 +34,8 @@ from stackd.engine.state.release_history import (
     revert_targets,
     rollback_targets,
 )
-from stackd.engine.state.release_records import restored_release
+from stackd.engine.state.release_records import record_revert, restored_release
 from stackd.engine.state.releases import Release, Revert
-from stackd.engine.state.reverts import record_revert
 from stackd.engine.state.values import SYSTEM, RevisionState
 from stackd.engine.state.view import View
 

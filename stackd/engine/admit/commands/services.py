@@ -24,7 +24,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.local_builds import before_restart, before_rollback, with_local_build
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, SpecRow
 from stackd.engine.state.ownership import is_preview, source_of
-from stackd.engine.state.reverts import settle_revert
+from stackd.engine.state.release_records import settle_revert
 from stackd.engine.state.slot_volumes import own_anonymous_volumes, service_volumes
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, SYSTEM, NextVersion, PreviousSpec, Principal

@@ -11,11 +11,10 @@ from stackd.engine.admit.inputs import (
     ReportNotifications,
     ReportSource,
 )
-from stackd.engine.state.deferred_changes import deferred_changes
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
 from stackd.engine.state.pending import merge_progress
-from stackd.engine.state.source_progress import progress_of, with_progress
+from stackd.engine.state.source_progress import deferred_changes, progress_of, with_progress
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     SkippedCommit,

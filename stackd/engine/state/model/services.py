@@ -245,7 +245,7 @@ class Task(Record, tag="task"):
     early_check_ports: Annotated[tuple[int, ...], since(9)] = ()
     """The ports on which it must be reachable before an early check counts."""
     ready_to_stop_at: Annotated[Instant, since(9)] = Instant(0)
-    """The time since which it runs on only until its dependents have stopped, or 0 (`slots.dependent_waits`)."""
+    """The time since which it runs on only until its dependents have stopped, or 0 (`slots.stops_before`)."""
     is_suspended: Annotated[bool, since(9)] = False
     """True while it may not start, because its replica has stopped before a database (`orchestrate.suspension`)."""
     starts_soon: Annotated[bool, since(9)] = False
