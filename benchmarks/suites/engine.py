@@ -27,8 +27,8 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import ApplyStacks, FullPass, Input, RaiseLevel, ReportTasks, StageContent
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, SpecRow, Task
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.task_state import TaskState

@@ -38,8 +38,8 @@ from stackd.api.agent.messages import (
 from stackd.base.errors import Unavailable
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import SteadyClock
-from stackd.engine.state.disks import ConsumerKind
 from stackd.engine.state.values import NodeDescription
+from stackd.engine.state.values.disks import ConsumerKind
 from stackd.util.retry import wait_event
 
 ANNOUNCE_TIMEOUT_SECONDS = 2.0

@@ -16,7 +16,7 @@ from stackd.agent.node_describer import NodeDescriber
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Clock
-from stackd.engine.state.disks import NEARLY_FULL_PERCENT, ConsumerKind, DiskConsumer, DiskUsage
+from stackd.engine.state.values.disks import NEARLY_FULL_PERCENT, ConsumerKind, DiskConsumer, DiskUsage
 from stackd.util.threads import run_detached
 
 log = logging.getLogger(__name__)

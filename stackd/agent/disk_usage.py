@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from stackd.engine.state.disks import ConsumerKind, DiskConsumer, DiskUsage
+from stackd.engine.state.values.disks import ConsumerKind, DiskConsumer, DiskUsage
 
 
 def measure_disks(directories: Iterable[str]) -> tuple[DiskUsage, ...]:

@@ -10,7 +10,7 @@ from functools import partial
 
 import msgspec
 
-from stackd.engine.state.node_routes import routes_feature
+from stackd.engine.state.nodes.host_routes import routes_feature
 from stackd.engine.state.values import NodeDescription, NodeWarning
 from stackd.net.firewall.commands import Firewall
 from stackd.net.firewall.reconciler import FirewallReconciler, HostRuleset

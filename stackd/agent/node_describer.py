@@ -20,9 +20,9 @@ from stackd.api.agent.volumes import BACKUP_FEATURE, EXEMPT_FEATURE, HELD_STACKS
 from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
-from stackd.engine.state.disks import DiskConsumer, DiskUsage
-from stackd.engine.state.node_features import FETCHES_FILES, MIXED_NETWORKS, SPEC_FEATURES
+from stackd.engine.state.nodes.features import FETCHES_FILES, MIXED_NETWORKS, SPEC_FEATURES
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeCondition, NodeDescription
+from stackd.engine.state.values.disks import DiskConsumer, DiskUsage
 
 log = logging.getLogger(__name__)
 

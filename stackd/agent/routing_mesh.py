@@ -15,9 +15,9 @@ import msgspec
 
 from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.api.agent.messages import OVERLAY_FEATURE, ROUTING_MESH_FEATURE
-from stackd.engine.state.node_features import ON_ONE_ADDRESS, SHARES_PORTS
-from stackd.engine.state.tunnel_stage import MESH_IN_CLEAR_TEXT, MESH_IN_TUNNEL
+from stackd.engine.state.nodes.features import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription, NodeWarning
+from stackd.engine.state.values.tunnel_stage import MESH_IN_CLEAR_TEXT, MESH_IN_TUNNEL
 from stackd.net.kernel import sock_diag
 from stackd.net.routing_mesh.desired_state import NO_MESH, NodeMeshPorts
 from stackd.net.routing_mesh.members import address_feature

@@ -13,8 +13,8 @@ import msgspec
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.api.views import AttachmentView, ClusterInfoView, NodeView, UserView
 from stackd.base.errors import Refused
-from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import Availability, Role, UserRole
+from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
 
 
 class JoinTokenRequest(Message, frozen=True, kw_only=True):

@@ -12,7 +12,7 @@ from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.service_cache import ServiceListCache
 from stackd.docker_api.services import TaskRenderer, service_body, service_named
 from stackd.docker_api.swarm import cluster_body, swarm_info
-from stackd.engine.state.networks import PREDEFINED
+from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body

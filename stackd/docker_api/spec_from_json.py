@@ -23,7 +23,7 @@ from stackd.docker_api.ingress_network import ingress_network
 from stackd.docker_api.privileges import options_of
 from stackd.docker_api.refusals import network_exists
 from stackd.docker_api.request import find_one
-from stackd.engine.state.networks import PREDEFINED
+from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.spec import constraints, shorthand

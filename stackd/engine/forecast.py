@@ -39,27 +39,27 @@ from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_lost, spec_of
 from stackd.engine.slots.update_order import update_blockers
-from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
-from stackd.engine.state.data_history import (
+from stackd.engine.state.dirty import PREVIEWS, Dirty
+from stackd.engine.state.draft import drafting
+from stackd.engine.state.model import Service, Stack, Task
+from stackd.engine.state.services.task_waits import (
+    VOLUME_UNCHECKED,
+)
+from stackd.engine.state.status import Rollout, TaskStatus, VolumeBackup
+from stackd.engine.state.store import Store, Transaction, View
+from stackd.engine.state.task_state import Step, TaskState, is_terminal, next_step
+from stackd.engine.state.values import ACTIVE, SYSTEM, NodeState
+from stackd.engine.state.values.canary import CanaryPhase, CanaryVerdict
+from stackd.engine.state.values.data_identity import (
+    TargetSurvey,
+)
+from stackd.engine.state.values.ready_checks import CheckPhase, ReadyAnswer
+from stackd.engine.state.volumes.missing_volumes import open_restores
+from stackd.engine.state.volumes.restore_history import (
     awaits_survey,
     survey_of,
     undecided_volumes,
 )
-from stackd.engine.state.data_identity import (
-    TargetSurvey,
-)
-from stackd.engine.state.dirty import PREVIEWS, Dirty
-from stackd.engine.state.draft import drafting
-from stackd.engine.state.missing_volumes import open_restores
-from stackd.engine.state.model import Service, Stack, Task
-from stackd.engine.state.ready_checks import CheckPhase, ReadyAnswer
-from stackd.engine.state.status import Rollout, TaskStatus, VolumeBackup
-from stackd.engine.state.store import Store, Transaction, View
-from stackd.engine.state.task_state import Step, TaskState, is_terminal, next_step
-from stackd.engine.state.task_waits import (
-    VOLUME_UNCHECKED,
-)
-from stackd.engine.state.values import ACTIVE, SYSTEM, NodeState
 from stackd.engine.step import step
 from stackd.engine.update.check_opening import asked_services
 from stackd.engine.update.early_checks import expected_check_interval, first_check_delay

@@ -9,7 +9,7 @@ from itertools import combinations
 from typing import NamedTuple
 
 from stackd.base.errors import Position, Problem
-from stackd.engine.state.mounted_data import data_of
+from stackd.engine.state.volumes.mounted_data import data_of
 from stackd.gitops.snapshot import StacksOf
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.load import LoadedStack

@@ -14,7 +14,7 @@ import msgspec
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.base.records import Record
 from stackd.engine.state.model import AttachedContainer
-from stackd.engine.state.tunnel_stage import TunnelStage
+from stackd.engine.state.values.tunnel_stage import TunnelStage
 
 
 class NetworkMember(Record):

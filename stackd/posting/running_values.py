@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from stackd.base.ids import BlobDigest
 from stackd.base.masking import Mask, is_ordinary_word
 from stackd.engine.state.model import Service
-from stackd.engine.state.routes import routes_of
+from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.view import View
 from stackd.spec.redact import HIDDEN
 from stackd.spec.stack import TaskSpec

@@ -15,7 +15,7 @@ from typing import Any
 import jwt
 
 from stackd.base.truncation import truncate_middle
-from stackd.engine.state.user_limits import OidcBinding
+from stackd.engine.state.values.user_limits import OidcBinding
 
 ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
 

@@ -1,8 +1,8 @@
 """Parses placement constraints such as `node.labels.disk == ssd`.
 
-The scheduler evaluates them (`engine/state/constraints.py`). Every constraint that parses can match some node. Constraints that
-SwarmKit accepts but never matches (an unknown key, a malformed address, an unknown role) are errors here, because they are
-mistakes.
+The scheduler evaluates them (`engine/state/nodes/constraints.py`). Every constraint that parses can match some node.
+Constraints that SwarmKit accepts but never matches (an unknown key, a malformed address, an unknown role) are errors here,
+because they are mistakes.
 """
 
 from __future__ import annotations

@@ -4,9 +4,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.engine.state.routes import ENTRY_LABEL
+from stackd.engine.state.routes.lookups import ENTRY_LABEL
+from stackd.engine.state.routes.traffic import takes_traffic
 from stackd.engine.state.status import ListeningSocket
-from stackd.engine.state.traffic import takes_traffic
 from stackd.manager.networks.endpoints import memberships
 from stackd.manager.networks.node_updates import NetworkDirectory
 from stackd.net.desired_state import NetworkService

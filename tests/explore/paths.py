@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from stackd.agent.agent import Agent
 from stackd.agent.options import HostOptions
-from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
-from stackd.engine.state.routes import ENTRY_LABEL
+from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
+from stackd.engine.state.routes.lookups import ENTRY_LABEL
 from stackd.net.probes.paths import OVERLAY, PROBES_FEATURE, ProbePeers
 from stackd.net.probes.tracker import ROUND_SECONDS, PathTracker
 from tests.explore.operations import busiest_node, has_spare_node, operation, release

@@ -18,14 +18,14 @@ from stackd.base.errors import Unavailable
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
 from stackd.engine.admit.inputs import RecordBuild, RecordBuildFailure, RemoveNode, UpdateNode
-from stackd.engine.state.builds import Build as BuildRow
-from stackd.engine.state.builds import FailureKind
 from stackd.engine.state.model import Service, Source
-from stackd.engine.state.ready_checks import ReadyAnswer
-from stackd.engine.state.routes import ENTRY_LABEL
+from stackd.engine.state.model.builds import Build as BuildRow
+from stackd.engine.state.model.builds import FailureKind
+from stackd.engine.state.routes.lookups import ENTRY_LABEL
 from stackd.engine.state.status import ListeningSocket, SourceStatus
-from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.values import ACTIVE, Availability, Principal, PrincipalKind, PushedImage, RevisionState
+from stackd.engine.state.values.ready_checks import ReadyAnswer
+from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.gitops.reader import StackReader
 from stackd.gitops.snapshot import Preview, SourceSnapshot
 from stackd.ingress.traffic import TrafficReport

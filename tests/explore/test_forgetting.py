@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from stackd.engine.state.pending import SyncProgress
+from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.runner import SourceRunner
 from tests.explore.search import parse_scenario, simulation

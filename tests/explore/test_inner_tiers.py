@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from stackd.engine.slots.request_waits import connections_wait
-from stackd.engine.state.traffic import takes_traffic
+from stackd.engine.state.routes.traffic import takes_traffic
 from tests.explore.inner_tiers_support import LOAD_SECONDS, play, stack
 
 SWITCH = "`x-stackd.update.wait_for_ports: false`"

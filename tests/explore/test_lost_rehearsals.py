@@ -2,7 +2,7 @@
 
 import pytest
 
-from stackd.engine.state.data_identity import DataIdentity
+from stackd.engine.state.values.data_identity import DataIdentity
 from tests.explore.restores_support import User
 from tests.explore.run import Step
 from tests.explore.search import simulation

@@ -5,7 +5,7 @@ from stackd.api.transport.destination import choose_destination
 from stackd.base.errors import StackdError
 from stackd.base.masking import Mask
 from stackd.cli.ci_job import ci_job
-from stackd.engine.state.user_limits import OidcBinding
+from stackd.engine.state.values.user_limits import OidcBinding
 from stackd.ingress.dns_hook import HookFailed
 from stackd.ingress.dns_provider import parse_options
 from stackd.security import age

@@ -33,8 +33,8 @@ from stackd.docker_api.errors import http_error
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, Rejected, ReportTasks, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
+from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
 from stackd.manager import views as manager_views
 from stackd.manager.core.reply import accepted
 from stackd.security.age import recipient_of

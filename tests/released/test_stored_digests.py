@@ -15,7 +15,7 @@ from stackd.spec.stack import ServiceSettings
 from tests.released.releases import RECORDED
 
 PRINT_DIGESTS = """
-from stackd.engine.state.manifest import manifest_of
+from stackd.engine.state.model.manifest import manifest_of
 from stackd.engine.state.values import Owner
 from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.snapshot import SourceSnapshot

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from stackd.agent.ingress import IngressNode
 from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
-from stackd.engine.state.outcomes import CauseKind
+from stackd.engine.state.model.outcomes import CauseKind
+from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.engine.state.values import SYSTEM, PathReport
 from stackd.spec.stack import FailureAction, NetworkAttachment, NetworkSpec, Placement, Route, UpdateOrder
 from tests.simulation.cluster_scenarios_support import play, service, until

@@ -7,9 +7,9 @@ import pytest
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume, RemoveVolume, ReportBackup
-from stackd.engine.state.data_identity import DataIdentity
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values.data_identity import DataIdentity
 from stackd.spec.stack import (
     ContainerSpec,
     Mount,

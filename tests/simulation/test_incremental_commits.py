@@ -23,9 +23,9 @@ from stackd.engine.admit import inputs
 from stackd.engine.admit.commit_effects import changed_stacks
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.unchanged_stacks import without_unchanged_stacks
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.memo import Memo
 from stackd.engine.state.model import ENTRY_LABEL, Blob
+from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View

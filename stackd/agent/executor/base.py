@@ -28,12 +28,12 @@ from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest, TaskId
 from stackd.base.time import Duration, Instant
-from stackd.engine.state.data_identity import (
+from stackd.engine.state.status import ListeningSocket, TaskStatus
+from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
+from stackd.engine.state.values.data_identity import (
     DataIdentity,
     FoundCopy,
 )
-from stackd.engine.state.status import ListeningSocket, TaskStatus
-from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
 from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
 from stackd.spec.stack import AUTO, CONTAINER, ContainerSpec, FileRef, NetworkSpec, TaskSpec

@@ -12,7 +12,7 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from stackd.agent.executor.monitor.rootfs.mountinfo import mounts
-from stackd.engine.state.filesystems import Filesystem
+from stackd.engine.state.values.filesystems import Filesystem
 from stackd.util.threads import run_detached
 
 _SHARED_FILESYSTEMS = frozenset({

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from stackd.agent.executor.base import TaskContext
-from stackd.engine.state.persistent_volumes import kept_volume_name
+from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.spec.stack import Mount, MountType
 
 

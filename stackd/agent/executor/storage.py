@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Protocol
 
 from stackd.base.ids import TaskId
-from stackd.engine.state.disks import ConsumerKind, DiskConsumer
+from stackd.engine.state.values.disks import ConsumerKind, DiskConsumer
 
 _BLOCK_BYTES = 512
 

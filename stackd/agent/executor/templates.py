@@ -17,7 +17,7 @@ from stackd.agent.executor.base import TaskContext, with_container
 from stackd.agent.executor.secret_variables import with_secret_variables
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.records import Pairs
-from stackd.engine.state.template_values import TaskIdentity, template_values
+from stackd.engine.state.services.template_values import TaskIdentity, template_values
 from stackd.engine.state.values import NodeDescription
 from stackd.spec import dotenv
 from stackd.spec.environment import assignments

@@ -17,7 +17,7 @@ import msgspec
 
 from stackd.base.numbers import INT64_MAX
 from stackd.base.time import Instant
-from stackd.engine.state.data_identity import DataIdentity, DiskState, FoundCopy
+from stackd.engine.state.values.data_identity import DataIdentity, DiskState, FoundCopy
 from stackd.util.files import write_atomic
 
 _MARK = "stackd-identity"

@@ -34,7 +34,7 @@ from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import HOUR, SECOND, Clock
-from stackd.engine.state.log_retention import LogRetention
+from stackd.engine.state.values.log_retention import LogRetention
 from stackd.util.retry import wait_event
 
 log = logging.getLogger(__name__)

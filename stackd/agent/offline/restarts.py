@@ -11,7 +11,7 @@ from stackd.agent.tasks.task_data import volume_names
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
-from stackd.engine.state.restart_rules import allows_restart, count_short_runs, counted_restarts, restart_delay
+from stackd.engine.state.services.restart_rules import allows_restart, count_short_runs, counted_restarts, restart_delay
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 
 log = logging.getLogger(__name__)

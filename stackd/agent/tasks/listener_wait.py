@@ -11,7 +11,7 @@ from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.ready_probe import ReadyProbe
 from stackd.base.time import SECOND
-from stackd.engine.state.listening import SECONDARY_WAIT, SILENCE_WAIT, AwaitedPorts, is_loopback, reachable_ports
+from stackd.engine.state.routes.listening import SECONDARY_WAIT, SILENCE_WAIT, AwaitedPorts, is_loopback, reachable_ports
 from stackd.engine.state.status import ListeningSocket
 
 RESTART_SECONDS = 60.0

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import NamedTuple, assert_never
 
 from stackd.agent.executor.base import TaskContext
-from stackd.engine.state.networks import PREDEFINED
+from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.engine.state.task_state import Step, TaskState, has_process, is_terminal, next_step
 from stackd.spec.stack import TaskSpec
 

@@ -19,7 +19,7 @@ from stackd.agent.tasks.log_excerpt import LINES_SEARCHED, failure_excerpt
 from stackd.base.errors import TaskFault
 from stackd.base.formatting import without_numbers
 from stackd.base.time import Instant
-from stackd.engine.state.listening import describe_missing
+from stackd.engine.state.routes.listening import describe_missing
 from stackd.engine.state.status import ListeningSocket, TaskStatus
 
 log = logging.getLogger(__name__)

@@ -13,8 +13,8 @@ from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.ready_request import ask
 from stackd.base.time import SECOND
-from stackd.engine.state.ready_checks import ERROR_WAIT, ReadyAnswer, ReadyRequest
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values.ready_checks import ERROR_WAIT, ReadyAnswer, ReadyRequest
 
 PAUSE_MIN_SECONDS, PAUSE_SHARE, PAUSE_MAX_SECONDS = 0.25, 0.05, 30.0
 """The time between requests is this share of the round so far. It also limits the reports of a task whose answers vary."""

@@ -12,8 +12,8 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from stackd.agent.executor.base import Controller, TaskHandle
-from stackd.engine.state.listening import describe_missing, misplaced_sockets, reachable_ports
-from stackd.engine.state.ready_checks import ReadyAnswer, ReadyRequest
+from stackd.engine.state.routes.listening import describe_missing, misplaced_sockets, reachable_ports
+from stackd.engine.state.values.ready_checks import ReadyAnswer, ReadyRequest
 from stackd.http.status_request import get_http2_status, get_status
 from stackd.net.kernel.namespaces import inside
 

@@ -24,7 +24,7 @@ from stackd.agent.tasks.operations import TaskHooks, TaskOperations
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.api.agent.messages import Assignment
 from stackd.base.errors import Retry, StackdError, TaskFault
-from stackd.engine.state.restart_rules import allows_restart
+from stackd.engine.state.services.restart_rules import allows_restart
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, has_process, is_terminal
 from stackd.spec.stack import TaskSpec

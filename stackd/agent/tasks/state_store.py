@@ -22,10 +22,10 @@ from stackd.api.agent.messages import Assignment
 from stackd.base.ids import TaskId
 from stackd.base.records import Record, decoder, encode
 from stackd.base.time import Duration
-from stackd.engine.state.data_identity import (
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.values.data_identity import (
     ExpectedCopy,
 )
-from stackd.engine.state.status import TaskStatus
 from stackd.spec.stack import TaskSpec
 from stackd.util.files import write_atomic
 

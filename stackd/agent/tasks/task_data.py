@@ -1,4 +1,4 @@
-"""Finds out which data one task has on this node, and adds that to its status (`engine.state.task_data`)."""
+"""Finds out which data one task has on this node, and adds that to its status (`engine.state.volumes.task_data`)."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from stackd.agent.executor.host_folders import FolderKind
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.volume_inventory import VolumeInventory
 from stackd.api.agent.messages import Assignment
-from stackd.engine.state.data_identity import DataMount
-from stackd.engine.state.persistent_volumes import kept_volume_name, persistent_volumes, writable_folders
-from stackd.engine.state.slot_volumes import with_slot
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values.data_identity import DataMount
+from stackd.engine.state.volumes.persistent_volumes import kept_volume_name, persistent_volumes, writable_folders
+from stackd.engine.state.volumes.slot_volumes import with_slot
 from stackd.spec.stack import TaskSpec
 
 

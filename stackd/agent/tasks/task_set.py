@@ -32,10 +32,10 @@ from stackd.api.agent.messages import Assignment, Assignments, FileContent
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Clock, Instant
-from stackd.engine.state.backup_folders import reaches_folder
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage
+from stackd.engine.state.volumes.backup_folders import reaches_folder
 from stackd.spec.stack import ContainerSpec, NetworkSpec, TaskSpec
 from stackd.util.retry import Backoff
 

@@ -15,9 +15,9 @@ from stackd.agent.executor.base import VolumeBackend
 from stackd.agent.executor.host_folders import FolderKind
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.base.errors import StackdError, TaskFault
-from stackd.engine.state.data_identity import DiskState, ExpectedCopy, FoundCopy, find_mismatch
-from stackd.engine.state.filesystems import Filesystem
-from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.values.data_identity import DiskState, ExpectedCopy, FoundCopy, find_mismatch
+from stackd.engine.state.values.filesystems import Filesystem
+from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.util.retry import wait_event
 
 log = logging.getLogger(__name__)

@@ -32,8 +32,8 @@ from stackd.backup.snapshots import CONSISTENT_TAG, NODE_TAG_PREFIX
 from stackd.base.errors import Retry, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.base.truncation import truncate_middle
-from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.volumes.persistent_volumes import is_folder
 
 log = logging.getLogger(__name__)
 

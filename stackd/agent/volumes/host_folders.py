@@ -15,7 +15,7 @@ from stackd.agent.executor.monitor.rootfs.mountinfo import mounts
 from stackd.api.agent.volumes import FolderAccess
 from stackd.base.errors import StackdError
 from stackd.engine.state.host_policy import HostAccess, denied_access, is_within
-from stackd.engine.state.persistent_volumes import writable_folders
+from stackd.engine.state.volumes.persistent_volumes import writable_folders
 from stackd.spec.stack import ContainerSpec, TaskSpec
 
 _OWN_PREFIX = ".stackd-"

@@ -11,7 +11,7 @@ from typing import Protocol
 from stackd.api.agent.messages import FromAgent, FromManager, RemoveVolumes, VolumesRemoved
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import StackdError
-from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.volumes.persistent_volumes import is_folder
 
 log = logging.getLogger(__name__)
 

@@ -22,20 +22,20 @@ from stackd.api.control.swarm_migration import SWARM_MIGRATION_FEATURE, SwarmReq
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
-from stackd.engine.state.data_identity import (
-    ExpectedCopy,
-    FoundCopy,
-)
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.engine.state.listening import AwaitedPorts
-from stackd.engine.state.log_retention import LogRetention
-from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE as CLUSTER_NETWORKS_FEATURE
-from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS, LEVEL_9_SPECS, LEVEL_10_SPECS
-from stackd.engine.state.node_features import OVERLAY_FEATURE as OVERLAY_FEATURE
-from stackd.engine.state.ready_checks import ReadyRequest
+from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE as CLUSTER_NETWORKS_FEATURE
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS, LEVEL_9_SPECS, LEVEL_10_SPECS
+from stackd.engine.state.nodes.features import OVERLAY_FEATURE as OVERLAY_FEATURE
+from stackd.engine.state.routes.listening import AwaitedPorts
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import Attachment, NodeCertificate, NodeCondition, NodeDescription, PushedImage
+from stackd.engine.state.values.data_identity import (
+    ExpectedCopy,
+    FoundCopy,
+)
+from stackd.engine.state.values.log_retention import LogRetention
+from stackd.engine.state.values.ready_checks import ReadyRequest
 from stackd.images.logins import RegistryLogin
 from stackd.ingress.desired_state import NodeIngress
 from stackd.ingress.traffic import TrafficReport

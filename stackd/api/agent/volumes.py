@@ -7,7 +7,7 @@ from stackd.backup.snapshots import Snapshot
 from stackd.base.ids import ServiceId
 from stackd.base.records import Record
 from stackd.base.time import Duration
-from stackd.engine.state.data_identity import DataIdentity
+from stackd.engine.state.values.data_identity import DataIdentity
 from stackd.spec.stack import Keep, Mount
 
 BACKUP_FEATURE = "backup:restic"

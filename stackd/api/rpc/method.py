@@ -16,8 +16,8 @@ import msgspec
 from stackd.api.rpc.scope import Scope
 from stackd.base.records import Record
 from stackd.base.time import Instant
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, Role, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 
 CALL_SECONDS = 60.0
 """Default timeout of a unary call."""

@@ -27,7 +27,7 @@ from stackd.cli.local_repository import repository_root
 from stackd.cli.stack_loading import StackFile
 from stackd.content.uploads import pack_upload
 from stackd.engine.state.host_policy import is_within
-from stackd.engine.state.persistent_volumes import host_folders
+from stackd.engine.state.volumes.persistent_volumes import host_folders
 from stackd.spec.files import Packed
 from stackd.spec.host_paths import is_relative
 from stackd.spec.load import load_document

@@ -13,7 +13,7 @@ from stackd.api.views import WarningView
 from stackd.base.errors import StackdError
 from stackd.base.formatting import describe_expiry
 from stackd.base.time import Instant
-from stackd.engine.state.user_certificates import NOTICE_NS, is_expiry_near, renewal_command
+from stackd.engine.state.values.user_certificates import NOTICE_NS, is_expiry_near, renewal_command
 from stackd.security.authority import roots_expiry
 from stackd.security.identity import UserIdentity, read_certificate
 

@@ -27,7 +27,7 @@ from stackd.docker_api.objects import SWARM
 from stackd.docker_api.refusals import network_exists
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import decode_json_object
-from stackd.engine.state.networks import PREDEFINED
+from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.spec.redact import HIDDEN
 

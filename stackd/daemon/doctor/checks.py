@@ -14,7 +14,7 @@ from stackd.base.errors import StackdError
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortMode
 from stackd.daemon.doctor.finding import Finding, Level
 from stackd.daemon.doctor.network_checks import check_firewall, check_ipv6
-from stackd.engine.state.disks import FILLING_PERCENT
+from stackd.engine.state.values.disks import FILLING_PERCENT
 from stackd.gitops.git import check_version
 from stackd.ingress.haproxy_process import OLDEST_VERSION
 

@@ -61,9 +61,9 @@ from stackd.daemon.roles.manager_code import is_manager, load_manager_code
 from stackd.daemon.roles.supervisor import Supervisor
 from stackd.daemon.roles.worker import WorkerRole
 from stackd.daemon.state.identity import AdvertisedHost, Identity
-from stackd.engine.state.encryption import REQUIREMENTS_HINT
 from stackd.engine.state.host_policy import DATA_FOLDERS, EVERYTHING
 from stackd.engine.state.model import CertificateAuthority
+from stackd.engine.state.networks.encryption import REQUIREMENTS_HINT
 from stackd.engine.state.values import Principal, PrincipalKind, Role
 from stackd.manager.core.local_problems import clear_text_problem, local_problems
 from stackd.net.constants import WIREGUARD_PORT

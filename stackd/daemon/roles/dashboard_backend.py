@@ -15,7 +15,7 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.errors import Unavailable
 from stackd.daemon.roles.dashboard_sessions import DASHBOARD_PATH, DashboardManager, StoredSessions
-from stackd.engine.state.routes import dashboard_origins
+from stackd.engine.state.routes.lookups import dashboard_origins
 from stackd.http.messages import HttpError, Request, RequestHead, Response
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import NotFound, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.state.model import User
-from stackd.engine.state.sign_ins import SignIn
+from stackd.engine.state.model.sign_ins import SignIn
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.manager.auth.revocation import generation_of
 from stackd.manager.auth.sign_ins import new_token, session_of, token_digest, token_id, user_named

@@ -53,7 +53,7 @@ from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.admit.inputs import Input
 from stackd.engine.state.model import Node as NodeRecord
-from stackd.engine.state.routes import dashboard_origins
+from stackd.engine.state.routes.lookups import dashboard_origins
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View

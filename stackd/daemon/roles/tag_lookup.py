@@ -17,7 +17,7 @@ from stackd.base.truncation import truncate_middle
 from stackd.daemon.engine_proxy import EngineProxy
 from stackd.daemon.executors import DOCKER, PROCESS
 from stackd.daemon.state.data_dir import DataDir
-from stackd.engine.state.tag_lookups import TagLookup
+from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin
 from stackd.images.reference import has_repository_of

@@ -15,7 +15,7 @@ from stackd.api.transport.addresses import ManagerAddress, ip_version
 from stackd.base.errors import Refused
 from stackd.daemon.roles.listen_addresses import interface_addresses, own_address
 from stackd.daemon.state.identity import AdvertisedHost, Identity
-from stackd.engine.state.node_addresses import usable_address
+from stackd.engine.state.nodes.addresses import usable_address
 from stackd.engine.state.values import NodeWarning
 
 ADVERTISE_UNUSED = "daemon.advertise.unused"

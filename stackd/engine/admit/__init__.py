@@ -212,9 +212,9 @@ from stackd.engine.state.dirty import UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.faults import describe_fault
 from stackd.engine.state.model import Cluster
-from stackd.engine.state.releases import GROUPS_LEVEL
-from stackd.engine.state.slot_volumes import expand_recorded_templates
-from stackd.engine.state.tag_lookups import ReportTagLookups
+from stackd.engine.state.model.releases import GROUPS_LEVEL
+from stackd.engine.state.values.tag_lookups import ReportTagLookups
+from stackd.engine.state.volumes.slot_volumes import expand_recorded_templates
 from stackd.engine.update.canary import restart_observations
 
 __all__ = ["admit"]

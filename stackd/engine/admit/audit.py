@@ -8,8 +8,8 @@ import msgspec
 
 from stackd.engine.admit.inputs import Applied, Input, RecordAction
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.audit import DAYS_MAX
 from stackd.engine.state.draft import Draft, Savepoint
+from stackd.engine.state.events.audit import DAYS_MAX
 from stackd.engine.state.model import Cluster, Config, Network, Secret
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import TABLE_OF

@@ -12,8 +12,8 @@ from stackd.engine.admit.unchanged_stacks import effective_deployment
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import RowChange, drafting
-from stackd.engine.state.manifest import manifest_of
 from stackd.engine.state.model import Config, Network, Secret, Service, Stack
+from stackd.engine.state.model.manifest import manifest_of
 from stackd.engine.state.store import Tables
 
 

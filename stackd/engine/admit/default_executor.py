@@ -18,9 +18,9 @@ from stackd.engine.admit.inputs import Applied, CreateService, DeployRevision, I
 from stackd.engine.slots.slots import node_matches
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.executor_choice import PER_NODE, chosen_executor, has_command
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.model import Service
+from stackd.engine.state.services.executor_choice import PER_NODE, chosen_executor, has_command
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.view import View
 from stackd.spec.stack import CONTAINER, DOCKER, PROCESS

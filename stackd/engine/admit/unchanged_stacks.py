@@ -21,13 +21,13 @@ from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.inputs import Applied, DeployCommit
 from stackd.engine.admit.policy.effects import with_checked_effects
 from stackd.engine.admit.policy.validation import validate
-from stackd.engine.state.definitions import has_drifted, has_fallen_back
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft, RowChange
-from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Row
-from stackd.engine.state.release_history import current_release, definition_of, has_failed_release
-from stackd.engine.state.releases import RELEASES_LEVEL
+from stackd.engine.state.model.manifest import StackManifest, manifest_of
+from stackd.engine.state.model.releases import RELEASES_LEVEL
+from stackd.engine.state.releases.definitions import has_drifted, has_fallen_back
+from stackd.engine.state.releases.history import current_release, definition_of, has_failed_release
 from stackd.engine.state.values import StackKeys
 from stackd.engine.state.view import TABLE_OF, View
 from stackd.spec.stack import ExternalKind

@@ -19,11 +19,11 @@ from stackd.engine.allocate.ipam import AddressAllocator, AllocationError
 from stackd.engine.allocate.networks import allocate_subnets, release_subnets
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.state.addresses import attachments_held
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.indexes.addresses import attachments_held
 from stackd.engine.state.model import AttachedContainer, Service, Task
-from stackd.engine.state.networks import PREDEFINED, has_managed_addresses
+from stackd.engine.state.networks.properties import PREDEFINED, has_managed_addresses
 from stackd.engine.state.status import Endpoint, NetworkStatus, TaskStatus
 from stackd.engine.state.view import View
 from stackd.spec.stack import TaskSpec

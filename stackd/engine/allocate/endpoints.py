@@ -13,7 +13,7 @@ import msgspec
 from stackd.engine.allocate.ipam import AddressAllocator, AllocationError, networks_without_address
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
-from stackd.engine.state.networks import DYNAMIC_FIRST, DYNAMIC_LAST
+from stackd.engine.state.networks.properties import DYNAMIC_FIRST, DYNAMIC_LAST
 from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.view import View
 from stackd.spec.stack import EndpointMode, Port, PublishMode, TaskSpec

@@ -14,9 +14,9 @@ import msgspec
 
 from stackd.base.ids import NetworkId
 from stackd.engine.allocate.ip_ranges import AddressSpace, IpVersion, address_number, address_space
-from stackd.engine.state.addresses import Attachments, addresses_of
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.fixed_addresses import reserved_addresses
+from stackd.engine.state.indexes.addresses import Attachments, addresses_of
+from stackd.engine.state.networks.fixed_addresses import reserved_addresses
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.values import Attachment
 

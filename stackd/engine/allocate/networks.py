@@ -17,12 +17,12 @@ import msgspec
 from stackd.base.ids import NodeId
 from stackd.base.numbers import whole_number
 from stackd.engine.allocate.ip_ranges import AddressRange, UsedRanges, address_number, address_space, subnet_range
-from stackd.engine.state.addresses import addresses_of, proxy_attachments
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.faults import allocate_contained
+from stackd.engine.state.indexes.addresses import addresses_of, proxy_attachments
 from stackd.engine.state.model import OVERLAY, Cluster, Network
-from stackd.engine.state.networks import has_managed_addresses
-from stackd.engine.state.node_routes import reported_routes
+from stackd.engine.state.networks.properties import has_managed_addresses
+from stackd.engine.state.nodes.host_routes import reported_routes
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.view import View
 from stackd.spec.stack import NetworkSpec, Pool

@@ -17,7 +17,7 @@ from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service
-from stackd.engine.state.routes import ingress_ports, routes_of
+from stackd.engine.state.routes.lookups import ingress_ports, routes_of
 from stackd.engine.state.status import ProxyEndpoint
 from stackd.spec.stack import ROUTES_LEVEL
 

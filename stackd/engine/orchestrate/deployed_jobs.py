@@ -18,7 +18,7 @@ from stackd.engine.slots.slots import has_completed
 from stackd.engine.state.dirty import DEADLINE, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
-from stackd.engine.state.runs import RunResult, StoppedRun
+from stackd.engine.state.model.runs import RunResult, StoppedRun
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ServiceMode
 

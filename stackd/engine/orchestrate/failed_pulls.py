@@ -8,11 +8,11 @@ from stackd.engine.slots.old_version import old_task_to_restart
 from stackd.engine.slots.restart_attempts import attempts_after, delay_after, failure_count, short_runs_after
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, accepts_tasks, is_unplaceable, node_matches, spec_of, still_stopping
-from stackd.engine.state.ledger import is_schedulable
+from stackd.engine.state.indexes.ledger import is_schedulable
 from stackd.engine.state.model import Task
-from stackd.engine.state.task_data import is_pinned
 from stackd.engine.state.task_state import SELF_TERMINATED
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.task_data import is_pinned
 from stackd.engine.update.versions import earlier_version
 from stackd.spec.stack import RestartCondition
 

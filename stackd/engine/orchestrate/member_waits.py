@@ -10,11 +10,11 @@ from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import DesiredSpec, is_live, is_unplaceable, node_eviction_reason, node_matches, spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.groups import peers_of
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.task_data import is_pinned
+from stackd.engine.state.services.member_groups import peers_of
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.task_data import is_pinned
 from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import awaited_members, spare_members
 

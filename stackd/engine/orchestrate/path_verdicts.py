@@ -1,4 +1,4 @@
-"""Stores which paths between nodes are blocked, from the nodes' reports (`state.blocked_paths`)."""
+"""Stores which paths between nodes are blocked, from the nodes' reports (`state.networks.blocked_paths`)."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration, after
 from stackd.engine.slots.entry_reach import nodes_holding_update
 from stackd.engine.slots.rollout_state import active_rollout
-from stackd.engine.state.blocked_paths import blocked_paths, nodes_with_blocked_senders
 from stackd.engine.state.dirty import PATHS, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Cluster, Node
-from stackd.engine.state.node_addresses import host_of
-from stackd.engine.state.routes import routes_of
+from stackd.engine.state.networks.blocked_paths import blocked_paths, nodes_with_blocked_senders
+from stackd.engine.state.nodes.addresses import host_of
+from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.status import BLOCKED_SENDERS_LEVEL, BlockedSender, NodeStatus
 from stackd.engine.state.values import ENCRYPTED_PATH, MESH_PATH, OVERLAY_PATH, NodeState
 

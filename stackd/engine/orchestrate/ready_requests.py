@@ -10,12 +10,12 @@ from stackd.base.time import Duration
 from stackd.engine.slots.dependencies import reachable
 from stackd.engine.slots.ready_answers import answer_of, check_of, declared_path, must_pass, ready_tasks
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.listening import IMAGE_PORT
 from stackd.engine.state.model import Row, Service, Stack, Task
-from stackd.engine.state.ready_checks import ERROR_WAIT, CheckPhase, ReadyRequest
-from stackd.engine.state.routes import routers_of
+from stackd.engine.state.routes.listening import IMAGE_PORT
+from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.values.ready_checks import ERROR_WAIT, CheckPhase, ReadyRequest
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import version_of
 from stackd.spec.routing.router import Router

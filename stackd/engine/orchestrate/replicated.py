@@ -15,9 +15,9 @@ from stackd.engine.orchestrate.fill import empty_slot, fill_slot, pending_task_b
 from stackd.engine.slots.ready_answers import awaits_old_answers
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_finished
-from stackd.engine.state.constraints import spread_values
 from stackd.engine.state.dirty import UNFILLED, SlotKey, slot_key
-from stackd.engine.state.groups import is_guarded
+from stackd.engine.state.nodes.constraints import spread_values
+from stackd.engine.state.services.member_groups import is_guarded
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.update.fitness import Fitness, fitness_of
 

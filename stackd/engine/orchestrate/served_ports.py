@@ -20,11 +20,11 @@ from stackd.engine.slots.slots import is_running
 from stackd.engine.slots.start_ports import can_be_awaited, is_same_program, served_at_start, served_last, stored_names
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.inner_ports import inner_ports, is_inner_tier, numbered_ports
-from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.port_targets import lends_network, port_targets, routed_targets
-from stackd.engine.state.routes import routers_of
+from stackd.engine.state.routes.inner_ports import inner_ports, is_inner_tier, numbered_ports
+from stackd.engine.state.routes.listening import AwaitedPorts
+from stackd.engine.state.routes.lookups import routers_of
+from stackd.engine.state.routes.port_targets import lends_network, port_targets, routed_targets
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import version_of

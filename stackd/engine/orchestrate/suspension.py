@@ -28,7 +28,7 @@ from stackd.engine.slots.stops_before import (
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.outcomes import ServiceOutcome
+from stackd.engine.state.model.outcomes import ServiceOutcome
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.values import StartGate
 from stackd.engine.state.view import View

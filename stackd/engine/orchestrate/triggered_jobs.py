@@ -23,7 +23,7 @@ from stackd.engine.slots.slots import accepts_tasks, has_completed, is_down, is_
 from stackd.engine.slots.update_order import is_update_blocked
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.runs import Run, RunResult, Runs
+from stackd.engine.state.model.runs import Run, RunResult, Runs
 from stackd.engine.state.task_state import TaskState, has_process, is_terminal
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode

@@ -7,10 +7,10 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.volumes import VolumeAffinity, unavailable_reason, volume_affinity_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service, Task
-from stackd.engine.state.slot_volumes import task_volumes
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.slot_volumes import task_volumes
 
 
 def awaits_data_nodes(view: View, service: Service) -> bool:

@@ -14,12 +14,12 @@ from stackd.engine.schedule.node_info import TaskRequirements
 from stackd.engine.schedule.stuck_tasks import stuck_tasks
 from stackd.engine.slots.health import FAILED, service_health
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.definitions import has_definition
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.outcomes import Cause, CauseKind
-from stackd.engine.state.persistent_volumes import persistent_volumes
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.model.outcomes import Cause, CauseKind
+from stackd.engine.state.releases.definitions import has_definition
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.spec.stack import TaskSpec
 
 

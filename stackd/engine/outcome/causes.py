@@ -8,8 +8,8 @@ from stackd.engine.slots.health import DEGRADED, FAILED, ConditionKind, ServiceC
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import Scope, slot_key
 from stackd.engine.state.model import Service
-from stackd.engine.state.outcomes import UNREACHABLE_LEVEL, Cause, CauseKind
-from stackd.engine.state.route_obstacles import added_impossible_routes, describe_impossible
+from stackd.engine.state.model.outcomes import UNREACHABLE_LEVEL, Cause, CauseKind
+from stackd.engine.state.routes.obstacles import added_impossible_routes, describe_impossible
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ROLLBACK_STATES, RolloutState
 from stackd.engine.state.view import View

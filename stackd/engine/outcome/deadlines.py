@@ -27,14 +27,22 @@ from stackd.engine.slots.restart_order import is_restart_due
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slots import begins_eviction, is_live, is_lost, slots_of, spec_of
 from stackd.engine.slots.stops_before import databases_holding_update, is_ready_to_stop
-from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service
-from stackd.engine.state.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
+from stackd.engine.state.model.outcomes import (
+    OUTCOMES_LEVEL,
+    UNFINISHED,
+    Cause,
+    CauseKind,
+    Deadline,
+    OutcomeState,
+    ServiceOutcome,
+)
+from stackd.engine.state.services.task_waits import EXCUSED, has_data_error, has_excused_wait
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState, has_process, is_terminal
-from stackd.engine.state.task_waits import EXCUSED, has_data_error, has_excused_wait
 from stackd.engine.state.values import ACTIVE
+from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
 from stackd.engine.update.canary import fail_canary
 from stackd.engine.update.check_failures import find_failing_task

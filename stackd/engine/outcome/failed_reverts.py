@@ -14,12 +14,12 @@ from stackd.engine.slots.crash_loops import has_only_crashed
 from stackd.engine.slots.dependencies import dependencies_of, reachable
 from stackd.engine.slots.readiness import is_ready, ready_at, was_stable
 from stackd.engine.slots.slots import is_live, is_lost
-from stackd.engine.state.definitions import has_definition, has_program
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.outcomes import CauseKind, OutcomeState
-from stackd.engine.state.release_history import current_manifest, rejected_stack
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.model.outcomes import CauseKind, OutcomeState
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.definitions import has_definition, has_program
+from stackd.engine.state.releases.history import current_manifest, rejected_stack
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.view import View
 

@@ -12,7 +12,7 @@ from stackd.engine.slots.restart_attempts import failure_count
 from stackd.engine.slots.slots import slots_of
 from stackd.engine.state.dirty import Scope
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.outcomes import Cause, CauseKind, ServiceOutcome
+from stackd.engine.state.model.outcomes import Cause, CauseKind, ServiceOutcome
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.engine.update.rollout import describe_failure

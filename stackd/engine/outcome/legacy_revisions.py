@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from stackd.engine.slots.health import service_health
-from stackd.engine.state.definitions import has_definition
-from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Revision
+from stackd.engine.state.model.manifest import ServiceManifest
+from stackd.engine.state.releases.definitions import has_definition
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 

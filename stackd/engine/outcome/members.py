@@ -11,10 +11,10 @@ from stackd.base.ids import ManifestDigest, RevisionId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.definitions import has_definition
-from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.manifest import ServiceManifest
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.definitions import has_definition
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 

@@ -14,9 +14,9 @@ from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.outcome.staying_services import find_staying_for_data
 from stackd.engine.slots.visitors import is_public_definition, serves_visitors
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.outcomes import Cause, OutcomeState
-from stackd.engine.state.release_history import current_manifest, last_served_stack
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.outcomes import Cause, OutcomeState
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.history import current_manifest, last_served_stack
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 

@@ -32,8 +32,8 @@ from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.state.dirty import REVERTING, UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, OutcomeState, ServiceOutcome
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, OutcomeState, ServiceOutcome
+from stackd.engine.state.model.releases import Release
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 

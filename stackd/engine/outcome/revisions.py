@@ -9,13 +9,13 @@ from stackd.base.ids import ManifestDigest
 from stackd.base.records import encode
 from stackd.engine.outcome.legacy_revisions import inherited_failure
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.promotion import revisions_in_promotion, revisions_of
-from stackd.engine.state.release_history import has_failed_release
-from stackd.engine.state.releases import Release
-from stackd.engine.state.source_progress import waits_of
+from stackd.engine.state.model.manifest import StackManifest, manifest_of
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.history import has_failed_release
+from stackd.engine.state.sources.ownership import source_of
+from stackd.engine.state.sources.progress import waits_of
+from stackd.engine.state.sources.promotion import revisions_in_promotion, revisions_of
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 

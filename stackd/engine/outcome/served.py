@@ -17,12 +17,12 @@ from stackd.engine.slots.crash_loops import has_only_crashed
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.readiness import has_converged
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.definitions import as_defined, has_definition
 from stackd.engine.state.dirty import JOB_MODES
-from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of, mix_stacks
 from stackd.engine.state.model import Service, SpecRow
-from stackd.engine.state.release_history import served_before
-from stackd.engine.state.releases import Release, Served
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, manifest_of, mix_stacks
+from stackd.engine.state.model.releases import Release, Served
+from stackd.engine.state.releases.definitions import as_defined, has_definition
+from stackd.engine.state.releases.history import served_before
 from stackd.engine.state.values import PreviousSpec, RevisionState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import has_worked

@@ -22,7 +22,7 @@ from stackd.engine.slots.health import ConditionKind, ServiceCondition, service_
 from stackd.engine.state.dirty import Dirty, Scope, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
+from stackd.engine.state.model.outcomes import OUTCOMES_LEVEL, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
 from stackd.engine.state.view import View
 
 

@@ -12,14 +12,14 @@ from msgspec.structs import replace
 from stackd.engine.slots.failed_preparation import was_refused
 from stackd.engine.slots.slots import Slot, slots_of, spec_of
 from stackd.engine.slots.visitors import is_public_definition
-from stackd.engine.state.definitions import has_definition, has_program
 from stackd.engine.state.dirty import JOB_MODES
-from stackd.engine.state.exclusive_data import exclusive_data
-from stackd.engine.state.manifest import ServiceManifest, StackManifest, mix_stacks
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import normalize_name
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, mix_stacks
+from stackd.engine.state.releases.definitions import has_definition, has_program
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.exclusive_data import exclusive_data
+from stackd.engine.state.volumes.persistent_volumes import normalize_name
 
 
 def find_staying(view: View, failed: StackManifest, target: StackManifest) -> set[str]:

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.constraints import parsed
-from stackd.engine.state.declaration import DeclaredNode
-from stackd.engine.state.declared_entries import declaration
 from stackd.engine.state.model import Service
-from stackd.engine.state.task_waits import NODE_AWAITED
+from stackd.engine.state.model.cluster_file import DeclaredNode
+from stackd.engine.state.nodes.constraints import parsed
+from stackd.engine.state.services.task_waits import NODE_AWAITED
+from stackd.engine.state.sources.cluster_file_entries import declaration
 from stackd.engine.state.view import View
 from stackd.spec.constraints import Attribute
 

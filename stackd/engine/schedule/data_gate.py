@@ -8,14 +8,14 @@ from stackd.base.ids import NodeId, TaskId
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.volumes import VolumeAffinity
-from stackd.engine.state.data_history import awaited_backup, awaits_survey, data_history, is_new, undecided_volumes
-from stackd.engine.state.data_identity import Candidacy
-from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Task
-from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
+from stackd.engine.state.services.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState, Role
+from stackd.engine.state.values.data_identity import Candidacy
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import describe_dispute, find_dispute, node_argument, unclaimed_copies
+from stackd.engine.state.volumes.copies import describe_dispute, find_dispute, node_argument, unclaimed_copies
+from stackd.engine.state.volumes.missing_volumes import is_missing
+from stackd.engine.state.volumes.restore_history import awaited_backup, awaits_survey, data_history, is_new, undecided_volumes
 
 
 def blocked_by_data(

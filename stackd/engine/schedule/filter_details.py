@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from stackd.base.formatting import format_binary_size
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
-from stackd.engine.state.constraints import matches
+from stackd.engine.state.nodes.constraints import matches
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import Resources
 

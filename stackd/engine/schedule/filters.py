@@ -9,9 +9,9 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
-from stackd.engine.state.constraints import matches
-from stackd.engine.state.node_features import FETCHES_FILES, LEVEL_6_SPECS, SHARES_ASSIGNED_PORTS, SHARES_PORTS
-from stackd.engine.state.resources import covers
+from stackd.engine.state.indexes.resources import covers
+from stackd.engine.state.nodes.constraints import matches
+from stackd.engine.state.nodes.features import FETCHES_FILES, LEVEL_6_SPECS, SHARES_ASSIGNED_PORTS, SHARES_PORTS
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import AUTO, CONTAINER, PROCESS
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 from stackd.base.ids import ServiceId, SpecDigest
 from stackd.engine.slots.slots import node_matches
 from stackd.engine.state.model import Task
-from stackd.engine.state.task_data import data_of_task
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.task_data import data_of_task
 from stackd.spec.stack import TaskSpec
 
 TaskGroups = dict[tuple[ServiceId, SpecDigest], list[Task]]

@@ -20,16 +20,16 @@ from stackd.engine.schedule.node_set import NodeSet
 from stackd.engine.schedule.placement import TaskGroup
 from stackd.engine.slots.volumes import node_with_disposable_data, nodes_with_stale_copies
 from stackd.engine.state.dirty import slot_key
-from stackd.engine.state.disposable import disposable_targets
-from stackd.engine.state.failures import FAILURE_THRESHOLD
-from stackd.engine.state.missing_volumes import awaited_restore
+from stackd.engine.state.indexes.failures import FAILURE_THRESHOLD
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import host_folders, persistent_volumes
-from stackd.engine.state.slot_volumes import service_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import unclaimed_copies
+from stackd.engine.state.volumes.copies import unclaimed_copies
+from stackd.engine.state.volumes.disposable import disposable_targets
+from stackd.engine.state.volumes.missing_volumes import awaited_restore
+from stackd.engine.state.volumes.persistent_volumes import host_folders, persistent_volumes
+from stackd.engine.state.volumes.slot_volumes import service_volumes
 
 
 def pinned_to_home_nodes(view: View, groups: HostGroups, nodes: NodeSet, pending: TaskGroup) -> list[Task]:

@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 from stackd.base.ids import ServiceId
 from stackd.engine.state.dirty import GLOBAL_MODES
-from stackd.engine.state.groups import peers_of
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import OVERLAY, Service
-from stackd.engine.state.persistent_volumes import host_folders, persistent_volumes
+from stackd.engine.state.services.member_groups import peers_of
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import host_folders, persistent_volumes
 from stackd.spec.stack import TaskSpec
 
 _BRIDGE = "bridge"

@@ -9,12 +9,12 @@ import msgspec
 
 from stackd.engine.schedule.node_set import reusable_resources
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.state.addresses import addresses_of, attachments_held
 from stackd.engine.state.dirty import slot_key
-from stackd.engine.state.fixed_addresses import reserved_addresses
-from stackd.engine.state.groups import has_members
+from stackd.engine.state.indexes.addresses import addresses_of, attachments_held
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.node_features import LEVEL_9_SPECS
+from stackd.engine.state.networks.fixed_addresses import reserved_addresses
+from stackd.engine.state.nodes.features import LEVEL_9_SPECS
+from stackd.engine.state.services.member_groups import has_members
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment
 from stackd.engine.state.view import View

@@ -13,11 +13,11 @@ import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.base.levels import required_level
-from stackd.engine.state.executor_choice import chosen_executor
-from stackd.engine.state.ledger import Listener, listeners
+from stackd.engine.state.indexes.ledger import Listener, listeners
+from stackd.engine.state.indexes.resources import NOTHING, Generic, beyond, claim, minus, returned, still_offered
 from stackd.engine.state.model import Node, Service
-from stackd.engine.state.node_features import SPEC_FEATURES
-from stackd.engine.state.resources import NOTHING, Generic, beyond, claim, minus, returned, still_offered
+from stackd.engine.state.nodes.features import SPEC_FEATURES
+from stackd.engine.state.services.executor_choice import chosen_executor
 from stackd.engine.state.status import NodeStatus
 from stackd.spec.commit_id import without_commit
 from stackd.spec.image_pin import ImagePin, with_pin

@@ -18,10 +18,10 @@ from stackd.base.time import MINUTE, Duration, Instant
 from stackd.engine.schedule.node_info import BindAddresses, NodeInfo, ReusableResources, shared_addresses
 from stackd.engine.schedule.spread import Candidate, candidate
 from stackd.engine.slots.rollout_state import update_config_of
-from stackd.engine.state.groups import peers_of
-from stackd.engine.state.ledger import Listener, Usage
+from stackd.engine.state.indexes.ledger import Listener, Usage
+from stackd.engine.state.indexes.resources import NOTHING, minus, overlap, unreserved
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.resources import NOTHING, minus, overlap, unreserved
+from stackd.engine.state.services.member_groups import peers_of
 from stackd.engine.state.view import View
 from stackd.spec.stack import Resources, UpdateOrder
 

@@ -16,8 +16,8 @@ from stackd.engine.schedule.filter_details import describe_shortfall
 from stackd.engine.schedule.filters import Filter, applicable_filters, first_failed_filter
 from stackd.engine.schedule.node_info import NodeInfo, ReusableResources, TaskRequirements
 from stackd.engine.schedule.spread import NodeProvider, SpreadTree
+from stackd.engine.state.indexes.resources import Generic
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.resources import Generic
 from stackd.spec.stack import TaskSpec
 
 __all__ = ["NodeInfo", "PlacementFailure", "Placements", "ReusableResources", "TaskGroup", "place"]

@@ -25,9 +25,9 @@ from stackd.engine.slots.task_moves import is_move_replacement, last_move_attemp
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.task_data import is_pinned
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.engine.state.volumes.task_data import is_pinned
 from stackd.engine.update.rule import spare_members
 from stackd.spec.stack import ServiceMode
 

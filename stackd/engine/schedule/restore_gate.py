@@ -9,13 +9,13 @@ from stackd.base.ids import NodeId
 from stackd.engine.schedule.fit import Demand, why_unfit, why_unmet
 from stackd.engine.schedule.placement import PlacementFailure, Placements
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.data_history import data_history, update_data_history
-from stackd.engine.state.data_identity import AwaitedRestore
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.missing_volumes import awaited_restore, restoring_service
-from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
+from stackd.engine.state.services.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
+from stackd.engine.state.values.data_identity import AwaitedRestore
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import node_argument
+from stackd.engine.state.volumes.copies import node_argument
+from stackd.engine.state.volumes.missing_volumes import awaited_restore, restoring_service
+from stackd.engine.state.volumes.restore_history import data_history, update_data_history
 
 
 def hold_for_restores(draft: Draft, missing: tuple[str, ...], placements: Placements) -> None:

@@ -40,17 +40,17 @@ from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes import hold_volumes, leave_disposable_volumes, nodes_with_stale_copies
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.groups import has_members
-from stackd.engine.state.missing_volumes import is_missing
+from stackd.engine.state.indexes.resources import Generic
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.resources import Generic
-from stackd.engine.state.slot_volumes import task_volumes
+from stackd.engine.state.services.member_groups import has_members
+from stackd.engine.state.services.task_waits import EXCUSED
 from stackd.engine.state.status import Volume
-from stackd.engine.state.task_data import pinning_data
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.task_waits import EXCUSED
 from stackd.engine.state.values import ACTIVE
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.missing_volumes import is_missing
+from stackd.engine.state.volumes.slot_volumes import task_volumes
+from stackd.engine.state.volumes.task_data import pinning_data
 from stackd.spec.stack import TaskSpec
 
 BATCH_SIZE = 200

@@ -18,10 +18,10 @@ from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import DesiredSpec, node_matches, spec_of
 from stackd.engine.slots.volumes import volume_affinity_of
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.task_data import pinning_data
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.task_data import pinning_data
 from stackd.spec.stack import TaskSpec
 
 NO_NETWORK_OWNER = "schedule.network_owner"

@@ -7,7 +7,7 @@ from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.silent_peers import failover_wait, release_wait
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.task_waits import DAEMON_SILENT
+from stackd.engine.state.services.task_waits import DAEMON_SILENT
 
 
 def blocked_by_silent_hosts(draft: Draft, service: Service, tasks: list[Task]) -> dict[TaskId, PlacementFailure]:

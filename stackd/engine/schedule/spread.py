@@ -17,8 +17,8 @@ from typing import Protocol
 
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.node_info import NodeInfo
-from stackd.engine.state.constraints import ENGINE_LABEL, NODE_LABEL, spread_values
-from stackd.engine.state.failures import FAILURE_THRESHOLD
+from stackd.engine.state.indexes.failures import FAILURE_THRESHOLD
+from stackd.engine.state.nodes.constraints import ENGINE_LABEL, NODE_LABEL, spread_values
 
 Rank = tuple[int, int, int]
 

@@ -13,24 +13,24 @@ from stackd.engine.schedule.data_gate import (
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.slots import is_down, is_live, spec_of
 from stackd.engine.slots.volumes import VolumeAffinity, release_lost_copies, unavailable_reason, volume_affinity_of
-from stackd.engine.state.data_history import (
-    data_history,
-)
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
-from stackd.engine.state.slot_volumes import task_volumes
+from stackd.engine.state.services.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.status import Volume
-from stackd.engine.state.task_data import describe_data, users_of
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.copies import (
     copy_arguments,
     node_argument,
 )
+from stackd.engine.state.volumes.persistent_volumes import is_folder, persistent_volumes
+from stackd.engine.state.volumes.restore_history import (
+    data_history,
+)
+from stackd.engine.state.volumes.slot_volumes import task_volumes
+from stackd.engine.state.volumes.task_data import describe_data, users_of
 from stackd.spec.mount_targets import holds_database
 from stackd.spec.stack import WhenLost
 

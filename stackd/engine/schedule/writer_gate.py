@@ -10,9 +10,9 @@ from stackd.engine.slots.reported_data import shared_folders
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes import was_placed
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.task_data import holder_of
 from stackd.engine.state.view import View
-from stackd.engine.state.written_directories import SHARING_HINT, Directory, written_directories
+from stackd.engine.state.volumes.task_data import holder_of
+from stackd.engine.state.volumes.written_directories import SHARING_HINT, Directory, written_directories
 from stackd.spec.mount_targets import is_database_directory
 from stackd.spec.stack import ServiceMode, TaskSpec
 

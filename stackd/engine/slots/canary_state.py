@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import msgspec
 
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.canary import Canary, CanaryPhase, CanaryVerdict
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import RolloutState
+from stackd.engine.state.values.canary import Canary, CanaryPhase, CanaryVerdict
 from stackd.engine.state.view import View
 
 

@@ -7,8 +7,8 @@ of a decision do not change the result.
 
 from __future__ import annotations
 
+from stackd.engine.state.indexes.resources import covers, minus
 from stackd.engine.state.model import Task
-from stackd.engine.state.resources import covers, minus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.stack import Resources

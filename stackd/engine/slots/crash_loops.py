@@ -11,7 +11,7 @@ from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, slots_of
 from stackd.engine.state.dirty import stability_wakeup_key
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.restart_rules import SHORT_RUN
+from stackd.engine.state.services.restart_rules import SHORT_RUN
 from stackd.engine.state.view import View
 
 CRASHES_IN_A_LOOP = 2

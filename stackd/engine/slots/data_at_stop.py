@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from stackd.engine.slots.slots import DesiredSpec, slots_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.stops import DataAtStop
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values.stops import DataAtStop
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 
 
 def read_data_at_stop(view: View, service: Service, *, has_worked: bool) -> DataAtStop | None:

@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.backup_folders import reaches_folder
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.task_data import data_of_task
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.backup_folders import reaches_folder
+from stackd.engine.state.volumes.task_data import data_of_task
 from stackd.spec.stack import TaskSpec
 
 

@@ -6,10 +6,10 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from stackd.engine.slots.job_attempts import is_protected, running_attempts
-from stackd.engine.state.data_operations import RollbackPhase
 from stackd.engine.state.model import Service
-from stackd.engine.state.stack_data import active_rollback, stack_data, uses_data
+from stackd.engine.state.model.data_operations import RollbackPhase
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.stack_data import active_rollback, stack_data, uses_data
 
 
 class DataWait(NamedTuple):

@@ -15,9 +15,9 @@ from stackd.engine.slots.job_runs import runs_of, wanted_completions
 from stackd.engine.slots.readiness import healthy_at, is_loading
 from stackd.engine.slots.slots import accepts_tasks, is_live, slots_of, spec_of
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.inner_ports import is_inner_tier
+from stackd.engine.state.indexes.task_counts import running_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.task_counts import running_of
+from stackd.engine.state.routes.inner_ports import is_inner_tier
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.stack import Dependency, DependencyCondition, ServiceMode

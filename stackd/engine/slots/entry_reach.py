@@ -8,12 +8,12 @@ from stackd.base.ids import NodeId
 from stackd.engine.slots.silent_peers import replaces_working_task
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.task_moves import is_move_replacement
-from stackd.engine.state.blocked_paths import is_blocked, network_path, nodes_with_blocked_senders, stays_blocked
 from stackd.engine.state.model import OVERLAY, Service, Task
-from stackd.engine.state.routes import ingress_ports, routes_of
+from stackd.engine.state.networks.blocked_paths import is_blocked, network_path, nodes_with_blocked_senders, stays_blocked
+from stackd.engine.state.routes.lookups import ingress_ports, routes_of
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import node_argument
+from stackd.engine.state.volumes.copies import node_argument
 from stackd.spec.stack import TaskSpec
 
 NODES_SHOWN = 3

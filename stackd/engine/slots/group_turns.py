@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from stackd.engine.slots.members import Member, describe_override, describe_wait, members_of
 from stackd.engine.slots.rollout_state import active_rollout
-from stackd.engine.state.groups import group_name, peers_of
 from stackd.engine.state.model import Service
+from stackd.engine.state.services.member_groups import group_name, peers_of
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import PAUSED, ROLLBACK_STATES, NextVersion
 from stackd.engine.state.view import View

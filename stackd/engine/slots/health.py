@@ -45,8 +45,8 @@ from stackd.engine.slots.slots import (
 )
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import Scope, SlotKey
-from stackd.engine.state.groups import has_members
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.services.member_groups import has_members
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View

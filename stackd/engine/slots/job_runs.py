@@ -19,8 +19,8 @@ from stackd.engine.slots.slots import (
     spec_of,
 )
 from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey, slot_key
+from stackd.engine.state.indexes.run_outcomes import RunOutcome
 from stackd.engine.state.model import Service
-from stackd.engine.state.run_outcomes import RunOutcome
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View

@@ -14,11 +14,11 @@ import msgspec
 from stackd.base.ids import BlobDigest, ManifestDigest, RevisionId, SpecDigest
 from stackd.engine.state.dirty import CONTENT
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.expired_releases import with_expired
-from stackd.engine.state.manifest import Manifest, StackManifest
 from stackd.engine.state.model import Revision
-from stackd.engine.state.release_history import needed_releases
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.manifest import Manifest, StackManifest
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.expired import with_expired
+from stackd.engine.state.releases.history import needed_releases
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 

@@ -15,14 +15,14 @@ from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import Slot, is_finished, is_lost, node_matches, slots_of, spec_of
 from stackd.engine.state.dirty import SlotKey
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.groups import MEMBERS_HINT, has_members, peers_of
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.ownership import source_of
+from stackd.engine.state.services.member_groups import MEMBERS_HINT, has_members, peers_of
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.status import Holder, Volume
-from stackd.engine.state.task_data import data_of_slot
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import node_argument
+from stackd.engine.state.volumes.copies import node_argument
+from stackd.engine.state.volumes.task_data import data_of_slot
 from stackd.spec.stack import REPLICAS_MAX, ServiceMode
 
 NAMES_SHOWN = 5

@@ -7,11 +7,11 @@ from stackd.engine.slots.readiness import is_proven
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_unplaceable
-from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.networks.fixed_addresses import needs_address_of
+from stackd.engine.state.services.task_waits import EXCUSED
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
-from stackd.engine.state.task_waits import EXCUSED
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 from stackd.engine.slots.slots import DesiredSpec, is_live
 from stackd.engine.slots.start_ports import is_same_program
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.listening import IMAGE_PORT, format_ports, reachable_ports
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, Task
-from stackd.engine.state.port_targets import lends_network, port_targets
+from stackd.engine.state.routes.listening import IMAGE_PORT, format_ports, reachable_ports
+from stackd.engine.state.routes.port_targets import lends_network, port_targets
 from stackd.engine.state.values import NextVersion
 from stackd.engine.state.view import View
 

@@ -11,9 +11,9 @@ from stackd.engine.slots.readiness import has_converged, is_ready
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import is_live, is_lost
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.ready_checks import CheckPhase, ReadyAnswer, ReleaseCheck
-from stackd.engine.state.routes import routes_of
+from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.values import RolloutState
+from stackd.engine.state.values.ready_checks import CheckPhase, ReadyAnswer, ReleaseCheck
 from stackd.engine.state.view import View
 
 

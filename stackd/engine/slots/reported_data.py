@@ -8,16 +8,16 @@ from msgspec.structs import replace
 
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes import hold_volumes, release_copy
-from stackd.engine.state.data_identity import DataMount
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import is_folder, kept_volume_name, writable_folders
 from stackd.engine.state.status import TaskStatus, Volume
-from stackd.engine.state.task_data import holder_of
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values.data_identity import DataMount
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import copy_on, reports_data
+from stackd.engine.state.volumes.copies import copy_on, reports_data
+from stackd.engine.state.volumes.persistent_volumes import is_folder, kept_volume_name, writable_folders
+from stackd.engine.state.volumes.task_data import holder_of
 from stackd.spec.stack import MountType
 
 

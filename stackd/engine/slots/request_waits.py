@@ -6,12 +6,12 @@ from stackd.base.time import SECOND
 from stackd.engine.slots.old_version import old_task_to_restart
 from stackd.engine.slots.readiness import has_converged, is_loading, was_stable
 from stackd.engine.slots.slots import Slot, is_live, is_lost, is_unplaceable, slots_of, still_stopping
-from stackd.engine.state.inner_ports import is_inner_tier
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.outcomes import CauseKind
-from stackd.engine.state.request_limits import WAIT_SECONDS
+from stackd.engine.state.model.outcomes import CauseKind
+from stackd.engine.state.routes.inner_ports import is_inner_tier
+from stackd.engine.state.routes.request_limits import WAIT_SECONDS
+from stackd.engine.state.routes.traffic import takes_traffic
 from stackd.engine.state.task_state import SELF_TERMINATED, is_terminal
-from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.view import View
 
 CRASH_LOOP_LENGTH = 2

@@ -6,7 +6,7 @@ from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.slots import Slot
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.restart_rules import count_short_runs, counted_restarts, restart_delay
+from stackd.engine.state.services.restart_rules import count_short_runs, counted_restarts, restart_delay
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.view import View
 

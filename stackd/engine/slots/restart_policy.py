@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.engine.state.model import Task
-from stackd.engine.state.restart_rules import allows_restart
+from stackd.engine.state.services.restart_rules import allows_restart
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.stack import RestartPolicy

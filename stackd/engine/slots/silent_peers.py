@@ -14,12 +14,12 @@ from stackd.engine.slots.slots import is_live, is_only_silent, is_running, task_
 from stackd.engine.slots.stranded import is_tied_to_node
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service, Task
-from stackd.engine.state.routes import ingress_ports, routes_of
+from stackd.engine.state.routes.lookups import ingress_ports, routes_of
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import node_argument
+from stackd.engine.state.volumes.copies import node_argument
 
 _UNDERWAY = (TaskState.ASSIGNED, TaskState.ACCEPTED, TaskState.PREPARING, TaskState.STARTING)
 """The states of a new task in which its predecessor isn't about to stop. A short disconnection lets it go on."""

@@ -13,10 +13,10 @@ from stackd.base.ids import NodeId, SpecDigest
 from stackd.engine.slots.capacity import still_fits
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.restart_policy import may_restart
-from stackd.engine.state.constraints import matches
 from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service, SpecRow, Task
+from stackd.engine.state.nodes.constraints import matches
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import HOST_SHUTDOWN, Availability, NodeState

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from stackd.base.ids import SpecDigest
 from stackd.engine.slots.slots import is_live, is_running
-from stackd.engine.state.inner_ports import inner_ports, is_inner_tier
-from stackd.engine.state.listening import IMAGE_PORT, SECONDARY_WAIT, SILENCE_WAIT, reachable_ports
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.port_targets import port_targets, routed_targets
+from stackd.engine.state.routes.inner_ports import inner_ports, is_inner_tier
+from stackd.engine.state.routes.listening import IMAGE_PORT, SECONDARY_WAIT, SILENCE_WAIT, reachable_ports
+from stackd.engine.state.routes.port_targets import port_targets, routed_targets
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import ServedAtStart
 from stackd.engine.state.view import View

@@ -24,8 +24,8 @@ from stackd.engine.slots.slots import (
     task_eviction_reason,
 )
 from stackd.engine.state.dirty import slot_key
-from stackd.engine.state.groups import has_members, peers_of
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.services.member_groups import has_members, peers_of
 from stackd.engine.state.task_state import has_process
 from stackd.engine.state.values import ACTIVE, PAUSED, NodeState
 from stackd.engine.state.view import View

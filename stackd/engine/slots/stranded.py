@@ -21,12 +21,12 @@ from stackd.engine.slots.volumes import has_own_data
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import writable_mounts
 from stackd.engine.state.status import Volume
-from stackd.engine.state.task_data import is_pinned
 from stackd.engine.state.task_state import Stranded, TaskState
 from stackd.engine.state.values import ACTIVE, Availability, NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import writable_mounts
+from stackd.engine.state.volumes.task_data import is_pinned
 
 
 def may_strand(view: View, task: Task) -> bool:

@@ -15,11 +15,11 @@ from stackd.engine.slots.slots import Slot, is_live, is_lost
 from stackd.engine.slots.start_ports import is_same_program
 from stackd.engine.slots.unless_data import is_silent, order_yields
 from stackd.engine.state.model import Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.task_data import is_pinned
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.engine.state.volumes.task_data import is_pinned
 from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
 
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from stackd.engine.slots.slots import is_running, spec_of
-from stackd.engine.state.exclusive_data import keeps_exclusive_volume
-from stackd.engine.state.inner_ports import inner_ports
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.routes.inner_ports import inner_ports
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.exclusive_data import keeps_exclusive_volume
 from stackd.spec.stack.service import UnlessData
 
 

@@ -24,10 +24,10 @@ from stackd.engine.slots.stops_before import databases_holding_update
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.spec.stack import Dependency, DependencyCondition, ServiceSettings
 
 

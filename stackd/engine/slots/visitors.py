@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from stackd.engine.slots.dependencies import reachable
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.inner_ports import inner_ports
-from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Service
-from stackd.engine.state.routes import routers_of
+from stackd.engine.state.model.manifest import ServiceManifest
+from stackd.engine.state.routes.inner_ports import inner_ports
+from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.document import ServiceDocument

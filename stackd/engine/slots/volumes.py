@@ -1,4 +1,4 @@
-"""Tracking of the nodes that hold data (`state.task_data`), so that each task runs where its data is.
+"""Tracking of the nodes that hold data (`state.volumes.task_data`), so that each task runs where its data is.
 
 A *copy* is such data on one node (`status.Volume`), and its *holders* are the slots whose data it contains. A slot holds a
 copy from the moment its task is assigned to the node, and releases it if that task never starts. After that only a user or the
@@ -17,27 +17,20 @@ from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, is_only_silent, node_matches, spec_of
-from stackd.engine.state.backup_pauses import pause_after_release
-from stackd.engine.state.data_history import (
-    record_decision,
-)
-from stackd.engine.state.data_identity import (
+from stackd.engine.state.dirty import slot_key
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS
+from stackd.engine.state.status import Holder, Volume
+from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.values import Availability, NodeState
+from stackd.engine.state.values.data_identity import (
     Candidacy,
     DataIdentity,
 )
-from stackd.engine.state.dirty import slot_key
-from stackd.engine.state.disposable import disposable_data
-from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Service, Task
-from stackd.engine.state.node_features import LEVEL_7_SPECS
-from stackd.engine.state.persistent_volumes import is_folder
-from stackd.engine.state.slot_volumes import task_volumes
-from stackd.engine.state.status import Holder, Volume
-from stackd.engine.state.task_data import holder_of, is_pinned
-from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.backup_pauses import pause_after_release
+from stackd.engine.state.volumes.copies import (
     as_next_generation,
     blank_copy,
     copy_on,
@@ -49,6 +42,13 @@ from stackd.engine.state.volume_copies import (
     new_lineage,
     unclaimed_copies,
 )
+from stackd.engine.state.volumes.disposable import disposable_data
+from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.restore_history import (
+    record_decision,
+)
+from stackd.engine.state.volumes.slot_volumes import task_volumes
+from stackd.engine.state.volumes.task_data import holder_of, is_pinned
 
 # Queries.
 

@@ -18,13 +18,13 @@ from stackd.base.ids import Entropy, NodeId, RevisionId, ServiceId, TaskId, new_
 from stackd.base.levels import FEATURE_LEVEL, downgrade
 from stackd.base.records import encode
 from stackd.base.time import Instant
-from stackd.engine.state import audit
-from stackd.engine.state.event_folding import FOLDING_LEVEL, fold
+from stackd.engine.state.events import audit
+from stackd.engine.state.events.folding import FOLDING_LEVEL, fold
 from stackd.engine.state.model import AUDIT_LEVEL, AuditEntry, Blob, Event, Row, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Tables, Transaction
-from stackd.engine.state.time_jumps import Rewind
 from stackd.engine.state.values import SYSTEM, Principal
+from stackd.engine.state.values.time_jumps import Rewind
 from stackd.engine.state.view import TABLE_OF
 
 R = TypeVar("R")

@@ -12,14 +12,14 @@ from functools import cached_property
 
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import Config, Network, Secret, Service
-from stackd.engine.state.ownership import Claims, source_of, versions_of
-from stackd.engine.state.persistent_volumes import is_folder, writable_folders
-from stackd.engine.state.slot_volumes import is_slot_of
-from stackd.engine.state.source_progress import stacks_of_source
+from stackd.engine.state.sources.ownership import Claims, source_of, versions_of
+from stackd.engine.state.sources.progress import stacks_of_source
 from stackd.engine.state.status import Volume
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, PushedImage, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_folders
+from stackd.engine.state.volumes.slot_volumes import is_slot_of
 
 NamedObject = Network | Config | Secret
 

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple, cast
 
 from stackd.base.ids import ServiceId
 from stackd.base.time import Instant
-from stackd.engine.state.ledger import Ledger
+from stackd.engine.state.indexes.containers import Rows
+from stackd.engine.state.indexes.ledger import Ledger
+from stackd.engine.state.indexes.run_outcomes import RunOutcome
 from stackd.engine.state.model import Row, Service
-from stackd.engine.state.run_outcomes import RunOutcome
-from stackd.engine.state.tables import Rows
 from stackd.engine.state.view import TABLE_OF, View
 
 

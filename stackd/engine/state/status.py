@@ -12,11 +12,6 @@ from stackd.base.ids import NetworkId, NodeId, RevisionId, ServiceId, SpecDigest
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
-from stackd.engine.state.canary import Canary
-from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, AgentHost, Candidacy, DataIdentity, DataMount, FoundCopy
-from stackd.engine.state.filesystems import Filesystem, is_disk_missing
-from stackd.engine.state.pending import PENDING_LEVEL, SyncProgress
-from stackd.engine.state.ready_checks import READY_LEVEL, ReadyAnswer
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
@@ -33,6 +28,18 @@ from stackd.engine.state.values import (
     StandbyHandover,
     Wait,
 )
+from stackd.engine.state.values.canary import Canary
+from stackd.engine.state.values.data_identity import (
+    DATA_IDENTITY_LEVEL,
+    AgentHost,
+    Candidacy,
+    DataIdentity,
+    DataMount,
+    FoundCopy,
+)
+from stackd.engine.state.values.filesystems import Filesystem, is_disk_missing
+from stackd.engine.state.values.pending_changes import PENDING_LEVEL, SyncProgress
+from stackd.engine.state.values.ready_checks import READY_LEVEL, ReadyAnswer
 from stackd.spec.stack import ROUTES_LEVEL, Pool, Port
 
 NODE_CONDITION_LEVEL = 2

@@ -18,15 +18,15 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import since
 from stackd.base.records import Record, decoder, encode
 from stackd.base.time import Instant
-from stackd.engine.state.addresses import proxy_attachments
-from stackd.engine.state.ledger import Ledger, account_of, is_schedulable
+from stackd.engine.state.events.shared_values import with_shared_values
+from stackd.engine.state.indexes.addresses import proxy_attachments
+from stackd.engine.state.indexes.containers import Index
+from stackd.engine.state.indexes.ledger import Ledger, account_of, is_schedulable
 from stackd.engine.state.log_entry import pack, unpack
 from stackd.engine.state.memo import Memo
 from stackd.engine.state.model import AttachedContainer, AuditEntry, Event, Node, Row, Source, Task
-from stackd.engine.state.shared_values import with_shared_values
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, TaskStatus
-from stackd.engine.state.tables import Index
-from stackd.engine.state.time_jumps import Rewind
+from stackd.engine.state.values.time_jumps import Rewind
 from stackd.engine.state.view import TABLE_OF, View, buckets_of
 
 __all__ = ["Changes", "FrozenState", "Store", "Transaction", "View", "encode_transaction"]

@@ -11,10 +11,8 @@ from typing import Any, TypeVar
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.time import Instant
-from stackd.engine.state.builds import Build
-from stackd.engine.state.candidates import Candidate
-from stackd.engine.state.ledger import Ledger
-from stackd.engine.state.manifest import Manifest
+from stackd.engine.state.indexes.containers import Rows
+from stackd.engine.state.indexes.ledger import Ledger
 from stackd.engine.state.model import (
     ENTRY_LABEL,
     AttachedContainer,
@@ -39,11 +37,13 @@ from stackd.engine.state.model import (
     Task,
     User,
 )
-from stackd.engine.state.outcomes import OutcomeState, ServiceOutcome
-from stackd.engine.state.releases import Release
-from stackd.engine.state.sign_ins import SignIn
+from stackd.engine.state.model.builds import Build
+from stackd.engine.state.model.manifest import Manifest
+from stackd.engine.state.model.outcomes import OutcomeState, ServiceOutcome
+from stackd.engine.state.model.promotion_candidates import Candidate
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.model.sign_ins import SignIn
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
-from stackd.engine.state.tables import Rows
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState, RevisionState
 

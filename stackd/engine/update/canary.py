@@ -18,13 +18,13 @@ from stackd.engine.slots.canary_state import canary_tasks, running_canaries, unf
 from stackd.engine.slots.restart_order import is_restart_due
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_live, is_running, spec_of, task_eviction_reason
-from stackd.engine.state.canary import Canary, CanaryPhase, CanaryVerdict
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import RolloutState
+from stackd.engine.state.values.canary import Canary, CanaryPhase, CanaryVerdict
 from stackd.engine.state.view import View
 from stackd.engine.update.rollout import (
     act_on_failure,

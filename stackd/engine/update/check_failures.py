@@ -17,9 +17,9 @@ from stackd.engine.slots.slots import is_finished, is_live, is_lost, slots_of
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.ready_checks import ERROR_WAIT, ReadyAnswer, ReleaseCheck
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
+from stackd.engine.state.values.ready_checks import ERROR_WAIT, ReadyAnswer, ReleaseCheck
 from stackd.engine.state.view import View
 from stackd.engine.update.canary import fail_canary
 from stackd.engine.update.rollout import act_on_failure, put_rollout, start_rollout

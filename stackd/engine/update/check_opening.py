@@ -17,8 +17,8 @@ from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service, Stack
-from stackd.engine.state.ready_checks import CheckPhase, Rejection, ReleaseCheck
 from stackd.engine.state.values import PAUSED, ROLLBACK_STATES
+from stackd.engine.state.values.ready_checks import CheckPhase, Rejection, ReleaseCheck
 from stackd.engine.state.view import View
 from stackd.spec.image_pin import NO_PIN, with_pin
 

@@ -15,9 +15,9 @@ from stackd.engine.slots.slots import Slot, is_live, is_lost, node_matches
 from stackd.engine.slots.task_moves import drains_start_first
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
-from stackd.engine.state.task_data import pinning_data
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import PAUSED, PreviousSpec, RolloutState
+from stackd.engine.state.volumes.task_data import pinning_data
 from stackd.engine.update.versions import earlier_version, has_worked
 from stackd.spec.stack import FailureAction
 

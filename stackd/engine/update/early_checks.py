@@ -16,13 +16,13 @@ from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.node_features import LEVEL_7_SPECS, LEVEL_9_SPECS
-from stackd.engine.state.persistent_volumes import writable_mounts
-from stackd.engine.state.port_targets import routed_targets
-from stackd.engine.state.slot_volumes import task_volumes
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS, LEVEL_9_SPECS
+from stackd.engine.state.routes.port_targets import routed_targets
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import copy_on
+from stackd.engine.state.volumes.copies import copy_on
+from stackd.engine.state.volumes.persistent_volumes import writable_mounts
+from stackd.engine.state.volumes.slot_volumes import task_volumes
 from stackd.engine.update.versions import earlier_version
 from stackd.spec.stack import Healthcheck, TaskSpec
 

@@ -16,8 +16,8 @@ from stackd.engine.slots.rollout_state import active_rollout, current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import accepts_tasks, is_live, is_unplaceable
 from stackd.engine.state.dirty import SlotKey, slot_key
-from stackd.engine.state.groups import has_members
 from stackd.engine.state.model import Service
+from stackd.engine.state.services.member_groups import has_members
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.engine.update.rollout import put_rollout, start_rollout

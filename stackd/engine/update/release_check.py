@@ -18,8 +18,8 @@ from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Stack, Task
-from stackd.engine.state.outcomes import OutcomeState, ServiceOutcome
-from stackd.engine.state.ready_checks import ERROR_WAIT, CheckPhase, ReadyAnswer, Rejection, ReleaseCheck
+from stackd.engine.state.model.outcomes import OutcomeState, ServiceOutcome
+from stackd.engine.state.values.ready_checks import ERROR_WAIT, CheckPhase, ReadyAnswer, Rejection, ReleaseCheck
 from stackd.engine.state.view import View
 from stackd.engine.update.check_failures import (
     describe_answer,

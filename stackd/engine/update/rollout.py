@@ -17,15 +17,15 @@ from stackd.engine.slots.rollout_state import active_rollout, current_rollout, u
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of
 from stackd.engine.slots.unless_data import failure_action_yields
-from stackd.engine.state.canary import Canary
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.holds import hold_after_failure_action
-from stackd.engine.state.local_builds import before_rollback
+from stackd.engine.state.images.local_builds import before_rollback
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.releases.holds import hold_after_failure_action
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
+from stackd.engine.state.values.canary import Canary
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import present_version, with_history
 from stackd.spec.stack import FailureAction, ServiceSettings

@@ -10,11 +10,11 @@ from stackd.engine.slots.readiness import is_ready, monitor_end, ready_at
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.slots.stops_before import awaited_dependents, is_ready_to_stop
-from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, RolloutState
+from stackd.engine.state.values.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.view import View
 from stackd.engine.update.rollout import describe_blocking_task, put_rollout
 

@@ -16,12 +16,12 @@ from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import is_folder, is_per_task, writable_folders, writable_mounts
-from stackd.engine.state.routes import routers_of
+from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PAUSED, StandbyHandover
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import is_folder, is_per_task, writable_folders, writable_mounts
 from stackd.engine.update.replicas import read_replicas
 from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import awaited_members

@@ -17,11 +17,11 @@ from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_unplaceable
 from stackd.engine.slots.stops_before import awaited_dependents, waits_for_dependents
 from stackd.engine.slots.unless_data import is_silent, order_yields
-from stackd.engine.state.exclusive_data import mounts_exclusive_volume
-from stackd.engine.state.fixed_addresses import needs_address_of
 from stackd.engine.state.model import Task
+from stackd.engine.state.networks.fixed_addresses import needs_address_of
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.volumes.exclusive_data import mounts_exclusive_volume
 from stackd.engine.update.fitness import Fitness
 from stackd.engine.update.next_turns import announce_next_turns
 from stackd.engine.update.replicas import PREEMPTION_DELAY_NS, Phase, Replica

@@ -13,11 +13,11 @@ from stackd.engine.slots.readiness import has_converged, is_ready, is_stable, wa
 from stackd.engine.slots.ready_answers import is_in_doubt
 from stackd.engine.slots.slots import DesiredSpec, group_by_slot, is_live, is_unplaceable
 from stackd.engine.slots.start_ports import remember_start_ports
-from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PreviousSpec, RolloutState
+from stackd.engine.state.values.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.view import View
 
 

@@ -29,8 +29,8 @@ from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.engine.state.limited_access import LimitedAccess, limit_of
 from stackd.engine.state.model import CertificateAuthority, Node, User
 from stackd.engine.state.store import Changes
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
 from stackd.manager.auth.revocation import certificate_generation, generation_of
 from stackd.manager.auth.scope_check import check_services_exist, check_targets, outside_limit

@@ -8,7 +8,7 @@ from stackd.api.rpc.method import Caller
 from stackd.base.time import Clock, Duration, Instant
 from stackd.engine.admit.inputs import ReportExtendedRoots, ReportUserCertificate
 from stackd.engine.state.model import CertificateAuthority, User
-from stackd.engine.state.user_certificates import UserCertificate
+from stackd.engine.state.values.user_certificates import UserCertificate
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import with_extended_roots
 from stackd.manager.auth.revocation import generation_of

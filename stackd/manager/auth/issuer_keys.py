@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from stackd.base.errors import StackdError
-from stackd.engine.state.user_limits import is_secure_url
+from stackd.engine.state.values.user_limits import is_secure_url
 from stackd.util.http import Redirects, opener, tls_context
 from stackd.util.threads import run_detached
 

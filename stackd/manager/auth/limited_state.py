@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.engine.state.limited_access import LimitedAccess, NamedObject
 from stackd.engine.state.model import Row
 from stackd.engine.state.store import Store, Tables
-from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import TABLE_OF, View
 
 

@@ -12,8 +12,8 @@ from stackd.api.transport.join_protocol import OidcLoginRequest, OidcLoginRespon
 from stackd.base.errors import Refused
 from stackd.base.time import MINUTE, SECOND, Duration
 from stackd.engine.admit.inputs import RecordAction
-from stackd.engine.state.user_limits import OidcBinding
 from stackd.engine.state.values import Principal, PrincipalKind
+from stackd.engine.state.values.user_limits import OidcBinding
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import Issuer
 from stackd.manager.auth.issuer_keys import IssuerKeys

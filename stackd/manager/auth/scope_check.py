@@ -8,7 +8,7 @@ from stackd.api.rpc.scope import Targets
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.state.limited_access import LimitedAccess, NamedObject
 from stackd.engine.state.model import Service
-from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind
 

@@ -31,8 +31,8 @@ from stackd.base.errors import NotFound, Refused
 from stackd.base.time import DAY, SECOND, Duration, Instant, after
 from stackd.engine.admit.inputs import CreateSignIn, RevokeSignIns, UseSignIn
 from stackd.engine.state.model import User
-from stackd.engine.state.routes import dashboard_origins
-from stackd.engine.state.sign_ins import SignIn
+from stackd.engine.state.model.sign_ins import SignIn
+from stackd.engine.state.routes.lookups import dashboard_origins
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.core.writer import Writer

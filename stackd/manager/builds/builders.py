@@ -7,12 +7,12 @@ from typing import NamedTuple
 
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
-from stackd.engine.state.build_bases import awaited_bases, base_image
-from stackd.engine.state.build_retries import retryable_builds
-from stackd.engine.state.builds import Build
+from stackd.engine.state.images.build_bases import awaited_bases, base_image
+from stackd.engine.state.images.build_retries import retryable_builds
 from stackd.engine.state.model import Source
-from stackd.engine.state.node_features import LEVEL_10_SPECS
-from stackd.engine.state.source_builds import wanted_builds
+from stackd.engine.state.model.builds import Build
+from stackd.engine.state.nodes.features import LEVEL_10_SPECS
+from stackd.engine.state.sources.builds import wanted_builds
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import find_builder, node_name

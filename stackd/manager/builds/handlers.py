@@ -13,8 +13,8 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import WaitView, rfc3339
 from stackd.base.errors import Refused, StackdError
 from stackd.base.waiting import build_log_command
-from stackd.engine.state.builds import Build, BuildState
-from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.model.builds import Build, BuildState
+from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.values import Availability, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.builds.progress import BuildProgress

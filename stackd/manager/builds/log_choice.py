@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from stackd.api.control.build_logs import BuildLogsRequest, BuildLogView
-from stackd.engine.state.builds import Build
+from stackd.engine.state.model.builds import Build
 from stackd.engine.state.values import FailedBuild
 from stackd.engine.state.view import View
 

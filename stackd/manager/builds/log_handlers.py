@@ -17,8 +17,8 @@ from stackd.base.control_characters import escape_controls
 from stackd.base.errors import NotFound, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
-from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.model import Source
+from stackd.engine.state.model.builds import Build, BuildState
 from stackd.engine.state.view import View
 from stackd.manager.builds.log_choice import choose_logs, is_for_services, requested_builds
 from stackd.manager.core.lookup import find_builder, node_name

@@ -25,7 +25,7 @@ from stackd.base.records import encode
 from stackd.builds.commit_files import list_context
 from stackd.builds.folder import ContextFile, read_files
 from stackd.content.store import ContentStore
-from stackd.engine.state.builds import Build
+from stackd.engine.state.model.builds import Build
 from stackd.engine.state.values import PushedImage
 from stackd.gitops.build_env_file import with_env_file
 from stackd.gitops.git_tree import Blobs, GitTree

@@ -10,8 +10,8 @@ from stackd.api.agent.builds import BuildReport
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RetryBuild
-from stackd.engine.state.build_retries import has_more_room, retry_time, retryable_builds
-from stackd.engine.state.builds import Build, BuildFailure, FailureKind
+from stackd.engine.state.images.build_retries import has_more_room, retry_time, retryable_builds
+from stackd.engine.state.model.builds import Build, BuildFailure, FailureKind
 from stackd.manager.core.writer import Writer
 
 ROOM_POLL_SECONDS = 10.0

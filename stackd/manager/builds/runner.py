@@ -14,8 +14,8 @@ from stackd.api.agent.messages import BUILD_STEP
 from stackd.base.errors import StackdError, Unavailable
 from stackd.engine.admit.commands.builds import LAST_LINES
 from stackd.engine.admit.inputs import RecordBuildFailure
-from stackd.engine.state.builds import Build, FailureKind
 from stackd.engine.state.model import Cluster, Node, Source
+from stackd.engine.state.model.builds import Build, FailureKind
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.gitops.snapshot import Preview, SourceSnapshot

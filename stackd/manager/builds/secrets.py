@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.errors import SpecErrors, StackdError, Unavailable
-from stackd.engine.state.builds import Build
+from stackd.engine.state.model.builds import Build
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.builds.builders import runnable_builds

@@ -19,9 +19,9 @@ from stackd.engine.admit.inputs import (
     ReportBackup,
     ReportFork,
 )
-from stackd.engine.state.data_identity import Upkeep
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values.data_identity import Upkeep
 from stackd.manager.cluster.state_backup import StateBackupReader
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer

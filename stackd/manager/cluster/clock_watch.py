@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.base.time import Clock
 from stackd.engine.admit.inputs import ReportClock
-from stackd.engine.state.time_jumps import disproved_jump
+from stackd.engine.state.values.time_jumps import disproved_jump
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 

@@ -33,11 +33,11 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
     UpdateNode,
 )
-from stackd.engine.state.declared_entries import unbound_nodes
 from stackd.engine.state.model import Source
-from stackd.engine.state.user_certificates import DEFAULT_LIFE_NS, UserCertificate
-from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.sources.cluster_file_entries import unbound_nodes
 from stackd.engine.state.values import PrincipalKind, Role, SourceKind
+from stackd.engine.state.values.user_certificates import DEFAULT_LIFE_NS, UserCertificate
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
 from stackd.manager import views
 from stackd.manager.auth.expiries import stores_user_certificates

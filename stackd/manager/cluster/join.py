@@ -21,11 +21,11 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import AdmitNode, Rejected
-from stackd.engine.state.declared_entries import declaration
-from stackd.engine.state.encryption import OLD_VERSION, REQUIREMENTS_HINT, target_stage
 from stackd.engine.state.model import Node
-from stackd.engine.state.tunnel_stage import TunnelStage
+from stackd.engine.state.networks.encryption import OLD_VERSION, REQUIREMENTS_HINT, target_stage
+from stackd.engine.state.sources.cluster_file_entries import declaration
 from stackd.engine.state.values import Availability, Role
+from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import Issuer, effective_role
 from stackd.manager.auth.oidc_login import OidcLogin

@@ -33,9 +33,9 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
 from stackd.engine.slots.dependencies import dependencies_of, reachable
-from stackd.engine.state.promotion import promotion_of
-from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.sources.promotion import promotion_of
 from stackd.engine.state.values import Availability, Principal, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
 from stackd.manager.control.audit import sync_actions
 from stackd.manager.control.handlers import SourceControl

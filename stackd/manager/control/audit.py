@@ -5,10 +5,10 @@ from __future__ import annotations
 from stackd.api.control.service import EventsRequest, SyncRequest
 from stackd.base.truncation import truncate_middle
 from stackd.engine.admit.inputs import RecordAction
-from stackd.engine.state.audit import audit_events_after
+from stackd.engine.state.events.audit import audit_events_after
 from stackd.engine.state.model import Event
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
 
 

@@ -56,7 +56,7 @@ from stackd.engine.admit.policy.docker_socket import with_docker_socket
 from stackd.engine.admit.policy.validation import check_service, check_stack_name
 from stackd.engine.admit.references import find_object
 from stackd.engine.admit.refusal import refusals_as_errors
-from stackd.engine.state.local_builds import LocalBuild, with_local_build
+from stackd.engine.state.images.local_builds import LocalBuild, with_local_build
 from stackd.engine.state.model import DOCKER_API_LEVEL, Service, SpecRow
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View

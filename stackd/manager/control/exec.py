@@ -15,7 +15,7 @@ from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import RecordTaskAction
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Task
-from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState, has_process
 from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View

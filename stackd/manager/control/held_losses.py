@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import StackdError
-from stackd.engine.state.declared_entries import managing_source
+from stackd.engine.state.sources.cluster_file_entries import managing_source
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.manager.control.handlers import SourceControl

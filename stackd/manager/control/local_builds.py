@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from stackd.engine.admit.commands.stops import affected_services
 from stackd.engine.admit.inputs import ForceUpdate, Input, SetStopped, StartRun
 from stackd.engine.admit.refusal import refusals_as_errors
-from stackd.engine.state.local_builds import with_local_build
+from stackd.engine.state.images.local_builds import with_local_build
 from stackd.engine.state.view import View
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.views.newer_images import kept_build_warnings

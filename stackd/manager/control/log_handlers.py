@@ -14,9 +14,9 @@ from stackd.api.control import service
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.time import SECOND
-from stackd.engine.state.stack_data import COPY_NAME
 from stackd.engine.state.store import View
 from stackd.engine.state.values import UserRole
+from stackd.engine.state.volumes.stack_data import COPY_NAME
 from stackd.manager.auth.scope_check import outside_limit
 from stackd.manager.control.follow_logs import follow_logs
 from stackd.manager.control.log_targets import LogTarget, check_may_read_output, present_target, removed_target, unknown_target

@@ -12,9 +12,9 @@ from stackd.api.rpc.method import Caller
 from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.engine.state.model import Task
-from stackd.engine.state.stack_data import has_private_output
 from stackd.engine.state.store import View
 from stackd.engine.state.values import UserRole
+from stackd.engine.state.volumes.stack_data import has_private_output
 from stackd.manager.control.logs import can_search, receive
 from stackd.manager.core.lookup import PREFIX_LENGTH, known_service, node_name, service_not_found
 from stackd.manager.dispatcher.session import SessionLookup

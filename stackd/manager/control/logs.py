@@ -23,7 +23,7 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.model import Task
-from stackd.engine.state.node_features import LEVEL_6_SPECS
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS
 from stackd.engine.state.store import View
 from stackd.manager import views
 from stackd.manager.core.lookup import node_name

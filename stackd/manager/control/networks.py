@@ -17,9 +17,9 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import NetworkNodeView
 from stackd.base.errors import NotFound, Unavailable
 from stackd.base.ids import NodeId
-from stackd.engine.state.blocked_paths import blocked_paths
-from stackd.engine.state.encryption import current_stage
-from stackd.engine.state.node_addresses import host_of
+from stackd.engine.state.networks.blocked_paths import blocked_paths
+from stackd.engine.state.networks.encryption import current_stage
+from stackd.engine.state.nodes.addresses import host_of
 from stackd.engine.state.store import View
 from stackd.engine.state.values import NodeState
 from stackd.manager.core.lookup import node_name

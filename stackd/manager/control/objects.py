@@ -20,10 +20,10 @@ from stackd.engine.admit.commands.network_keys import nodes_on_encrypted_network
 from stackd.engine.admit.inputs import CreateFile, CreateNetwork, RemoveObject, RenewNetworkKeys, StageContent, UpdateFile
 from stackd.engine.admit.references import names_in
 from stackd.engine.allocate.ip_ranges import address_space
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Config, Network, Secret
-from stackd.engine.state.network_keys import key_round_of
-from stackd.engine.state.ownership import secrets_of_settings
+from stackd.engine.state.model.manifest import FileManifest
+from stackd.engine.state.networks.network_keys import key_round_of
+from stackd.engine.state.sources.ownership import secrets_of_settings
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import View
 from stackd.engine.state.values import NodeState

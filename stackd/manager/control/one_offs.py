@@ -22,7 +22,7 @@ from stackd.base.time import Duration
 from stackd.engine.admit.inputs import ReleaseOneOff, StartOneOff, StopRun
 from stackd.engine.orchestrate.triggered_jobs import current_run
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.local_builds import LocalBuild
+from stackd.engine.state.images.local_builds import LocalBuild
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View

@@ -28,7 +28,7 @@ from stackd.engine.admit.inputs import (
     StageContent,
 )
 from stackd.engine.slots.slots import has_completed, is_live
-from stackd.engine.state.local_builds import with_local_build
+from stackd.engine.state.images.local_builds import with_local_build
 from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.store import View
 from stackd.manager import views

@@ -12,12 +12,12 @@ from stackd.api.views import SourceView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import SetWebhook
-from stackd.engine.state.host_certificates import served_certificate
 from stackd.engine.state.model import Source
-from stackd.engine.state.routes import dashboard_host, ingress_ports
+from stackd.engine.state.routes.host_certificates import served_certificate
+from stackd.engine.state.routes.lookups import dashboard_host, ingress_ports
+from stackd.engine.state.routes.webhooks import https_hosts, webhook_url
 from stackd.engine.state.values import Webhook
 from stackd.engine.state.view import View
-from stackd.engine.state.webhooks import https_hosts, webhook_url
 from stackd.manager.control.handlers import SourceControl
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.source_secrets import has_own_hook_secret, hook_secret, webhook_label

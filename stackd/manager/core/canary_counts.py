@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.time import SECOND, Instant
-from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.status import Rollout
+from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import Counts
 

@@ -10,7 +10,7 @@ long as specified. The node times its own deadline (its lease) with the same kin
 
 A leader jumps to its wall clock only if it has received no entry from another leader since it started, as when a single-node
 cluster starts or all managers were off. Even then, pending fences end first. Cluster time goes backwards only
-to undo such a jump, and all stored times then move with it (`engine.state.time_jumps`).
+to undo such a jump, and all stored times then move with it (`engine.state.values.time_jumps`).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from math import ceil
 
 from stackd.base.time import MILLISECOND, SECOND, Duration, Instant, SteadyClock
 from stackd.engine.slots.fence import fence_end
-from stackd.engine.state.time_jumps import MIN_JUMP, TimeJump
+from stackd.engine.state.values.time_jumps import MIN_JUMP, TimeJump
 from stackd.engine.state.view import View
 
 SLOWEST, FASTEST = 0.5, 1.5

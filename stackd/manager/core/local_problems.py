@@ -7,7 +7,7 @@ from itertools import islice
 
 from stackd.api.views import ACT, KNOW, NETWORK_PROBLEM, ProblemView
 from stackd.api.views.problems import CLEAR_TEXT
-from stackd.engine.state.node_addresses import is_public, reported_addresses
+from stackd.engine.state.nodes.addresses import is_public, reported_addresses
 from stackd.engine.state.values import NarrowSender, NodeDescription, NodeWarning
 from stackd.net.firewall.commands import Firewall
 from stackd.net.overlay.path_mtu import SIZES

@@ -6,8 +6,8 @@ from stackd.api.cluster import ambiguous_node_error
 from stackd.base.errors import NotFound
 from stackd.base.ids import NodeId
 from stackd.engine.admit.refusal import hint_for_service
-from stackd.engine.state.declared_entries import declaration
 from stackd.engine.state.model import Node, Service
+from stackd.engine.state.sources.cluster_file_entries import declaration
 from stackd.engine.state.view import View
 
 PREFIX_LENGTH = 4

@@ -25,7 +25,7 @@ from stackd.engine.state.faults import FAULT
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import Changes, Store, Tables, View, encode_transaction
-from stackd.engine.state.time_jumps import TimeJump
+from stackd.engine.state.values.time_jumps import TimeJump
 from stackd.engine.step import Decision, step
 from stackd.manager.core.cluster_time import ClusterTime, is_fencing
 from stackd.manager.core.faults import FaultLog, Work

@@ -18,8 +18,8 @@ from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Refused
 from stackd.engine.admit.commands.previews import preview_id_of
 from stackd.engine.admit.inputs import Applied, ApplyStacks, ForceUpdate
-from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.values import Owner
+from stackd.engine.state.values.environments import DeployEnvironment
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.reply import accepted

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator
 from typing import NamedTuple
 
-from stackd.engine.state.builds import Build, BuildState
-from stackd.engine.state.holds import holds_of
-from stackd.engine.state.source_builds import builds_of
-from stackd.engine.state.tag_lookups import TagLookup
+from stackd.engine.state.model.builds import Build, BuildState
+from stackd.engine.state.releases.holds import holds_of
+from stackd.engine.state.sources.builds import builds_of
+from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.engine.state.view import View
 
 

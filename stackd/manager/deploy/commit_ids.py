@@ -7,10 +7,10 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from stackd.base.ids import SpecDigest
-from stackd.engine.state.definitions import is_same_spec
-from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import SpecRow
-from stackd.engine.state.release_history import current_manifest
+from stackd.engine.state.model.manifest import ServiceManifest
+from stackd.engine.state.releases.definitions import is_same_spec
+from stackd.engine.state.releases.history import current_manifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks

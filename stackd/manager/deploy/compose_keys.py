@@ -18,13 +18,13 @@ from msgspec.structs import replace
 
 from stackd.base.levels import field_level
 from stackd.engine.admit.inputs import Rejected, Violation
-from stackd.engine.state.definitions import is_same_spec
-from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Service, SpecRow
-from stackd.engine.state.node_features import LEVEL_7_SPECS
-from stackd.engine.state.task_data import TASK_DATA_LEVEL
+from stackd.engine.state.model.manifest import ServiceManifest
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS
+from stackd.engine.state.releases.definitions import is_same_spec
 from stackd.engine.state.values import IgnoredKey, StackKeys
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.task_data import TASK_DATA_LEVEL
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.deploy.volume_seeds import keep_seeds
 from stackd.spec.compose_keys import UNSUPPORTED, key_path, with_keys

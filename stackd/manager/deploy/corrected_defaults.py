@@ -6,9 +6,9 @@ from collections.abc import Set
 
 from msgspec.structs import replace
 
-from stackd.engine.state.holds import is_rejected
-from stackd.engine.state.manifest import StackManifest
-from stackd.engine.state.release_history import current_release, definition_of
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.releases.history import current_release, definition_of
+from stackd.engine.state.releases.holds import is_rejected
 from stackd.engine.state.view import View
 from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.route_networks import with_route_networks

@@ -19,13 +19,13 @@ from stackd.engine.admit.commands.data_rollback import MIGRATION_RUNS, data_user
 from stackd.engine.admit.inputs import CancelDataRollback, ReportDataRollback, RestoreStacks, SkipCheckpoint, StartDataRollback
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.slots import is_down
-from stackd.engine.state.data_history import data_history
-from stackd.engine.state.data_operations import DataRollback, RollbackPhase
 from stackd.engine.state.model import Cluster
-from stackd.engine.state.revision_kind import RevisionKind
-from stackd.engine.state.stack_data import active_rollback
+from stackd.engine.state.model.data_operations import DataRollback, RollbackPhase
 from stackd.engine.state.values import NodeState
+from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.restore_history import data_history
+from stackd.engine.state.volumes.stack_data import active_rollback
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.releases import ReleaseHandlers, plan_stack_rollback

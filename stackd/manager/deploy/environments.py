@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from stackd.api.views import WarningView
 from stackd.base.time import Duration
-from stackd.engine.state.environments import DeployEnvironment
-from stackd.engine.state.host_certificates import served_certificate
-from stackd.engine.state.routes import routes_of
+from stackd.engine.state.routes.host_certificates import served_certificate
+from stackd.engine.state.routes.lookups import routes_of
+from stackd.engine.state.values.environments import DeployEnvironment
 from stackd.engine.state.view import View
 from stackd.spec.compose_keys import effective_task
 from stackd.spec.encrypted_advice import encrypted_names, inheritance_message

@@ -18,13 +18,13 @@ import msgspec
 from stackd.api.views.status import KeptBuildView
 from stackd.base.errors import StackdError
 from stackd.base.ids import SpecDigest
-from stackd.engine.state.definitions import is_same_spec
-from stackd.engine.state.executor_choice import has_command
 from stackd.engine.state.host_policy import HOST
-from stackd.engine.state.local_builds import LocalBuild, is_other_build
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.images.local_builds import LocalBuild, is_other_build
 from stackd.engine.state.model import Service, SpecRow
-from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, ReportTagLookups, TagLookup
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.releases.definitions import is_same_spec
+from stackd.engine.state.services.executor_choice import has_command
+from stackd.engine.state.values.tag_lookups import TAG_LOOKUPS_LEVEL, ReportTagLookups, TagLookup
 from stackd.engine.state.view import View
 from stackd.images.logins import registry_of
 from stackd.images.reference import normalize_image_name

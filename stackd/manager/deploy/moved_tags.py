@@ -7,12 +7,12 @@ from typing import NamedTuple
 
 from stackd.api.views import WarningView
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.definitions import is_same_spec
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.slot_volumes import service_volumes
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.releases.definitions import is_same_spec
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.engine.state.volumes.slot_volumes import service_volumes
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.image_pin import NO_PIN, ImagePin, pin_of

@@ -17,13 +17,13 @@ from typing import NamedTuple
 from stackd.api.views import WarningView
 from stackd.base.ids import ManifestDigest
 from stackd.engine.admit.inputs import Rejected
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Service, SpecRow
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.release_history import release_histories
-from stackd.engine.state.slot_volumes import is_slot_of
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.releases.history import release_histories
+from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.engine.state.volumes.slot_volumes import is_slot_of
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import TaskSpec

@@ -18,10 +18,10 @@ from stackd.engine.failure_forecast import working_tasks
 from stackd.engine.forecast import CREATED, RUNNING, STOPPED, Forecast, ForecastEvent, forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.base_version import base_version
 from stackd.engine.state.dirty import JOB_MODES
-from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.model import Service
+from stackd.engine.state.releases.base_version import base_version
+from stackd.engine.state.services.executor_choice import chosen_executor
 from stackd.engine.state.store import Store, View
 from stackd.manager import views
 from stackd.manager.core.lookup import node_name

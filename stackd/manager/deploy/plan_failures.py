@@ -18,14 +18,14 @@ from stackd.engine.slots.readiness import has_health_check
 from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.slots.unless_data import failure_action_yields
 from stackd.engine.state.dirty import slot_key
-from stackd.engine.state.disposable import is_disposable
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes, writable_folders
-from stackd.engine.state.routes import routes_of
+from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.store import Store
-from stackd.engine.state.task_data import kept_volumes
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.disposable import is_disposable
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes, writable_folders
+from stackd.engine.state.volumes.task_data import kept_volumes
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.host_groups import data_left_behind
 from stackd.manager.views.members import drain_warnings

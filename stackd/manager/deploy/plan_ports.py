@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from stackd.api.views import WarningView
-from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS, ingress_ports, routers_of
+from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS, ingress_ports, routers_of
 from stackd.engine.state.view import View
 from stackd.spec.stack import PublishMode
 

@@ -8,19 +8,19 @@ from stackd.base.time import SECOND
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.readiness import is_checked
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.exclusive_data import keeps_exclusive_volume, mounts_exclusive_volume
-from stackd.engine.state.inner_ports import is_inner_tier, numbered_ports
-from stackd.engine.state.listening import IMAGE_PORT, SILENCE_WAIT, AwaitedPorts, format_ports
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.node_features import LEVEL_8_SPECS, LEVEL_9_SPECS
-from stackd.engine.state.port_targets import lends_network
-from stackd.engine.state.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
-from stackd.engine.state.routes import (
+from stackd.engine.state.nodes.features import LEVEL_8_SPECS, LEVEL_9_SPECS
+from stackd.engine.state.routes.inner_ports import is_inner_tier, numbered_ports
+from stackd.engine.state.routes.listening import IMAGE_PORT, SILENCE_WAIT, AwaitedPorts, format_ports
+from stackd.engine.state.routes.lookups import (
     has_ingress_node,
     ingress_ports,
     routes_of,
 )
+from stackd.engine.state.routes.port_targets import lends_network
+from stackd.engine.state.routes.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.exclusive_data import keeps_exclusive_volume, mounts_exclusive_volume
 from stackd.engine.update.standby import allows_handover, lockable_sources
 from stackd.manager.deploy.plan_sharing import suggest_shared_mounts
 from stackd.spec.stack import EndpointMode, UpdateOrder

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.engine.slots.visitors import outline_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.routes import routers_of
+from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.view import View
 from stackd.manager.views.failure_advice import sharing_setting
 from stackd.spec.tiers import is_known_worker

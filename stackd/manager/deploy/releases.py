@@ -16,10 +16,10 @@ from stackd.base.ids import ManifestDigest
 from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.outcome.served import is_changed_since_release
-from stackd.engine.state.holds import hold_of
-from stackd.engine.state.release_history import definition_of, releases_of, restorable_manifest, rollback_targets
-from stackd.engine.state.release_records import content_of
-from stackd.engine.state.releases import RELEASES_LEVEL, Release
+from stackd.engine.state.model.releases import RELEASES_LEVEL, Release
+from stackd.engine.state.releases.history import definition_of, releases_of, restorable_manifest, rollback_targets
+from stackd.engine.state.releases.holds import hold_of
+from stackd.engine.state.releases.records import content_of
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.manager.core.writer import Writer

@@ -8,7 +8,7 @@ from stackd.api.rpc.method import Caller
 from stackd.engine.admit.commands.retries import is_retryable
 from stackd.engine.admit.inputs import RetryServices
 from stackd.engine.state.model import Service
-from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.model.outcomes import OutcomeState
 from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
 from stackd.manager.core.writer import Writer

@@ -38,12 +38,12 @@ from stackd.engine.outcome.revisions import (
     rejected_releases,
 )
 from stackd.engine.slots.job_attempts import is_finishing
-from stackd.engine.state.declared_entries import managing_source
-from stackd.engine.state.definitions import as_defined, has_definition
 from stackd.engine.state.dirty import JOB_MODES
-from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.promotion import revisions_of
+from stackd.engine.state.model.manifest import FileManifest, ServiceManifest, StackManifest
+from stackd.engine.state.releases.definitions import as_defined, has_definition
+from stackd.engine.state.sources.cluster_file_entries import managing_source
+from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.manager.core.reply import accepted

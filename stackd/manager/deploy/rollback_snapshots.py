@@ -6,15 +6,15 @@ from collections.abc import Sequence
 
 from stackd.base.errors import Refused
 from stackd.base.time import Instant
-from stackd.engine.state.data_operations import Checkpoint, ReturningVolume, SavedVolume
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Revision
-from stackd.engine.state.release_records import releases_with
-from stackd.engine.state.releases import Release
-from stackd.engine.state.stack_data import copies_in_use, stack_data
+from stackd.engine.state.model.data_operations import Checkpoint, ReturningVolume, SavedVolume
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.records import releases_with
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import identity_of
+from stackd.engine.state.volumes.copies import identity_of
+from stackd.engine.state.volumes.stack_data import copies_in_use, stack_data
 
 _BY_HAND = "roll back without --with-data, and choose a snapshot with `stackd volume snapshots` and `volume restore`"
 

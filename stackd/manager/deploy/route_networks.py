@@ -11,9 +11,9 @@ from collections.abc import Iterable, Sequence, Set
 from msgspec.structs import replace
 
 from stackd.engine.state.model import SpecRow
-from stackd.engine.state.networks import BRIDGE_DRIVER, PREDEFINED, has_managed_addresses
-from stackd.engine.state.node_features import MIXED_NETWORKS
-from stackd.engine.state.routes import has_label_routes
+from stackd.engine.state.networks.properties import BRIDGE_DRIVER, PREDEFINED, has_managed_addresses
+from stackd.engine.state.nodes.features import MIXED_NETWORKS
+from stackd.engine.state.routes.lookups import has_label_routes
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.compose_keys import effective_task

@@ -18,7 +18,7 @@ from stackd.api.rpc.method import Caller
 from stackd.api.views import WarningView
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.ids import BlobDigest
-from stackd.engine.state.environment_keys import EnvironmentKey
+from stackd.engine.state.model.environment_keys import EnvironmentKey
 from stackd.engine.state.values import FileKey, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer

@@ -24,7 +24,7 @@ from stackd.api.views import FileKeyView, rfc3339
 from stackd.base.errors import Refused
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import AddFileKey, ChangeEnvironmentKey
-from stackd.engine.state.declared_entries import declaration
+from stackd.engine.state.sources.cluster_file_entries import declaration
 from stackd.engine.state.values import FileKey
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer

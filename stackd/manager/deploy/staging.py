@@ -17,11 +17,11 @@ from stackd.base.errors import Refused
 from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import AnyDeployment, Input, Rejected, Reply, StageContent
-from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.model import Blob, SpecRow
+from stackd.engine.state.model.manifest import FileManifest, ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.store import View
-from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.values import Owner
+from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.manager.core.input_size import encoded_size
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.spec.digest import blob_digest, spec_digest

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
-from stackd.engine.state.tag_lookups import TagLookup
+from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.manager.dispatcher.local_images import LocalCopies
 from stackd.spec.image_pin import ImagePin
 from stackd.spec.stack import TaskSpec

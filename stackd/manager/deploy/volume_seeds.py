@@ -10,8 +10,8 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from stackd.engine.state.definitions import is_same_spec, is_same_version
 from stackd.engine.state.model import Service
+from stackd.engine.state.releases.definitions import is_same_spec, is_same_version
 from stackd.engine.state.values import IgnoredKey
 from stackd.engine.state.view import View
 from stackd.spec.stack import KeyEffect, Mount, ServiceSettings, TaskSpec

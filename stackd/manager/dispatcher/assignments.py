@@ -26,19 +26,19 @@ from stackd.engine.slots.readiness import confirmation_time, is_proven
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.untried_images import has_untried_image
-from stackd.engine.state.data_identity import (
-    ExpectedCopy,
-)
-from stackd.engine.state.executor_choice import chosen_executor
-from stackd.engine.state.listening import AwaitedPorts
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
-from stackd.engine.state.networks import PREDEFINED
-from stackd.engine.state.restart_rules import has_movable_data
+from stackd.engine.state.networks.properties import PREDEFINED
+from stackd.engine.state.routes.listening import AwaitedPorts
+from stackd.engine.state.services.executor_choice import chosen_executor
+from stackd.engine.state.services.restart_rules import has_movable_data
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage, SealedLogin
+from stackd.engine.state.values.data_identity import (
+    ExpectedCopy,
+)
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.copies import (
     expected_copies,
 )
 from stackd.engine.update.versions import earlier_version

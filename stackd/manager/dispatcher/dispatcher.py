@@ -31,19 +31,19 @@ from stackd.engine.orchestrate.ready_requests import tasks_with_stale_requests
 from stackd.engine.slots.finishing import dependent_finishers
 from stackd.engine.slots.slots import is_shutting_down
 from stackd.engine.slots.stranded import is_tied_to_node
-from stackd.engine.state.data_history import (
-    data_history,
-)
 from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Service, Task
-from stackd.engine.state.node_addresses import address_of
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.routes import ingress_ports
+from stackd.engine.state.nodes.addresses import address_of
+from stackd.engine.state.routes.lookups import ingress_ports
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
 from stackd.engine.state.store import Changes
-from stackd.engine.state.task_data import copies_of_service
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import reports_data
+from stackd.engine.state.volumes.copies import reports_data
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.engine.state.volumes.restore_history import (
+    data_history,
+)
+from stackd.engine.state.volumes.task_data import copies_of_service
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.interfaces import OpenBlob, Submit

@@ -16,10 +16,10 @@ from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import (
     ReportDuplicates,
 )
-from stackd.engine.state.data_identity import (
+from stackd.engine.state.values import NodeState
+from stackd.engine.state.values.data_identity import (
     AgentHost,
 )
-from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import Submit
 from stackd.manager.dispatcher.session import AgentSession

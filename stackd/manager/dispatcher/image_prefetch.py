@@ -15,8 +15,8 @@ from stackd.api.agent.messages import PREFETCH, PrefetchRequest
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.state.executor_choice import chosen_executor
 from stackd.engine.state.model import Service
+from stackd.engine.state.services.executor_choice import chosen_executor
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ACTIVE, NodeState

@@ -8,8 +8,8 @@ from __future__ import annotations
 from stackd.api.agent.messages import NodeConfig
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration
-from stackd.engine.state.log_retention import LogRetention
 from stackd.engine.state.model import CertificateAuthority
+from stackd.engine.state.values.log_retention import LogRetention
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import effective_role, roots_of
 

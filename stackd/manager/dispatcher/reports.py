@@ -11,10 +11,10 @@ from stackd.base.errors import Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
 from stackd.engine.admit.inputs import RegisterNode, ReportCopies, ReportTasks, ReportVolumes
-from stackd.engine.state.data_identity import AgentHost
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import NodeCertificate, NodeDescription
+from stackd.engine.state.values.data_identity import AgentHost
 from stackd.manager.core.interfaces import Submit
 
 REPORTS_PER_ENTRY = 200

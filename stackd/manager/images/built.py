@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from stackd.base.errors import Refused, StackdError
 from stackd.base.records import Pairs
 from stackd.engine.admit.inputs import RecordBuild
-from stackd.engine.state.builds import Build
+from stackd.engine.state.model.builds import Build
 from stackd.engine.state.values import Principal, PushedImage, UserRole
 from stackd.images.model import ImageConfig, parse_json
 from stackd.manager.core.reply import accepted

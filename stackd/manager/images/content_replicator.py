@@ -36,7 +36,7 @@ from stackd.content.fetcher import ContentFetcher
 from stackd.content.layout import open_joined, stored_layout
 from stackd.content.store import NO_ROOM, check_digest
 from stackd.content.uploads import check_upload
-from stackd.engine.state.pushed_images import pushed_images
+from stackd.engine.state.images.pushed_images import pushed_images
 from stackd.engine.state.store import Changes
 from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.writer import Writer

@@ -6,12 +6,12 @@ from collections.abc import Iterable
 
 from stackd.api.control.images import ImageUse, PushedImages, PushedImageView
 from stackd.api.views import rfc3339
-from stackd.engine.state.built_images import waiting_images
-from stackd.engine.state.data_history import is_image_lost
-from stackd.engine.state.pushed_images import images_of_history, images_of_manifests, is_among, running_images
-from stackd.engine.state.release_history import releases_of
+from stackd.engine.state.images.built_images import waiting_images
+from stackd.engine.state.images.pushed_images import images_of_history, images_of_manifests, is_among, running_images
+from stackd.engine.state.releases.history import releases_of
 from stackd.engine.state.values import LAYOUTS_LEVEL, PushedImage
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.restore_history import is_image_lost
 from stackd.manager.images.retention import retained_images
 from stackd.spec.build_recipe import is_built_name
 

@@ -18,7 +18,7 @@ from stackd.base.errors import StackdError
 from stackd.content.layout import open_joined, read_layout
 from stackd.content.store import ContentStore, StoredContent
 from stackd.engine.admit.inputs import SetImages
-from stackd.engine.state.pushed_images import pushed_images
+from stackd.engine.state.images.pushed_images import pushed_images
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.images.reference import normalize_image_name

@@ -14,10 +14,10 @@ from stackd.base.ids import ManifestDigest, SpecDigest
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import SetImages
 from stackd.engine.outcome.revisions import last_good_revision
-from stackd.engine.state.built_images import expired_built_images, waiting_images
+from stackd.engine.state.images.built_images import expired_built_images, waiting_images
+from stackd.engine.state.images.pushed_images import unneeded_images
 from stackd.engine.state.model import Cluster, Revision, Service
-from stackd.engine.state.pushed_images import unneeded_images
-from stackd.engine.state.release_history import needed_releases, release_histories
+from stackd.engine.state.releases.history import needed_releases, release_histories
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View

@@ -18,9 +18,9 @@ from stackd.base.ids import NodeId
 from stackd.content.layout import IMAGE_PREFIXES, LAYER_PREFIX, stored_layout
 from stackd.content.store import ContentStore
 from stackd.engine.admit.inputs import SetImages
-from stackd.engine.state.built_images import spare_built_images
+from stackd.engine.state.images.built_images import spare_built_images
+from stackd.engine.state.images.pushed_images import pushed_images
 from stackd.engine.state.model import Cluster
-from stackd.engine.state.pushed_images import pushed_images
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import SYSTEM, PushedImage
 from stackd.manager.core.controller import Controller

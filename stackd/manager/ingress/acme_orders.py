@@ -22,8 +22,8 @@ from stackd.base.levels import downgrade
 from stackd.base.time import DAY, Clock, Instant
 from stackd.engine.admit.inputs import PutCertificates
 from stackd.engine.state.model import Certificate, CertificateOrder
-from stackd.engine.state.node_addresses import address_of
-from stackd.engine.state.routes import ingress_ports
+from stackd.engine.state.nodes.addresses import address_of
+from stackd.engine.state.routes.lookups import ingress_ports
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View

@@ -6,10 +6,10 @@ from __future__ import annotations
 
 from stackd.engine.admit.inputs import JudgeCanary
 from stackd.engine.slots.canary_state import canary_tasks, running_canaries
-from stackd.engine.state.canary import Canary, CanaryPhase, CanaryVerdict
 from stackd.engine.state.model import Service
-from stackd.engine.state.routes import has_ingress_node, routes_of
+from stackd.engine.state.routes.lookups import has_ingress_node, routes_of
 from stackd.engine.state.status import Rollout
+from stackd.engine.state.values.canary import Canary, CanaryPhase, CanaryVerdict
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.ingress.canary_verdict import judge

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import math
 
-from stackd.engine.state.canary import CanaryVerdict
+from stackd.engine.state.values.canary import CanaryVerdict
 from stackd.manager.core.canary_counts import CanaryTraffic, Comparison
 
 MIN_ERRORS = 3

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from stackd.engine.slots.slots import DesiredSpec
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.routes import routers_of
+from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import earlier_version
 from stackd.ingress.desired_state import Listener, RouteBackend, route_key

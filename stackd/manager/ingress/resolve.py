@@ -19,8 +19,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.ids import ServiceId
 from stackd.engine.state.model import Secret, Service
-from stackd.engine.state.ownership import environment_of, is_foreign_secret, is_preview, source_of
-from stackd.engine.state.routes import (
+from stackd.engine.state.routes.lookups import (
     cluster_middlewares,
     dashboard_host,
     label_routing,
@@ -28,6 +27,7 @@ from stackd.engine.state.routes import (
     routers_of,
     routes_of,
 )
+from stackd.engine.state.sources.ownership import environment_of, is_foreign_secret, is_preview, source_of
 from stackd.engine.state.view import View
 from stackd.manager.ingress.listeners import default_port, newest_image_port
 from stackd.manager.ingress.resolved_route import AuthTarget, ResolvedRoute, RouteIndex

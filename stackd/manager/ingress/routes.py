@@ -1,6 +1,6 @@
 """The route table for the nodes that run the HTTP ingress proxy. It maps host names and paths to backend tasks. No I/O.
 
-A task is a backend while it takes traffic (`engine.state.traffic`). Deployments may not take a host name
+A task is a backend while it takes traffic (`engine.state.routes.traffic`). Deployments may not take a host name
 and path from the service that claimed it first (`engine.admit.policy.isolation`). If two services have it nevertheless, the
 older one wins.
 """
@@ -17,13 +17,13 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
-from stackd.engine.state.host_certificates import covering_wildcard, served_certificate
 from stackd.engine.state.model import Certificate, CertificateOrder, Cluster, Node, Secret, Service, Source, Stack, Task
-from stackd.engine.state.node_addresses import host_of
-from stackd.engine.state.routes import dashboard_host, ingress_ports, label_routing, routes_of
+from stackd.engine.state.nodes.addresses import host_of
+from stackd.engine.state.routes.host_certificates import covering_wildcard, served_certificate
+from stackd.engine.state.routes.lookups import dashboard_host, ingress_ports, label_routing, routes_of
+from stackd.engine.state.routes.traffic import takes_traffic
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.values import IngressSettings
 from stackd.engine.state.view import View
 from stackd.ingress.acme_challenges import TLS_ALPN_01

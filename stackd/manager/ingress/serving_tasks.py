@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId, SpecDigest
 from stackd.engine.state.model import Task
-from stackd.engine.state.traffic import is_failing, relieved_task
+from stackd.engine.state.routes.traffic import is_failing, relieved_task
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import RouteBackend
 

@@ -19,7 +19,7 @@ from itertools import islice
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.slots.request_waits import requests_wait
 from stackd.engine.state.model import Task
-from stackd.engine.state.routes import routes_of
+from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 

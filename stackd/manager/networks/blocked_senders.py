@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.ids import NodeId
-from stackd.engine.state.blocked_paths import nodes_with_blocked_senders
+from stackd.engine.state.networks.blocked_paths import nodes_with_blocked_senders
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View

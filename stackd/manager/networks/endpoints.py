@@ -12,22 +12,22 @@ from collections.abc import Iterable, Mapping, Set
 import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.engine.state.addresses import attachments_held
-from stackd.engine.state.blocked_paths import is_blocked, network_path
-from stackd.engine.state.encryption import current_stage
-from stackd.engine.state.groups import has_members
+from stackd.engine.state.indexes.addresses import attachments_held
 from stackd.engine.state.model import AttachedContainer, Cluster, Service, Task
-from stackd.engine.state.network_keys import active_key, pending_key
-from stackd.engine.state.node_addresses import host_of
-from stackd.engine.state.slot_volumes import with_slot
+from stackd.engine.state.networks.blocked_paths import is_blocked, network_path
+from stackd.engine.state.networks.encryption import current_stage
+from stackd.engine.state.networks.network_keys import active_key, pending_key
+from stackd.engine.state.nodes.addresses import host_of
+from stackd.engine.state.routes.traffic import relieved_task, takes_traffic
+from stackd.engine.state.services.member_groups import has_members
+from stackd.engine.state.services.template_values import TaskIdentity, template_values
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.template_values import TaskIdentity, template_values
-from stackd.engine.state.traffic import relieved_task, takes_traffic
-from stackd.engine.state.tunnel_stage import TunnelStage
 from stackd.engine.state.values import Attachment, NodeState
+from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.slot_volumes import with_slot
 from stackd.engine.update.versions import earlier_version
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.blocked_senders import BlockedSenders

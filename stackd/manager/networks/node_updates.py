@@ -13,14 +13,14 @@ import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.engine.slots.request_waits import connections_wait
-from stackd.engine.state.encryption import current_stage
 from stackd.engine.state.limited_access import limited_deployers
 from stackd.engine.state.model import AttachedContainer, Cluster, Network, Service, Stack, User
-from stackd.engine.state.networks import has_managed_addresses
-from stackd.engine.state.ownership import is_preview
+from stackd.engine.state.networks.encryption import current_stage
+from stackd.engine.state.networks.properties import has_managed_addresses
+from stackd.engine.state.sources.ownership import is_preview
 from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.tunnel_stage import TunnelStage
+from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.endpoints import (

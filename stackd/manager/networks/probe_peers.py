@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
-from stackd.engine.state.node_addresses import host_of
+from stackd.engine.state.nodes.addresses import host_of
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View

@@ -11,13 +11,13 @@ from collections.abc import Iterable, Iterator
 from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.slots.request_waits import connections_wait
-from stackd.engine.state.blocked_paths import MESH_PATHS, is_blocked
-from stackd.engine.state.encryption import current_stage
 from stackd.engine.state.model import Cluster, Task
-from stackd.engine.state.node_addresses import data_path_name_of
+from stackd.engine.state.networks.blocked_paths import MESH_PATHS, is_blocked
+from stackd.engine.state.networks.encryption import current_stage
+from stackd.engine.state.nodes.addresses import data_path_name_of
+from stackd.engine.state.routes.traffic import takes_traffic
 from stackd.engine.state.status import Endpoint, NodeStatus, TaskStatus
 from stackd.engine.state.store import Changes
-from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.networks.blocked_senders import BlockedSenders

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from stackd.api.agent.messages import NodeConfig
 from stackd.base.ids import NodeId
-from stackd.engine.state.encryption import current_stage, is_undecided
-from stackd.engine.state.node_addresses import data_path_address_of, data_path_name_of, is_public
+from stackd.engine.state.networks.encryption import current_stage, is_undecided
+from stackd.engine.state.nodes.addresses import data_path_address_of, data_path_name_of, is_public
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.view import View
 from stackd.net.desired_state import TunnelHost

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from stackd.base.ids import ServiceId, TaskId
 from stackd.engine.slots.request_waits import requests_wait, serves
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.outcomes import ServiceOutcome
+from stackd.engine.state.model.outcomes import ServiceOutcome
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View

@@ -9,7 +9,7 @@ from stackd.api.control.commits import CommitResultView, CommitState
 from stackd.api.views import ProblemView
 from stackd.base.time import Instant
 from stackd.engine.state.model import Source
-from stackd.engine.state.release_history import current_release
+from stackd.engine.state.releases.history import current_release
 from stackd.engine.state.values import SentNotification, SourceKind
 from stackd.engine.state.view import View
 from stackd.manager.views.commits import commit_result, current_commits

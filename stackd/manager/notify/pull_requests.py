@@ -15,8 +15,8 @@ from functools import partial
 from stackd.api.control.plans import PlanSourceRequest
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import MINUTE, SECOND, Clock, Instant, after
-from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
+from stackd.engine.state.releases.base_version import base_version
 from stackd.engine.state.values import NotificationSettings, SourceKind
 from stackd.gitops.snapshot import Preview
 from stackd.manager.core.controller import Controller

@@ -23,10 +23,10 @@ from stackd.base.masking import Mask
 from stackd.base.time import SECOND, Clock
 from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.admit.policy.isolation import may_share
-from stackd.engine.state.builds import Build
 from stackd.engine.state.model import Cluster, Revision, Service, Source
-from stackd.engine.state.outcomes import ServiceOutcome
-from stackd.engine.state.ownership import is_cluster_credential, is_foreign_secret
+from stackd.engine.state.model.builds import Build
+from stackd.engine.state.model.outcomes import ServiceOutcome
+from stackd.engine.state.sources.ownership import is_cluster_credential, is_foreign_secret
 from stackd.engine.state.status import NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 from stackd.engine.state.values import NodeState, NotificationSettings, SentNotification
 from stackd.engine.state.view import View

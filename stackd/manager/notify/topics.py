@@ -15,7 +15,7 @@ from stackd.api.views import ACT, ProblemView
 from stackd.base.waiting import APPROVAL
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import ConditionKind
-from stackd.engine.state.ownership import source_of
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.values import NodeState, RevisionState, SentNotification, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.core.ingress_activity import IngressActivity

@@ -12,12 +12,12 @@ from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.schedule.volume_affinity import ways_to_leave
 from stackd.engine.slots.members import Member
 from stackd.engine.slots.slots import node_matches, spec_of
-from stackd.engine.state.declared_entries import declaration
-from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.sources.cluster_file_entries import declaration
 from stackd.engine.state.status import Volume
-from stackd.engine.state.task_data import users_of
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import node_argument
+from stackd.engine.state.volumes.copies import node_argument
+from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.task_data import users_of
 
 
 class MemberMove(NamedTuple):

@@ -11,14 +11,14 @@ from stackd.api.views import rfc3339
 from stackd.backup.pointers import volume_of
 from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import Refused, StackdError
-from stackd.engine.state.backup_folders import backed_up_data, backup_folders_of
-from stackd.engine.state.data_history import target_name
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume
-from stackd.engine.state.task_data import DataKind, kind_of, users_of
 from stackd.engine.state.values import BackupTarget
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import copy_arguments, identity_of
+from stackd.engine.state.volumes.backup_folders import backed_up_data, backup_folders_of
+from stackd.engine.state.volumes.copies import copy_arguments, identity_of
+from stackd.engine.state.volumes.restore_history import target_name
+from stackd.engine.state.volumes.task_data import DataKind, kind_of, users_of
 from stackd.manager.volumes.choice import AMBIGUOUS
 from stackd.manager.volumes.histories import own_snapshots
 from stackd.manager.volumes.missing_restores import choose_for_missing

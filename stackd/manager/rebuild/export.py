@@ -9,7 +9,7 @@ from typing import Any
 from stackd.api.views import rfc3339
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
-from stackd.engine.state.declared_entries import declaration, managing_source
+from stackd.engine.state.sources.cluster_file_entries import declaration, managing_source
 from stackd.engine.state.view import View
 from stackd.gitops.remote import repository_of
 from stackd.manager.core.interfaces import BlobSealer

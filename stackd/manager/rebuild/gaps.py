@@ -8,10 +8,10 @@ from collections.abc import Iterator
 
 from stackd.api.control.cluster_file import GapKind, GapView, RebuildPlanView, RestoredVolumeView
 from stackd.base.errors import Refused
-from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.model import Service, Source
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.sources.builds import builds_of
+from stackd.engine.state.sources.cluster_file_entries import declaration, managing_source
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.gitops.cluster_file import own_entry

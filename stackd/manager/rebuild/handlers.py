@@ -12,10 +12,10 @@ from stackd.api.rpc.router import handles
 from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import AddRecoveryKey, BindNode, RecordAction, UpdateNode
-from stackd.engine.state.data_history import data_history
-from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.model import Source
+from stackd.engine.state.sources.cluster_file_entries import managing_source
 from stackd.engine.state.values import BackupTarget, SourceKind
+from stackd.engine.state.volumes.restore_history import data_history
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.lookup import find_node

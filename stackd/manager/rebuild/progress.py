@@ -12,14 +12,14 @@ from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.declared_entries import unbound_nodes
 from stackd.engine.state.model import Service, Source, Task, User
-from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.model.outcomes import OutcomeState
+from stackd.engine.state.services.task_waits import NODE_AWAITED, VOLUME_UNCHECKED
+from stackd.engine.state.sources.cluster_file_entries import unbound_nodes
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.task_waits import NODE_AWAITED, VOLUME_UNCHECKED
 from stackd.engine.state.values import PauseReason, RevisionState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import identity_of
+from stackd.engine.state.volumes.copies import identity_of
 from stackd.manager.rebuild.crowded_groups import member_moves
 from stackd.manager.views.builds import builds_underway
 from stackd.manager.views.cluster_file import UNBOUND

@@ -19,10 +19,10 @@ from stackd.base.time import Duration
 from stackd.engine.admit import inputs
 from stackd.engine.admit.inputs import AddRecoveryKey, BindNode, DeployCommit, Input
 from stackd.engine.forecast import ForecastRun, TaskTimings
-from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.host_policy import DATA_FOLDERS, EVERYTHING
 from stackd.engine.state.log_entry import pack
 from stackd.engine.state.model import Node, Source
+from stackd.engine.state.sources.cluster_file_entries import declaration, managing_source
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View

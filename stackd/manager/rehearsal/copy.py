@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.base.time import Duration
-from stackd.engine.state.data_operations import Rehearsal
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.host_policy import host_access_of, weakened_protection
-from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.model import SpecRow
+from stackd.engine.state.model.data_operations import Rehearsal
+from stackd.engine.state.model.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.values import Owner
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.digest import spec_digest

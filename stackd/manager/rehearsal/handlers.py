@@ -10,8 +10,8 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import RehearsalView
 from stackd.base.errors import NotFound, Refused
 from stackd.engine.admit.inputs import StartRehearsal, StopRehearsal
-from stackd.engine.state.stack_data import latest_rehearsal, stack_data
 from stackd.engine.state.values import UserRole
+from stackd.engine.state.volumes.stack_data import latest_rehearsal, stack_data
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.restores import rehearsal_view
 from stackd.spec.rehearsal import RehearsalSettings

@@ -12,13 +12,13 @@ from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.fit import Demand, why_unmet
 from stackd.engine.state.dirty import JOB_MODES
-from stackd.engine.state.disks import FILLING_PERCENT
-from stackd.engine.state.node_features import LEVEL_7_SPECS
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.stack_data import copies_in_use
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.engine.state.status import NodeStatus, Volume
 from stackd.engine.state.values import NodeState
+from stackd.engine.state.values.disks import FILLING_PERCENT
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.engine.state.volumes.stack_data import copies_in_use
 from stackd.manager.rehearsal.copy import executor_of
 from stackd.spec.stack import ServiceSpec
 

@@ -14,13 +14,13 @@ from stackd.base.formatting import format_short_duration
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ReportRehearsal, StartRehearsal
-from stackd.engine.state.data_operations import Rehearsal, RehearsalState, SavedVolume
 from stackd.engine.state.model import Cluster
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.stack_data import active_rehearsal, latest_rehearsal
+from stackd.engine.state.model.data_operations import Rehearsal, RehearsalState, SavedVolume
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, NodeState
-from stackd.engine.state.volume_copies import copy_on
+from stackd.engine.state.volumes.copies import copy_on
+from stackd.engine.state.volumes.stack_data import active_rehearsal, latest_rehearsal
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.staging import staging_inputs

@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.engine.outcome.service_outcomes import outcome_of
-from stackd.engine.state.data_operations import Rehearsal, RehearsalState
 from stackd.engine.state.model import Service
-from stackd.engine.state.outcomes import Cause, CauseKind, OutcomeState
+from stackd.engine.state.model.data_operations import Rehearsal, RehearsalState
+from stackd.engine.state.model.outcomes import Cause, CauseKind, OutcomeState
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View

@@ -14,9 +14,9 @@ from stackd.engine.admit.commands.holds import without_held_stacks
 from stackd.engine.admit.commit_effects import changed_stacks
 from stackd.engine.admit.inputs import DeployCommit, StageContent
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.definitions import as_running
-from stackd.engine.state.manifest import StackManifest
-from stackd.engine.state.ownership import source_of
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.releases.definitions import as_running
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Wait
 from stackd.engine.state.view import View

@@ -17,13 +17,13 @@ from stackd.engine.admit.commands.sources import check_not_suspended
 from stackd.engine.admit.inputs import RecordBuildFailure, RequestBuilds
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.refusal import Refusal, refusals_as_errors
-from stackd.engine.state.build_bases import base_build
-from stackd.engine.state.builds import Build, BuildState, build_key
-from stackd.engine.state.holds import holds_of
 from stackd.engine.state.host_policy import host_access_of
+from stackd.engine.state.images.build_bases import base_build
 from stackd.engine.state.model import Source
-from stackd.engine.state.source_builds import builds_of, wanted_builds
-from stackd.engine.state.source_progress import waits_of
+from stackd.engine.state.model.builds import Build, BuildState, build_key
+from stackd.engine.state.releases.holds import holds_of
+from stackd.engine.state.sources.builds import builds_of, wanted_builds
+from stackd.engine.state.sources.progress import waits_of
 from stackd.engine.state.values import Principal, UserRole, WaitReason
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.commit_results import LastSnapshot, find_source

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
-from stackd.engine.state import constraints
-from stackd.engine.state.build_bases import upstream_build
-from stackd.engine.state.builds import Build
+from stackd.engine.state.images.build_bases import upstream_build
 from stackd.engine.state.model import Node, Source
-from stackd.engine.state.slot_volumes import service_volumes
+from stackd.engine.state.model.builds import Build
+from stackd.engine.state.nodes import constraints
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.slot_volumes import service_volumes
 from stackd.images.model import parse_platform
 from stackd.manager.core.lookup import find_builder
 from stackd.spec.load import LoadedStack

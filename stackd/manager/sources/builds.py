@@ -12,11 +12,11 @@ from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.base.time import Instant
 from stackd.engine.admit.commands.builds import builds_after
 from stackd.engine.admit.inputs import ReportBuilds
-from stackd.engine.state.build_bases import upstream_build
-from stackd.engine.state.builds import Build, BuildState, BuiltImage
-from stackd.engine.state.built_images import available_images, may_run, usable_images
+from stackd.engine.state.images.build_bases import upstream_build
+from stackd.engine.state.images.built_images import available_images, may_run, usable_images
 from stackd.engine.state.model import Source
-from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.model.builds import Build, BuildState, BuiltImage
+from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.values import BUILDS_LEVEL, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import without_stacks

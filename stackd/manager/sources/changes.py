@@ -8,9 +8,9 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from stackd.engine.state.pending import NO_CONSENT, WHOLE_COMMIT, Consent, PendingChange
-from stackd.engine.state.stack_groups import groups_after_push
+from stackd.engine.state.sources.stack_groups import groups_after_push
 from stackd.engine.state.values import Wait
+from stackd.engine.state.values.pending_changes import NO_CONSENT, WHOLE_COMMIT, Consent, PendingChange
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.content_digests import cluster_file_digest, stack_digest

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from stackd.engine.state.builds import Build
+from stackd.engine.state.model.builds import Build
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.spec.load import LoadedStack
 

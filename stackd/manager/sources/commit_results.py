@@ -15,15 +15,15 @@ from stackd.api.views import WarningView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.waiting import RESUMPTION
 from stackd.engine.admit.inputs import FreeStacks, RequestBuilds, SuspendSource
-from stackd.engine.state.builds import BuildState
-from stackd.engine.state.holds import holds_of, pauses_as_a_whole
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Source
-from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.source_builds import awaited_builds
-from stackd.engine.state.source_progress import stacks_of_source
-from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.model.builds import BuildState
+from stackd.engine.state.releases.holds import holds_of, pauses_as_a_whole
+from stackd.engine.state.sources.builds import awaited_builds
+from stackd.engine.state.sources.progress import stacks_of_source
+from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import SourceKind
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
 from stackd.gitops.ancestry import Inheritance, descends_from, differing_stacks, inheritance_of
 from stackd.gitops.snapshot import SourceSnapshot

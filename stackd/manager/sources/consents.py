@@ -10,7 +10,7 @@ from collections.abc import Collection, Container, Iterable
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import DeployCommit
-from stackd.engine.state.pending import NO_CONSENT, Consent
+from stackd.engine.state.values.pending_changes import NO_CONSENT, Consent
 from stackd.engine.state.view import View
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
 from stackd.manager.deploy.staging import PreparedStacks

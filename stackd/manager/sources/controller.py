@@ -14,11 +14,11 @@ from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.admit.inputs import SuspendSource
 from stackd.engine.admit.precondition import Precondition
-from stackd.engine.state.builds import Build
-from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model import Source
-from stackd.engine.state.promotion import revisions_of
+from stackd.engine.state.model.builds import Build
+from stackd.engine.state.sources.cluster_file_entries import managing_source
+from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.store import Changes
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.engine.state.view import View

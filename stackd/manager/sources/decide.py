@@ -16,11 +16,11 @@ from stackd.base.waiting import LOSS_APPROVAL
 from stackd.engine.admit.commands.promotion import is_tracked
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.admit.inputs import DeployCommit, Rejected
-from stackd.engine.state.definitions import as_running
-from stackd.engine.state.manifest import manifest_of
-from stackd.engine.state.pending import WHOLE_COMMIT, Consent
+from stackd.engine.state.model.manifest import manifest_of
+from stackd.engine.state.releases.definitions import as_running
 from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Wait, WaitReason
+from stackd.engine.state.values.pending_changes import WHOLE_COMMIT, Consent
 from stackd.manager.deploy.orphaned_volumes import (
     OrphanedVolume,
     changes_volumes,

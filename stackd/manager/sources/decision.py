@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from stackd.engine.admit.commands.sources import WAITING
 from stackd.engine.admit.inputs import DeployCommit, Rejected, Reply
-from stackd.engine.state.manifest import StackManifest
-from stackd.engine.state.pending import Consent, SyncProgress
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.values.pending_changes import Consent, SyncProgress
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.sources.changes import CommitChanges
 from stackd.manager.sources.cluster_file.draft import ClusterDraft

@@ -9,8 +9,8 @@ from stackd.base.time import Instant
 from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING
 from stackd.engine.admit.inputs import Rejected, Reply
 from stackd.engine.admit.precondition import Precondition
-from stackd.engine.state.pending import SyncProgress
-from stackd.engine.state.source_progress import progress_of
+from stackd.engine.state.sources.progress import progress_of
+from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.planned_writes import ConditionalWriter
 from stackd.manager.core.writer import Writer

@@ -9,7 +9,7 @@ from stackd.base.errors import Refused, SpecErrors
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import Input, StageContent, UndoDrift
 from stackd.engine.admit.precondition import StalePlan
-from stackd.engine.state.declared_entries import declared_commit, drifted_entries, fingerprints, managing_source
+from stackd.engine.state.sources.cluster_file_entries import declared_commit, drifted_entries, fingerprints, managing_source
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.cluster_file.draft import draft_cluster

@@ -17,8 +17,8 @@ from stackd.base.time import Instant
 from stackd.engine.admit import inputs
 from stackd.engine.forecast import forecast
 from stackd.engine.state.host_policy import HOST
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, CertificateAuthority, Source
+from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Owner, Principal, PrincipalKind, SourceKind
 from stackd.gitops.shared_objects import undefined_externals

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.engine.state.model import Revision
-from stackd.engine.state.stack_promotion import newest_commit
+from stackd.engine.state.sources.stack_promotion import newest_commit
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 

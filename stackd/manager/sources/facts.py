@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from stackd.base.errors import Problem
 from stackd.engine.admit.inputs import DeployCommit, Rejected
-from stackd.engine.state.pending import SyncProgress
+from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.deploy.staging import PreparedStacks

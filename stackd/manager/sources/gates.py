@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import ReportDefinitions
-from stackd.engine.state.pending import SyncProgress
-from stackd.engine.state.stack_promotion import stack_offer
+from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.values import Approval, Wait, WaitReason
+from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.engine.state.view import View
 from stackd.gitops.settings import StackRules
 from stackd.gitops.windows import next_opening

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from stackd.engine.slots.slots import accepts_tasks, is_live, node_matches
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Service, SpecRow
+from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode, TaskSpec
 

@@ -20,7 +20,7 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import ApproveSource, Input, PutSource, RemoveSource, RemoveStack, SuspendSource
 from stackd.engine.state.model import Source
-from stackd.engine.state.promotion import CHOSEN_COMMITS_LEVEL, promotable_commits, promotion_of
+from stackd.engine.state.sources.promotion import CHOSEN_COMMITS_LEVEL, promotable_commits, promotion_of
 from stackd.engine.state.values import SealedCredentials, SourceKind, UserRole
 from stackd.engine.state.view import View
 from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials, check_credentials

@@ -15,8 +15,8 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import RecordAction, Rejected, RequestHotfixBuilds
 from stackd.engine.admit.precondition import Precondition, Subject
-from stackd.engine.state.builds import Build, BuildState
 from stackd.engine.state.model import Source
+from stackd.engine.state.model.builds import Build, BuildState
 from stackd.gitops.snapshot import Preview, SourceSnapshot
 from stackd.manager.core.planned_writes import Write, write_as_planned
 from stackd.manager.core.reply import accepted

@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from stackd.base.time import Instant, after
-from stackd.engine.state.candidates import candidate_key
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Source
-from stackd.engine.state.source_progress import progress_of
-from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.model.promotion_candidates import candidate_key
+from stackd.engine.state.sources.progress import progress_of
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
+from stackd.engine.state.values.tag_lookups import TAG_LOOKUPS_LEVEL
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.stack import UpdateConfig

@@ -13,8 +13,8 @@ from msgspec import structs
 
 from stackd.base.errors import Problem, SpecErrors
 from stackd.engine.admit.inputs import DeployCommit, Rejected, StageContent, Violation
-from stackd.engine.state.holds import hold_of, is_rejected, without_hold_of
-from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.releases.holds import hold_of, is_rejected, without_hold_of
 from stackd.engine.state.values import Owner, Principal, PrincipalKind
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer, OffLoop

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.base.errors import StackdError
 from stackd.engine.state.model import Source
-from stackd.engine.state.stack_promotion import newest_commit
+from stackd.engine.state.sources.stack_promotion import newest_commit
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot, StacksOf
 from stackd.manager.core.interfaces import OffLoop

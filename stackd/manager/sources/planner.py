@@ -29,13 +29,13 @@ from stackd.engine.admit.precondition import Precondition, Subject
 from stackd.engine.admit.refusal import refusals_as_errors
 from stackd.engine.forecast import forecast
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.base_version import base_version
-from stackd.engine.state.builds import BuildState
-from stackd.engine.state.holds import holds_of, without_hold_of
 from stackd.engine.state.model import Source
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.promotion import promotable_commits, promotion_of
-from stackd.engine.state.stack_promotion import candidates_of, with_linked
+from stackd.engine.state.model.builds import BuildState
+from stackd.engine.state.releases.base_version import base_version
+from stackd.engine.state.releases.holds import holds_of, without_hold_of
+from stackd.engine.state.sources.ownership import source_of
+from stackd.engine.state.sources.promotion import promotable_commits, promotion_of
+from stackd.engine.state.sources.stack_promotion import candidates_of, with_linked
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.ancestry import CommitGraph

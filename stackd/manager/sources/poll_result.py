@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from stackd.base.errors import Problem, Refused, SpecErrors, StackdError
 from stackd.engine.admit.commands.sources import DEFERRAL_CODES, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource
-from stackd.engine.state.pending import SyncProgress
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import SkippedCommit
+from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.gitops.broken_stacks import skipped_error
 from stackd.gitops.git import Commit
 from stackd.gitops.snapshot import SourceSnapshot

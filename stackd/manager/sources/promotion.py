@@ -1,6 +1,6 @@
 """Deployment by a git source that takes its commits from another (`--after`), as production does from staging: it reads the
-promoted commit instead of a branch, and takes the image digests that ran upstream. `engine.state.promotion` decides which
-commit that is.
+promoted commit instead of a branch, and takes the image digests that ran upstream. `engine.state.sources.promotion` decides
+which commit that is.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from stackd.base.ids import ManifestDigest
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Revision, Source
-from stackd.engine.state.promotion import has_passed, promotable_commits, promotion_of
-from stackd.engine.state.source_progress import waits_of
-from stackd.engine.state.stack_promotion import Obstacle, candidates_of, obstacles, stack_offer
+from stackd.engine.state.sources.progress import waits_of
+from stackd.engine.state.sources.promotion import has_passed, promotable_commits, promotion_of
+from stackd.engine.state.sources.stack_promotion import Obstacle, candidates_of, obstacles, stack_offer
 from stackd.engine.state.values import Approval
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot

@@ -14,10 +14,10 @@ from stackd.base.time import SECOND, Clock, Instant
 from stackd.engine.admit.inputs import ReportCandidate, ReportStackProblem
 from stackd.engine.outcome.revisions import FAILURES, latest_revision
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.candidates import Candidate
 from stackd.engine.state.model import Revision, Service, Source, Stack
-from stackd.engine.state.routes import routes_of
-from stackd.engine.state.stack_promotion import candidates_of, stack_offer, upstream_of
+from stackd.engine.state.model.promotion_candidates import Candidate
+from stackd.engine.state.routes.lookups import routes_of
+from stackd.engine.state.sources.stack_promotion import candidates_of, stack_offer, upstream_of
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.controller import Controller

@@ -6,8 +6,8 @@ from collections.abc import Container
 
 from stackd.engine.admit.inputs import RepairStacks
 from stackd.engine.outcome.revisions import awaits_correction, latest_revision
-from stackd.engine.state.definitions import as_running, has_drifted
-from stackd.engine.state.release_history import has_failed_release
+from stackd.engine.state.releases.definitions import as_running, has_drifted
+from stackd.engine.state.releases.history import has_failed_release
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.engine.state.view import View
 from stackd.manager.sources.approvals import deployed_manifests

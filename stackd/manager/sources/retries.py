@@ -6,12 +6,12 @@ from collections.abc import Iterable
 
 from stackd.base.errors import Refused
 from stackd.base.time import Instant
-from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Source
-from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.release_history import current_release
-from stackd.engine.state.revision_kind import RevisionKind
-from stackd.engine.state.source_progress import stacks_of_source
+from stackd.engine.state.releases.history import current_release
+from stackd.engine.state.releases.holds import holds_of
+from stackd.engine.state.sources.progress import stacks_of_source
+from stackd.engine.state.sources.promotion import revisions_of
+from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 from stackd.gitops.settings import SourceSettings
 from stackd.gitops.windows import next_opening

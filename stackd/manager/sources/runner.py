@@ -13,9 +13,9 @@ from stackd.base.time import Clock, Instant
 from stackd.engine.admit.commands.source_reports import is_news
 from stackd.engine.admit.inputs import ReportSource
 from stackd.engine.admit.precondition import StalePlan
-from stackd.engine.state.pending import PENDING_LEVEL, SyncProgress, merge_progress
-from stackd.engine.state.source_progress import progress_of
+from stackd.engine.state.sources.progress import progress_of
 from stackd.engine.state.status import SourceStatus
+from stackd.engine.state.values.pending_changes import PENDING_LEVEL, SyncProgress, merge_progress
 from stackd.gitops.snapshot import SnapshotProvider, SourceSnapshot
 from stackd.manager.sources.builds import match_builds
 from stackd.manager.sources.deployer import SourceDeployer

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from stackd.base.errors import Problem, SpecErrors
 from stackd.base.records import encode
 from stackd.base.time import Instant
-from stackd.engine.state.pending import SyncProgress
 from stackd.engine.state.values import WaitReason
+from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import without_stacks
 from stackd.gitops.snapshot import SourceSnapshot

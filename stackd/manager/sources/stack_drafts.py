@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import Violation
-from stackd.engine.state.manifest import StackManifest, manifest_of
+from stackd.engine.state.model.manifest import StackManifest, manifest_of
 from stackd.engine.state.values import StackKeys
 from stackd.engine.state.view import View
 from stackd.manager.deploy.commit_ids import with_commit_ids

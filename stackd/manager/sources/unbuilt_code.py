@@ -8,7 +8,7 @@ from collections.abc import Container, Sequence
 from stackd.api.views import WarningView
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.promotion import revisions_of
+from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import ChangedCode, SourceSnapshot

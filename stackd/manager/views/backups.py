@@ -8,14 +8,14 @@ from functools import cache, partial
 
 from stackd.api.views import BackupView, ProblemView, rfc3339
 from stackd.base.time import HOUR, Instant
-from stackd.engine.state.data_history import data_history
-from stackd.engine.state.data_identity import Upkeep, UpkeepFailure
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.task_data import describe_data, users_of
 from stackd.engine.state.values import SYSTEM, BackupPause, PauseReason
+from stackd.engine.state.values.data_identity import Upkeep, UpkeepFailure
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import copy_arguments
+from stackd.engine.state.volumes.copies import copy_arguments
+from stackd.engine.state.volumes.restore_history import data_history
+from stackd.engine.state.volumes.task_data import describe_data, users_of
 from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, pause_of, paused_schedules, scheduled_backups
 from stackd.manager.volumes.folders import can_back_up
 from stackd.manager.volumes.held_stacks import held_stacks, unheld_writers

@@ -8,10 +8,10 @@ from stackd.api.control.commits import CommitState
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.ids import NodeId
 from stackd.base.waiting import build_log_command
-from stackd.engine.state.build_retries import will_retry
-from stackd.engine.state.builds import Build, BuildState
+from stackd.engine.state.images.build_retries import will_retry
 from stackd.engine.state.model import Source
-from stackd.engine.state.source_builds import awaited_builds, wanted_builds
+from stackd.engine.state.model.builds import Build, BuildState
+from stackd.engine.state.sources.builds import awaited_builds, wanted_builds
 from stackd.engine.state.values import FailureEvidence, Wait
 from stackd.engine.state.view import View
 from stackd.manager.views.commit_builds import build_hint, build_view, builder_obstacle, describe_failure

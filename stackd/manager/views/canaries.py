@@ -7,11 +7,11 @@ from collections.abc import Iterable
 from stackd.api.views import CanaryView, ProblemView, rfc3339
 from stackd.base.time import SECOND, Instant
 from stackd.engine.slots.canary_state import canary_tasks, describe_verdict, unfinished_canary
-from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.routes import has_ingress_node, routes_of
+from stackd.engine.state.routes.lookups import has_ingress_node, routes_of
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.status import Rollout
+from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import CANARY_HEADER
 from stackd.manager.core.canary_counts import CanaryCounts

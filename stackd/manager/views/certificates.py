@@ -9,9 +9,9 @@ import msgspec
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.formatting import describe_expiry
 from stackd.base.time import DAY, HOUR, Instant
-from stackd.engine.state.host_certificates import is_near_expiry, served_certificate
 from stackd.engine.state.model import Certificate, CertificateOrder
-from stackd.engine.state.routes import dashboard_host, routes_of
+from stackd.engine.state.routes.host_certificates import is_near_expiry, served_certificate
+from stackd.engine.state.routes.lookups import dashboard_host, routes_of
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name

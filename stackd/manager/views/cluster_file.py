@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from stackd.api.views import ACT, KNOW, ProblemView
-from stackd.engine.state.declared_entries import drifted_entries, managing_source, unbound_nodes
+from stackd.engine.state.sources.cluster_file_entries import drifted_entries, managing_source, unbound_nodes
 from stackd.engine.state.view import View
 from stackd.spec.cluster_file.keys import split_path
 

@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from stackd.api.control.revisions import CommitBuildView
 from stackd.base.errors import StackdError
 from stackd.base.waiting import build_log_command
-from stackd.engine.state.build_retries import RETRY_PAUSES_NS, will_retry
-from stackd.engine.state.builds import Build, BuildState
+from stackd.engine.state.images.build_retries import RETRY_PAUSES_NS, will_retry
 from stackd.engine.state.model import Source
-from stackd.engine.state.source_builds import awaited_builds
+from stackd.engine.state.model.builds import Build, BuildState
+from stackd.engine.state.sources.builds import awaited_builds
 from stackd.engine.state.values import FailedBuild, NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import find_builder

@@ -17,13 +17,13 @@ from stackd.base.time import SECOND, Instant
 from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, RESUMPTION, WINDOW, awaited_after_rollback
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.model import Revision, Source
-from stackd.engine.state.promotion import promotion_of, revisions_of
-from stackd.engine.state.release_history import release_histories
-from stackd.engine.state.releases import Release
-from stackd.engine.state.revision_kind import RevisionKind
-from stackd.engine.state.source_progress import stacks_of_source, undeployed_stacks
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.history import release_histories
+from stackd.engine.state.sources.progress import stacks_of_source, undeployed_stacks
+from stackd.engine.state.sources.promotion import promotion_of, revisions_of
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReason
+from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.builds import build_finding

@@ -34,7 +34,7 @@ from stackd.base.time import Instant
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.faults import FAULT, label_fault
 from stackd.engine.state.model import Config, Event, Network, Node, Revision, Row, Secret, Service, Source, Stack, Task
-from stackd.engine.state.routes import routes_from_labels
+from stackd.engine.state.routes.lookups import routes_from_labels
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 
 from stackd.api.views import ProblemView
-from stackd.engine.state.routes import dashboard_host, has_ingress_node, older_entry_nodes
+from stackd.engine.state.routes.lookups import dashboard_host, has_ingress_node, older_entry_nodes
 from stackd.engine.state.view import View
 from stackd.security.internal_ca import is_private_name
 

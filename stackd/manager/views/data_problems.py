@@ -8,21 +8,21 @@ from collections.abc import Iterator
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import SECOND, Instant
-from stackd.engine.state.data_history import (
-    data_history,
-    is_image_lost,
-)
-from stackd.engine.state.filesystems import is_unmounted
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Role
+from stackd.engine.state.values.filesystems import is_unmounted
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.copies import (
     describe_dispute,
     is_disputed,
     is_gone,
     node_argument,
+)
+from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.restore_history import (
+    data_history,
+    is_image_lost,
 )
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.data_warnings import data_warnings

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from stackd.api.views import KNOW, ProblemView, WarningView
-from stackd.engine.state.disposable import is_disposable
-from stackd.engine.state.persistent_volumes import is_folder, writable_mounts
 from stackd.engine.state.status import Volume
-from stackd.engine.state.task_data import describe_data, users_of
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import copy_arguments, is_gone, node_argument
+from stackd.engine.state.volumes.copies import copy_arguments, is_gone, node_argument
+from stackd.engine.state.volumes.disposable import is_disposable
+from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_mounts
+from stackd.engine.state.volumes.task_data import describe_data, users_of
 from stackd.manager.views.shared_writers import planned_sharing_warnings, shared_directory_problems
 from stackd.spec.stack import WhenLost
 from stackd.spec.stack.service import HostFolders

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from stackd.api.views import DiskView, ProblemView
 from stackd.base.formatting import format_binary_size
 from stackd.base.time import Instant
-from stackd.engine.state.disks import NEARLY_FULL_PERCENT, ConsumerKind, DiskUsage
 from stackd.engine.state.values import NodeState
+from stackd.engine.state.values.disks import NEARLY_FULL_PERCENT, ConsumerKind, DiskUsage
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 

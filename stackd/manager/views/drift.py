@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from stackd.engine.outcome.causes import current_rollback
-from stackd.engine.state.definitions import has_definition
-from stackd.engine.state.holds import hold_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.release_history import releases_of
-from stackd.engine.state.releases import Release, StackHold
+from stackd.engine.state.model.releases import Release, StackHold
+from stackd.engine.state.releases.definitions import has_definition
+from stackd.engine.state.releases.history import releases_of
+from stackd.engine.state.releases.holds import hold_of
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.view import View
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.api.views import ACT, KNOW, NETWORK_PROBLEM, EncryptionView, ProblemView
-from stackd.engine.state.encryption import (
+from stackd.engine.state.networks.encryption import (
     REQUIREMENTS_HINT,
     SwitchWait,
     current_stage,
@@ -14,9 +14,9 @@ from stackd.engine.state.encryption import (
     switch_waits,
     target_stage,
 )
-from stackd.engine.state.node_addresses import host_of, is_public
-from stackd.engine.state.tunnel_stage import TunnelStage
+from stackd.engine.state.nodes.addresses import host_of, is_public
 from stackd.engine.state.values import NodeState
+from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.engine.state.view import View
 from stackd.manager.core.local_problems import clear_text_problem
 from stackd.net.constants import WIREGUARD_PORT

@@ -13,9 +13,9 @@ from stackd.engine.outcome.failure_evidence import Symptom, Witness, find_witnes
 from stackd.engine.slots.health import ConditionKind
 from stackd.engine.slots.readiness import stable_at
 from stackd.engine.slots.slots import is_live, slots_of
-from stackd.engine.state.inner_ports import is_inner_tier
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.ownership import source_of
+from stackd.engine.state.routes.inner_ports import is_inner_tier
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import PORT_RULE_SWITCH, RAISE_MEMORY_LIMIT, SET_MEMORY_LIMIT

@@ -10,15 +10,15 @@ from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import is_live, slots_of, spec_of
 from stackd.engine.slots.visitors import outline_of
-from stackd.engine.state.exclusive_data import exclusive_data, exclusive_volume_targets
-from stackd.engine.state.inner_ports import numbered_ports
-from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.releases import Release
-from stackd.engine.state.routes import routers_of, routes_of
+from stackd.engine.state.model.manifest import ServiceManifest
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.routes.inner_ports import numbered_ports
+from stackd.engine.state.routes.lookups import routers_of, routes_of
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.exclusive_data import exclusive_data, exclusive_volume_targets
 from stackd.manager.views.hints import PORT_RULE_SWITCH
 from stackd.spec.mount_targets import holds_database
 from stackd.spec.read.defaults import PROPOSED_DEFAULTS

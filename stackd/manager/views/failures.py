@@ -17,11 +17,11 @@ from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.health import ConditionKind
-from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Source
-from stackd.engine.state.outcomes import CauseKind
-from stackd.engine.state.release_history import current_release, releases_of
-from stackd.engine.state.releases import Release, StackHold
+from stackd.engine.state.model.outcomes import CauseKind
+from stackd.engine.state.model.releases import Release, StackHold
+from stackd.engine.state.releases.history import current_release, releases_of
+from stackd.engine.state.releases.holds import holds_of
 from stackd.engine.state.view import View
 from stackd.manager.views.drift import requested_release, rollback_cause
 from stackd.manager.views.ports import UNSERVED_PORT

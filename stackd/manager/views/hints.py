@@ -14,9 +14,9 @@ from stackd.api.views.sources import SourceView
 from stackd.base.waiting import CORRECTION, NEW_COMMIT
 from stackd.engine.outcome.revisions import awaits_correction, latest_revision
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.release_history import rollback_targets
-from stackd.engine.state.releases import StackHold
+from stackd.engine.state.model.releases import StackHold
+from stackd.engine.state.releases.history import rollback_targets
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.values import RevisionState, SourceKind
 from stackd.engine.state.view import View
 

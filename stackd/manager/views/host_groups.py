@@ -10,11 +10,11 @@ from stackd.base.ids import NodeId
 from stackd.engine.schedule.host_groups import HostGroups, TieKind
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.dirty import slot_key
-from stackd.engine.state.disposable import disposable_targets
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import is_folder, writable_folders
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import reports_data
+from stackd.engine.state.volumes.copies import reports_data
+from stackd.engine.state.volumes.disposable import disposable_targets
+from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_folders
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.warnings import describe_placement
 from stackd.spec.stack import MountType, TaskSpec

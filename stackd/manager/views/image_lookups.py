@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from stackd.api.views import ACT, KNOW, ProblemView, WarningView
 from stackd.engine.state.model import Service
-from stackd.engine.state.tag_lookups import TagLookup
+from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.engine.state.view import View
 from stackd.images.logins import registry_of
 from stackd.manager.views.hints import REPAIR_CREDENTIALS

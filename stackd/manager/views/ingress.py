@@ -8,18 +8,18 @@ from functools import partial
 from stackd.api.agent.messages import INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.api.views import IngressSettingsView, NameView, ProblemView, WarningView, rfc3339
 from stackd.base.time import Instant
-from stackd.engine.state.host_certificates import served_certificate
 from stackd.engine.state.model import Certificate, CertificateOrder, Service
-from stackd.engine.state.route_obstacles import (
-    RouteObstacle,
-    route_obstacle,
-)
-from stackd.engine.state.routes import (
+from stackd.engine.state.routes.host_certificates import served_certificate
+from stackd.engine.state.routes.lookups import (
     cluster_middlewares,
     has_ingress_node,
     ingress_ports,
     label_routing,
     routes_from_labels,
+)
+from stackd.engine.state.routes.obstacles import (
+    RouteObstacle,
+    route_obstacle,
 )
 from stackd.engine.state.values import IngressSettings, NodeState
 from stackd.engine.state.view import View

@@ -13,11 +13,11 @@ from stackd.engine.slots.members import Members, describe_override, describe_wai
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.update_order import has_ordered_updates
-from stackd.engine.state.groups import MEMBERS_HINT, is_exempt, is_guarded, peers_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import writable_mounts
+from stackd.engine.state.services.member_groups import MEMBERS_HINT, is_exempt, is_guarded, peers_of
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import node_argument
+from stackd.engine.state.volumes.copies import node_argument
+from stackd.engine.state.volumes.persistent_volumes import writable_mounts
 from stackd.engine.update.rule import awaited_members, spare_members
 from stackd.spec.stack import ServiceMode
 

@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from stackd.api.views import ACT, KNOW, NETWORK_PROBLEM, ProblemView
 from stackd.base.ids import NodeId
 from stackd.engine.allocate.networks import hidden_routes
-from stackd.engine.state.blocked_paths import BlockedPath, blocked_paths
-from stackd.engine.state.node_addresses import data_path_address_of, host_of, is_behind_nat
+from stackd.engine.state.networks.blocked_paths import BlockedPath, blocked_paths
+from stackd.engine.state.nodes.addresses import data_path_address_of, host_of, is_behind_nat
 from stackd.engine.state.status import NodeStatus
-from stackd.engine.state.tunnel_stage import TUNNEL_PATH
 from stackd.engine.state.values import NarrowSender, NodeState
+from stackd.engine.state.values.tunnel_stage import TUNNEL_PATH
 from stackd.engine.state.view import View
 from stackd.manager.core.local_problems import MAX_SENDERS_SHOWN, narrow_path_problem, warning_problem
 from stackd.manager.core.lookup import node_name

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from stackd.api.views import NewerImageView
 from stackd.api.views.status import KeptBuildView
-from stackd.engine.state.builds import Build
-from stackd.engine.state.local_builds import LocalBuild, is_other_build, reason_to_keep
+from stackd.engine.state.images.local_builds import LocalBuild, is_other_build, reason_to_keep
 from stackd.engine.state.model import Service
-from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.model.builds import Build
+from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.view import View
 from stackd.spec.build_recipe import dependent_inputs
 

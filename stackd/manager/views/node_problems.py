@@ -10,7 +10,7 @@ from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.copies import (
     node_argument,
 )
 from stackd.manager.core.lookup import node_name

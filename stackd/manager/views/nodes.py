@@ -11,8 +11,8 @@ from stackd.engine.admit.commands.ca import nodes_with_old_root
 from stackd.engine.orchestrate.stop_order import attempts_holding_eviction
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import AUDIT_LEVEL, Cluster, Node, User
-from stackd.engine.state.node_addresses import data_path_address_of
-from stackd.engine.state.routes import dashboard_origins
+from stackd.engine.state.nodes.addresses import data_path_address_of
+from stackd.engine.state.routes.lookups import dashboard_origins
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import Availability, ManagerStatus, NodeState, NodeWarning

@@ -10,7 +10,7 @@ from stackd.api.views import ACT, ProblemView
 from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.request_waits import serves
 from stackd.engine.state.model import Service
-from stackd.engine.state.routes import has_ingress_node, routes_of
+from stackd.engine.state.routes.lookups import has_ingress_node, routes_of
 from stackd.engine.state.view import View
 from stackd.manager.views.failures import SERVICE_FAILURES
 from stackd.manager.views.replica_counts import desired_task_count

@@ -10,8 +10,8 @@ from stackd.base.records import encode
 from stackd.engine.slots.health import ServiceCondition, service_condition
 from stackd.engine.state.faults import label_fault
 from stackd.engine.state.model import Service, Stack
-from stackd.engine.state.ownership import volume_claims
-from stackd.engine.state.routes import label_routing, routes_from_labels
+from stackd.engine.state.routes.lookups import label_routing, routes_from_labels
+from stackd.engine.state.sources.ownership import volume_claims
 from stackd.engine.state.view import View
 from stackd.manager.ingress.resolve import RouteResolver
 from stackd.manager.views.contained import ContainedViews

@@ -15,13 +15,13 @@ from stackd.engine.schedule.filter_report import FilterReport, build_filter_repo
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.volume_affinity import ways_to_leave
 from stackd.engine.schedule.writer_gate import VOLUME_SHARED
-from stackd.engine.state.constraints import matches, parsed, value_of
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.task_data import describe_data
-from stackd.engine.state.task_waits import EXCUSED
+from stackd.engine.state.nodes.constraints import matches, parsed, value_of
+from stackd.engine.state.services.task_waits import EXCUSED
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import node_argument
+from stackd.engine.state.volumes.copies import node_argument
+from stackd.engine.state.volumes.task_data import describe_data
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.tasks import task_name
 from stackd.spec.constraints import Attribute

@@ -5,8 +5,8 @@ from __future__ import annotations
 from ipaddress import ip_address
 
 from stackd.api.transport.addresses import ip_version
-from stackd.engine.state.node_addresses import address_of, reported_addresses
-from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE
+from stackd.engine.state.nodes.addresses import address_of, reported_addresses
+from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE
 from stackd.engine.state.status import NodeStatus
 from stackd.spec.stack import Port
 

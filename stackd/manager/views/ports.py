@@ -9,10 +9,10 @@ from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.base.time import SECOND, Instant
 from stackd.engine.slots.readiness import is_checked
 from stackd.engine.slots.slots import is_live, is_running
-from stackd.engine.state.inner_ports import inner_ports, is_inner_tier, numbered_ports
-from stackd.engine.state.listening import SILENCE_WAIT, format_ports, format_sockets, misplaced_sockets, reachable_ports
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.routes import has_ingress_node
+from stackd.engine.state.routes.inner_ports import inner_ports, is_inner_tier, numbered_ports
+from stackd.engine.state.routes.listening import SILENCE_WAIT, format_ports, format_sockets, misplaced_sockets, reachable_ports
+from stackd.engine.state.routes.lookups import has_ingress_node
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.view import View
 from stackd.manager.ingress.resolve import RouteResolver

@@ -14,10 +14,10 @@ import msgspec
 from stackd.api.views import ACT, KNOW, ProblemView, SourceView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.outcome.revisions import FAILURES
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.stack_data import is_rehearsal_copy
+from stackd.engine.state.sources.ownership import source_of
+from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.stack_data import is_rehearsal_copy
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.views.builds import build_problems
 from stackd.manager.views.certificates import certificate_problems

@@ -14,13 +14,13 @@ from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionK
 from stackd.engine.slots.port_waits import find_port_wait
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.update_order import update_blockers
-from stackd.engine.state.holds import hold_of
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.outcomes import CauseKind
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.stops import Stop
+from stackd.engine.state.model.outcomes import CauseKind
+from stackd.engine.state.releases.holds import hold_of
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RevisionState
+from stackd.engine.state.values.stops import Stop
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.broken_tiers import find_broken_tier

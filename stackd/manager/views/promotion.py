@@ -7,8 +7,8 @@ from stackd.base.time import MINUTE, SECOND, Instant, after
 from stackd.engine.outcome.revision_results import revision_result
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.model import Revision, Source
-from stackd.engine.state.outcomes import UNFINISHED
-from stackd.engine.state.promotion import promotion_of
+from stackd.engine.state.model.outcomes import UNFINISHED
+from stackd.engine.state.sources.promotion import promotion_of
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from stackd.api.views import ACT, KNOW, ProblemView
 from stackd.base.time import Instant
-from stackd.engine.state.pushed_images import IMAGES_MAX, evictable_images, room_hint
+from stackd.engine.state.images.pushed_images import IMAGES_MAX, evictable_images, room_hint
 from stackd.engine.state.view import View
 
 LOW_ROOM, URGENT_ROOM = 96, 64

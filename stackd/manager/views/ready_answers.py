@@ -9,7 +9,7 @@ from stackd.base.time import Instant
 from stackd.engine.slots.health import ConditionKind
 from stackd.engine.slots.ready_answers import answer_of, ready_tasks
 from stackd.engine.state.model import Service
-from stackd.engine.state.ownership import source_of
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.view import View
 from stackd.manager.views.ports import OTHER_SOCKET_NS, SLOW_START_NS
 from stackd.manager.views.tasks import task_name

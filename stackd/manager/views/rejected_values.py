@@ -11,7 +11,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from stackd.api.views import WarningView
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.releases import Release
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.spec.changes import as_json, file_key

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.time import SECOND, Instant
-from stackd.engine.state.release_history import current_release
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.history import current_release
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import STATUS_CLASSES, Counts

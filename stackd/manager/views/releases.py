@@ -11,12 +11,12 @@ from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.formatting import describe_principal
 from stackd.base.time import SECOND
 from stackd.base.waiting import AFTER_STACK_ROLLBACK
-from stackd.engine.state.holds import hold_of, holds_of
 from stackd.engine.state.model import Source
-from stackd.engine.state.release_history import release_images, releases_of
-from stackd.engine.state.releases import Release, StackHold
-from stackd.engine.state.stack_data import stack_data
+from stackd.engine.state.model.releases import Release, StackHold
+from stackd.engine.state.releases.history import release_images, releases_of
+from stackd.engine.state.releases.holds import hold_of, holds_of
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.stack_data import stack_data
 from stackd.manager.views.drift import rollback_cause
 from stackd.manager.views.hints import retry_command
 from stackd.manager.views.restores import saved_view

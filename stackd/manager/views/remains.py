@@ -17,16 +17,16 @@ from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.outcome.staying_services import has_opened_data
 from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.definitions import has_program
-from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import Service
-from stackd.engine.state.release_history import (
+from stackd.engine.state.model.manifest import ServiceManifest
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.definitions import has_program
+from stackd.engine.state.releases.history import (
     is_reverted_by_settings,
     last_served_stack,
     rejected_release,
     rollback_targets,
 )
-from stackd.engine.state.releases import Release
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 from stackd.manager.views.failure_advice import advise_on_failure

@@ -10,16 +10,16 @@ from stackd.api.control.restores import DataRollbackView
 from stackd.api.views import ProblemView, RehearsalView, SavedVolumeView, rfc3339
 from stackd.base.time import HOUR, SECOND, Instant
 from stackd.engine.slots.data_waits import running_migration
-from stackd.engine.state.data_operations import (
+from stackd.engine.state.model import Revision
+from stackd.engine.state.model.data_operations import (
     DataRollback,
     Rehearsal,
     RehearsalState,
     ReturningVolume,
     SavedVolume,
 )
-from stackd.engine.state.model import Revision
-from stackd.engine.state.stack_data import active_rehearsal, stack_data, target_of
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.stack_data import active_rehearsal, stack_data, target_of
 from stackd.manager.core.lookup import node_name
 from stackd.manager.volumes.backups import names_for_replaced_data
 from stackd.manager.volumes.drills import drill_due_at

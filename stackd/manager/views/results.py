@@ -9,11 +9,11 @@ from __future__ import annotations
 from stackd.api.control.commits import CommitState
 from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.state.model import Revision, Source
-from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.release_history import release_histories
-from stackd.engine.state.revision_kind import RevisionKind
-from stackd.engine.state.source_progress import progress_of, stacks_of_source
+from stackd.engine.state.releases.history import release_histories
+from stackd.engine.state.sources.progress import progress_of, stacks_of_source
+from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import RevisionState
+from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 from stackd.manager.views.drift import requested_release
 from stackd.manager.views.stack_results import Finding, rollback_of, stack_result, worst_finding

@@ -16,7 +16,7 @@ from stackd.engine.slots.job_attempts import is_finishing, running_attempts
 from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service
-from stackd.engine.state.runs import Run, Runs
+from stackd.engine.state.model.runs import Run, Runs
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import scale_command

@@ -8,8 +8,8 @@ from stackd.base.ids import NodeId
 from stackd.engine.slots.health import DEGRADED, HEALTHY, PROGRESSING, ServiceCondition, crash_loop_condition
 from stackd.engine.slots.slots import accepts_tasks, node_matches
 from stackd.engine.state.model import Service
-from stackd.engine.state.outcomes import Cause, CauseKind
-from stackd.engine.state.route_obstacles import describe_impossible, impossible_routes
+from stackd.engine.state.model.outcomes import Cause, CauseKind
+from stackd.engine.state.routes.obstacles import describe_impossible, impossible_routes
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name

@@ -16,11 +16,11 @@ from stackd.engine.slots.health import PROGRESSING, service_condition
 from stackd.engine.slots.job_runs import runs_of
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.update_order import update_blockers
-from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.model.outcomes import OutcomeState
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
 from stackd.manager.core.canary_counts import CanaryCounts
 from stackd.manager.views.canaries import canary_progress, canary_view

@@ -12,14 +12,14 @@ from typing import NamedTuple
 from stackd.api.views import KNOW, ProblemView, WarningView
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.disposable import disposable_targets
-from stackd.engine.state.exclusive_data import mounts_exclusive_volume
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.persistent_volumes import is_folder, writable_mounts
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import reports_data
-from stackd.engine.state.written_directories import SHARING_HINT, Directory, written_directories
+from stackd.engine.state.volumes.copies import reports_data
+from stackd.engine.state.volumes.disposable import disposable_targets
+from stackd.engine.state.volumes.exclusive_data import mounts_exclusive_volume
+from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_mounts
+from stackd.engine.state.volumes.written_directories import SHARING_HINT, Directory, written_directories
 from stackd.manager.core.lookup import node_name
 from stackd.spec.mount_targets import holds_database, is_database_directory
 from stackd.spec.shared_mounts import is_shareable

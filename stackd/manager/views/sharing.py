@@ -1,5 +1,5 @@
-"""Warnings about volumes, host names and secrets that stacks from different git repositories share (`engine.state.ownership`).
-Read-only.
+"""Warnings about volumes, host names and secrets that stacks from different git repositories share
+(`engine.state.sources.ownership`). Read-only.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from weakref import WeakKeyDictionary
 
 from stackd.api.views import WarningView
-from stackd.engine.state.ownership import (
+from stackd.engine.state.sources.ownership import (
     Claims,
     are_in_other_environments,
     describe_source,

@@ -11,13 +11,13 @@ from stackd.base.time import Instant
 from stackd.engine.outcome.revert_extent import Extents
 from stackd.engine.outcome.revision_results import release_result
 from stackd.engine.outcome.service_outcomes import outcome_of
-from stackd.engine.state.canary import CanaryPhase
-from stackd.engine.state.expired_releases import history_around
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.outcomes import OutcomeState
-from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.outcomes import OutcomeState
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.expired import history_around
+from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import FailureEvidence, RevisionState
+from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
 
 

@@ -9,14 +9,14 @@ from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.commands.sources import UNAPPROVED, deferral_code
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
-from stackd.engine.state.holds import holds_of
 from stackd.engine.state.model import Revision, Source, Stack
-from stackd.engine.state.revision_kind import RevisionKind
-from stackd.engine.state.stack_promotion import stack_offer
+from stackd.engine.state.releases.holds import holds_of
+from stackd.engine.state.routes.webhooks import webhook_url
+from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
+from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
-from stackd.engine.state.webhooks import webhook_url
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.status_summary import worst_health
 from stackd.manager.views.drift import has_left_definition, rollback_cause

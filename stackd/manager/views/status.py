@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from stackd.api.views import EventView, StatusView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.state.model import Event
-from stackd.engine.state.stack_data import latest_rehearsal
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.stack_data import latest_rehearsal
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.status_summary import summarize_status

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from stackd.base.time import Instant
 from stackd.engine.state.model import Source, Stack
-from stackd.engine.state.promotion import promotion_of
+from stackd.engine.state.sources.promotion import promotion_of
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.view import View
 from stackd.gitops.broken_stacks import STACKS_SKIPPED

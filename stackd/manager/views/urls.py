@@ -9,7 +9,7 @@ from stackd.api.control.urls import UrlView
 from stackd.api.views import NameView
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service
-from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS, ingress_ports
+from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS, ingress_ports
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.contained import ContainedViews

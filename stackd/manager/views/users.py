@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from stackd.api.views import ACT, KNOW, ProblemView
 from stackd.base.formatting import describe_expiry
 from stackd.base.time import DAY, Instant
-from stackd.engine.state.user_certificates import is_expiry_near, renewal_command
-from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.values.user_certificates import is_expiry_near, renewal_command
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
 from stackd.security.authority import roots_expiry
 

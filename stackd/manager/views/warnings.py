@@ -14,8 +14,8 @@ from stackd.base.ids import NodeId
 from stackd.engine.admit.policy.host_policy import foreign_secrets
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.model import OVERLAY, Service
-from stackd.engine.state.network_keys import active_key
-from stackd.engine.state.node_addresses import host_of
+from stackd.engine.state.networks.network_keys import active_key
+from stackd.engine.state.nodes.addresses import host_of
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.host_access_warnings import host_access_warnings

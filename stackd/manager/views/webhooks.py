@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.api.views import KNOW, ProblemView
+from stackd.engine.state.routes.webhooks import find_obstacle
 from stackd.engine.state.view import View
-from stackd.engine.state.webhooks import find_obstacle
 
 
 def webhook_problems(view: View) -> Iterator[ProblemView]:

@@ -17,17 +17,17 @@ from stackd.base.time import MINUTE, SECOND, Instant, after
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.slots.slots import is_only_silent
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import is_folder
-from stackd.engine.state.slot_volumes import own_anonymous_volumes
-from stackd.engine.state.stack_data import volumes_of
 from stackd.engine.state.status import Holder, Volume
-from stackd.engine.state.task_data import users_of
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.copies import (
     is_disputed,
     is_gone,
 )
+from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.slot_volumes import own_anonymous_volumes
+from stackd.engine.state.volumes.stack_data import volumes_of
+from stackd.engine.state.volumes.task_data import users_of
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label

@@ -26,18 +26,18 @@ from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordAction, ResumeBackups, SetBackupTarget
 from stackd.engine.admit.policy.effects import check_volume_change
 from stackd.engine.schedule.fit import why_unfit
-from stackd.engine.state.data_history import (
+from stackd.engine.state.limited_access import LimitedAccess
+from stackd.engine.state.status import Volume
+from stackd.engine.state.values import BackupTarget, NodeState, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
+from stackd.engine.state.view import View
+from stackd.engine.state.volumes.copies import copy_on, replaced_copies
+from stackd.engine.state.volumes.missing_volumes import restoring_service
+from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.restore_history import (
     undecided_volumes,
 )
-from stackd.engine.state.limited_access import LimitedAccess
-from stackd.engine.state.missing_volumes import restoring_service
-from stackd.engine.state.persistent_volumes import is_folder
-from stackd.engine.state.stack_data import latest_rehearsal
-from stackd.engine.state.status import Volume
-from stackd.engine.state.user_limits import StackLimit
-from stackd.engine.state.values import BackupTarget, NodeState, UserRole
-from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import copy_on, replaced_copies
+from stackd.engine.state.volumes.stack_data import latest_rehearsal
 from stackd.manager.auth.scope_check import check_targets
 from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import find_node, node_name

@@ -19,9 +19,19 @@ from stackd.engine.schedule.data_gate import (
     choices_for_new_volume,
 )
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.backup_folders import backed_up_data
-from stackd.engine.state.backup_pauses import backup_pause
-from stackd.engine.state.data_history import (
+from stackd.engine.state.model import Service
+from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.values import BackupPause
+from stackd.engine.state.values.data_identity import (
+    ForeignBackup,
+    Upkeep,
+)
+from stackd.engine.state.values.user_limits import StackLimit
+from stackd.engine.state.view import View
+from stackd.engine.state.volumes.backup_folders import backed_up_data
+from stackd.engine.state.volumes.backup_pauses import backup_pause
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.engine.state.volumes.restore_history import (
     ScheduledVolume,
     awaited_backup,
     data_history,
@@ -30,17 +40,7 @@ from stackd.engine.state.data_history import (
     survey_of,
     target_name,
 )
-from stackd.engine.state.data_identity import (
-    ForeignBackup,
-    Upkeep,
-)
-from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.task_data import data_of_slot, kept_volumes
-from stackd.engine.state.user_limits import StackLimit
-from stackd.engine.state.values import BackupPause
-from stackd.engine.state.view import View
+from stackd.engine.state.volumes.task_data import data_of_slot, kept_volumes
 from stackd.manager.core.lookup import node_name
 from stackd.manager.volumes.folders import folder_warnings
 from stackd.spec.cron import load_time_zone, next_after, parse_schedule

@@ -17,14 +17,14 @@ from stackd.base.time import Clock, Instant
 from stackd.engine.admit.inputs import (
     ReportFork,
 )
-from stackd.engine.state.data_history import data_history
-from stackd.engine.state.data_identity import Upkeep
-from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, BackupTarget, NodeState
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.values.data_identity import Upkeep
+from stackd.engine.state.volumes.copies import (
     find_dispute,
 )
+from stackd.engine.state.volumes.restore_history import data_history
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backup_policy import ScheduledBackup, due_at, is_prune_due, pause_of, scheduled_backups

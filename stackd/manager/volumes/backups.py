@@ -24,29 +24,29 @@ from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, ReportUpkeep, RestartVolumeUsers
 from stackd.engine.slots.data_users import find_data_users
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.data_history import (
-    data_history,
-    is_new,
-)
-from stackd.engine.state.data_identity import (
+from stackd.engine.state.model.data_operations import ReturningVolume
+from stackd.engine.state.nodes.features import LEVEL_8_SPECS
+from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.values import SYSTEM, BackupTarget, Principal
+from stackd.engine.state.values.data_identity import (
     Candidacy,
     Upkeep,
     UpkeepFailure,
 )
-from stackd.engine.state.data_operations import ReturningVolume
-from stackd.engine.state.node_features import LEVEL_8_SPECS
-from stackd.engine.state.persistent_volumes import is_folder, persistent_volumes
-from stackd.engine.state.slot_volumes import task_volumes
-from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.values import SYSTEM, BackupTarget, Principal
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.copies import (
     copy_on,
     describe_dispute,
     find_dispute,
     identity_of,
     replaced_copies,
 )
+from stackd.engine.state.volumes.persistent_volumes import is_folder, persistent_volumes
+from stackd.engine.state.volumes.restore_history import (
+    data_history,
+    is_new,
+)
+from stackd.engine.state.volumes.slot_volumes import task_volumes
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.session import SessionLookup

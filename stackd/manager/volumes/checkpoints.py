@@ -12,14 +12,14 @@ from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import ReportCheckpoint
 from stackd.engine.slots.data_waits import running_migration
-from stackd.engine.state.data_operations import Checkpoint, RollbackPhase, SavedVolume
 from stackd.engine.state.model import Stack
-from stackd.engine.state.persistent_volumes import is_folder
-from stackd.engine.state.stack_data import active_rehearsal, active_rollback, copies_in_use, stack_data, volumes_of
+from stackd.engine.state.model.data_operations import Checkpoint, RollbackPhase, SavedVolume
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import identity_of
+from stackd.engine.state.volumes.copies import identity_of
+from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.stack_data import active_rehearsal, active_rollback, copies_in_use, stack_data, volumes_of
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backups import VolumeBackups, is_transient

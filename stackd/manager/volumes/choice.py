@@ -10,14 +10,14 @@ from stackd.backup.histories import newest_of_each_history, without_continued_hi
 from stackd.backup.pointers import current_snapshots, follow_pointers, is_pointer, owners_by_cluster, trial_snapshots
 from stackd.backup.snapshots import Snapshot, short_id
 from stackd.base.errors import Refused
-from stackd.engine.state.declared_entries import managing_source
 from stackd.engine.state.limited_access import limits_of_authors
 from stackd.engine.state.model import Service
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.persistent_volumes import is_folder
+from stackd.engine.state.sources.cluster_file_entries import managing_source
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import identity_of
+from stackd.engine.state.volumes.copies import identity_of
+from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.manager.volumes.histories import cluster_ids, is_ours, later_trials, own_snapshots, pointer_of, recorded_snapshot
 from stackd.manager.volumes.owners import environment_of, owner_digests
 

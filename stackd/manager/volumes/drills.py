@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from stackd.base.time import HOUR, Instant, after
-from stackd.engine.state.data_operations import RehearsalState
 from stackd.engine.state.model import Stack
-from stackd.engine.state.stack_data import rehearsal_settings
+from stackd.engine.state.model.data_operations import RehearsalState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.stack_data import rehearsal_settings
 from stackd.spec.cron import load_time_zone, next_after, parse_schedule
 
 RETRY = HOUR

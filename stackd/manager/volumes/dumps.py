@@ -11,9 +11,9 @@ import shlex
 from itertools import pairwise
 from string import Template
 
-from stackd.engine.state.slot_volumes import is_slot_of
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.slot_volumes import is_slot_of
 from stackd.spec.stack import ContainerSpec
 
 _OUTPUT_WORDS = (">", ">>", "-f", "-o", "--file", "--out", "--output", "--result-file", "--archive", "--rdb", ".backup")

@@ -11,14 +11,14 @@ from stackd.api.views import WarningView
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.state.backup_folders import backup_folders, backup_folders_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import is_folder
-from stackd.engine.state.stack_data import latest_rehearsal
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import copy_on, reports_data
+from stackd.engine.state.volumes.backup_folders import backup_folders, backup_folders_of
+from stackd.engine.state.volumes.copies import copy_on, reports_data
+from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.stack_data import latest_rehearsal
 from stackd.manager.core.lookup import node_name
 from stackd.spec.stack import BackupSettings, MountType, WhenLost
 

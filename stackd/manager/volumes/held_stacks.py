@@ -9,13 +9,13 @@ from msgspec.structs import replace
 from stackd.api.agent.volumes import HELD_STACKS_FEATURE
 from stackd.base.errors import Refused
 from stackd.engine.slots.data_users import DataUser, find_data_users
-from stackd.engine.state.backup_folders import reaches_folder
 from stackd.engine.state.limited_access import limit_of, limits_of_authors
-from stackd.engine.state.persistent_volumes import writable_mounts
-from stackd.engine.state.slot_volumes import replica_volumes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.backup_folders import reaches_folder
+from stackd.engine.state.volumes.persistent_volumes import writable_mounts
+from stackd.engine.state.volumes.slot_volumes import replica_volumes
 
 
 def held_stacks(view: View, principal: Principal, stack: str) -> tuple[str, ...] | None:

@@ -17,20 +17,20 @@ from stackd.backup.snapshots import (
     Snapshot,
     restorable_snapshots,
 )
-from stackd.engine.state.data_history import (
-    data_history,
-    undecided_volumes,
-)
-from stackd.engine.state.data_identity import (
+from stackd.engine.state.sources.ownership import source_of
+from stackd.engine.state.status import Volume
+from stackd.engine.state.values.data_identity import (
     DataIdentity,
     ForeignBackup,
 )
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.copies import (
     identity_of,
     new_lineage,
+)
+from stackd.engine.state.volumes.restore_history import (
+    data_history,
+    undecided_volumes,
 )
 from stackd.manager.volumes.owners import is_trial, owner_digests
 

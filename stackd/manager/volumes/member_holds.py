@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.engine.admit.commands.member_stops import MEMBER_MISSING
 from stackd.engine.admit.inputs import HoldCopy
-from stackd.engine.state.groups import has_members
+from stackd.engine.state.services.member_groups import has_members
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import Execute

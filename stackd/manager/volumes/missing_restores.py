@@ -10,12 +10,12 @@ from functools import partial
 from stackd.backup.snapshots import Snapshot
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.engine.admit.inputs import ReportMissingVolume
-from stackd.engine.state.data_identity import AwaitedRestore
-from stackd.engine.state.missing_volumes import open_restores, restoring_service
 from stackd.engine.state.model import Cluster, Service
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, BackupTarget
+from stackd.engine.state.values.data_identity import AwaitedRestore
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.missing_volumes import open_restores, restoring_service
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backups import VolumeBackups

@@ -18,16 +18,16 @@ from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, RestartVolume
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.schedule.volume_affinity import ways_to_leave
 from stackd.engine.state.model import Service
-from stackd.engine.state.persistent_volumes import is_folder
 from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.task_data import describe_data, pinning_data
 from stackd.engine.state.values import Availability, BackupTarget, Principal
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.copies import (
     copy_on,
     identity_of,
     node_argument,
 )
+from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.task_data import describe_data, pinning_data
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.core.lookup import node_name
 from stackd.manager.dispatcher.volume_streams import VolumeOperations

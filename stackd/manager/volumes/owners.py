@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import hashlib
 
-from stackd.engine.state.data_history import data_history
-from stackd.engine.state.declared_entries import declaration, managing_source
+from stackd.engine.state.sources.cluster_file_entries import declaration, managing_source
 from stackd.engine.state.values import PauseReason
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.restore_history import data_history
 from stackd.gitops.remote import repository_of
 from stackd.manager.volumes.backup_policy import paused_schedules
 

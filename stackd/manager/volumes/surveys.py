@@ -16,9 +16,16 @@ from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import (
     ReportSurvey,
 )
-from stackd.engine.state.backup_folders import backed_up_data
-from stackd.engine.state.backup_pauses import backup_pause
-from stackd.engine.state.data_history import (
+from stackd.engine.state.model import Cluster, Service
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS
+from stackd.engine.state.status import NodeStatus, Volume
+from stackd.engine.state.values import BackupTarget, NodeState, PauseReason
+from stackd.engine.state.values.data_identity import (
+    TargetSurvey,
+)
+from stackd.engine.state.volumes.backup_folders import backed_up_data
+from stackd.engine.state.volumes.backup_pauses import backup_pause
+from stackd.engine.state.volumes.restore_history import (
     awaits_survey,
     is_new,
     lacks_first_backup,
@@ -26,13 +33,6 @@ from stackd.engine.state.data_history import (
     target_name,
     undecided_volumes,
 )
-from stackd.engine.state.data_identity import (
-    TargetSurvey,
-)
-from stackd.engine.state.model import Cluster, Service
-from stackd.engine.state.node_features import LEVEL_7_SPECS
-from stackd.engine.state.status import NodeStatus, Volume
-from stackd.engine.state.values import BackupTarget, NodeState, PauseReason
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backups import VolumeBackups

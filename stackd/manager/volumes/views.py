@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 from stackd.api.views import BackupView, VolumeView, WarningView, rfc3339
 from stackd.base.time import SECOND
 from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.task_data import users_of
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.copies import (
     is_disputed,
     is_gone,
 )
+from stackd.engine.state.volumes.task_data import users_of
 from stackd.manager.volumes.folders import can_back_up
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
 
-from stackd.engine.state.tunnel_stage import TUNNEL_ADDRESSES
+from stackd.engine.state.values.tunnel_stage import TUNNEL_ADDRESSES
 from stackd.net.constants import TUNNEL_NETWORK, vxlan_port
 from stackd.net.firewall.commands import rich_rule
 from stackd.net.firewall.nftables import NftablesTable

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from stackd.engine.state.request_limits import WAIT_SECONDS
+from stackd.engine.state.routes.request_limits import WAIT_SECONDS
 from stackd.net.constants import MESH_DEVICE
 from stackd.net.kernel.filter_table import NO_FILTER, Filter
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import msgspec
 
 from stackd.base.records import encode
-from stackd.engine.state import tunnel_stage
-from stackd.engine.state.tunnel_stage import TunnelStage
+from stackd.engine.state.values import tunnel_stage
+from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.net.constants import WIREGUARD_DEVICE_PREFIX
 from stackd.net.desired_state import NO_ENCRYPTION, DesiredEncryption, NodeNetworks
 from stackd.net.kernel.nftables import has_nft

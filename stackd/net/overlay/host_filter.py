@@ -14,7 +14,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from stackd.engine.state.tunnel_stage import TunnelStage
+from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.net.constants import vxlan_port
 from stackd.net.desired_state import DesiredNetworks
 from stackd.net.kernel.filter_table import NO_FILTER, Filter, FilterTable, render_table

@@ -23,8 +23,8 @@ from contextlib import suppress
 from ipaddress import IPv4Interface, IPv6Interface
 from pathlib import Path
 
-from stackd.engine.state import network_keys
-from stackd.engine.state.tunnel_stage import TUNNEL_ADDRESSES
+from stackd.engine.state.networks import network_keys
+from stackd.engine.state.values.tunnel_stage import TUNNEL_ADDRESSES
 from stackd.net.constants import TUNNEL_NETWORK, WIREGUARD_DEVICE_PREFIX, WIREGUARD_PORT
 from stackd.net.desired_state import WireGuardPeer
 from stackd.net.firewall.reconciler import sync_firewall

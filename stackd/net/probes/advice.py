@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from stackd.engine.state.tunnel_stage import STAGE, TUNNEL_ADDRESSES, TUNNEL_PATH, TunnelStage
 from stackd.engine.state.values import NodeDescription
+from stackd.engine.state.values.tunnel_stage import STAGE, TUNNEL_ADDRESSES, TUNNEL_PATH, TunnelStage
 from stackd.net.constants import MESH_DEVICE, TUNNEL_NETWORK, WIREGUARD_PORT, vxlan_port
 from stackd.net.firewall.commands import FIREWALLD, IPTABLES, NFTABLES, UFW, Firewall, open_port
 from stackd.net.probes.paths import ENCRYPTED, MESH, OVERLAY

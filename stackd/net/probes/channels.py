@@ -15,7 +15,7 @@ from ipaddress import ip_address
 import msgspec
 
 from stackd.base.records import decoder, encode
-from stackd.engine.state.tunnel_stage import TUNNEL_PATH
+from stackd.engine.state.values.tunnel_stage import TUNNEL_PATH
 from stackd.net.constants import MESH_DEVICE, vxlan_port
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.vxlan import VxlanEntries, VxlanNetlink

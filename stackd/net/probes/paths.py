@@ -6,8 +6,8 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 from stackd.base.records import Record
-from stackd.engine.state.tunnel_stage import TUNNEL_PATH, TunnelStage
 from stackd.engine.state.values import ENCRYPTED_PATH, MESH_PATH, OVERLAY_PATH
+from stackd.engine.state.values.tunnel_stage import TUNNEL_PATH, TunnelStage
 from stackd.net.desired_state import TunnelHost
 from stackd.net.overlay.tunnel import inner_mtu, version_of
 from stackd.net.overlay.wireguard import payload_mtu

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from stackd.engine.state.tunnel_stage import TUNNEL_PATH, TunnelStage
 from stackd.engine.state.values import PathReport
+from stackd.engine.state.values.tunnel_stage import TUNNEL_PATH, TunnelStage
 from stackd.net.constants import MESH_DEVICE
 from stackd.net.overlay.path_mtu import PathMtuCache
 from stackd.net.overlay.wireguard_config import tunnel_address

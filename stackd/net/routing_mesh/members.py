@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from stackd.engine.state.node_addresses import ADDRESSES, MAX_ADDRESSES
+from stackd.engine.state.nodes.addresses import ADDRESSES, MAX_ADDRESSES
 from stackd.net.constants import WIREGUARD_DEVICE_PREFIX, vxlan_port
 from stackd.net.kernel.filter_table import NO_FILTER, Filter
 from stackd.net.kernel.forwarding import OWNER_ALIAS

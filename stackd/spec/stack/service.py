@@ -213,7 +213,7 @@ class ServiceSettings(Record):
     max_restart_delay_ns: Annotated[Duration, since(8)] = Duration(0)
     """The limit up to which the restart delay doubles in a crash loop. With 0, the delay is constant."""
     host_folders: Annotated[HostFolders | None, since(8)] = None
-    """None leaves it to the dialect (`engine.state.task_data`)."""
+    """None leaves it to the dialect (`engine.state.volumes.task_data`)."""
     shares_data: Annotated[bool, since(8)] = False
     """Several tasks are meant to write to the same volume or host folder."""
     update_group: Annotated[str, since(8)] = ""
@@ -225,9 +225,11 @@ class ServiceSettings(Record):
     unlimited_pids: Annotated[bool, since(8)] = False
     """`pids: -1` exempts tasks from the default process limit. Their spec has 0 for it, as in releases without that limit."""
     logs_and_caches: Annotated[LogsAndCaches | None, since(9)] = None
-    """With None they are disposable, except for the folders that `host_folders: local` pins (`engine.state.disposable`)."""
+    """With None they are disposable, except for the folders that `host_folders: local` pins
+    (`engine.state.volumes.disposable`)."""
     members: Annotated[Membership | None, since(9)] = None
-    """With None, a group always makes members, and a slot template does so if there is data (`engine.state.groups`)."""
+    """With None, a group always makes members, and a slot template does so if there is data
+    (`engine.state.services.member_groups`)."""
     wait_for_ports: Annotated[bool | None, since(9)] = None
     """False lets a task be ready without listening. True, unlike None, never stops an old task for one that doesn't listen,
     and makes an inner tier owe its exposed ports."""
@@ -235,7 +237,7 @@ class ServiceSettings(Record):
     """New TCP connections wait for the next task: with True until it is ready, and with None only until an inner tier's program
     has started. With False they are refused at once."""
     shared_mounts: Annotated[tuple[str, ...], since(9)] = ()
-    """The paths in the container whose mounts are safe for two versions (`engine.state.exclusive_data`)."""
+    """The paths in the container whose mounts are safe for two versions (`engine.state.volumes.exclusive_data`)."""
     on_failure: Annotated[OnFailure | None, since(9)] = None
     """None is like KEEP, but nobody has chosen it."""
     unless_silent: Annotated[tuple[UnlessData, ...], since(9)] = ()
@@ -245,7 +247,7 @@ class ServiceSettings(Record):
     stops_before: Annotated[tuple[str, ...], since(9)] = ()
     """The short names of the dependencies, such as databases, that wait for this service if both stop."""
     switches_at_once: Annotated[bool, since(10)] = False
-    """A start-first task gets all new requests of its predecessor once it is ready (`engine.state.traffic`)."""
+    """A start-first task gets all new requests of its predecessor once it is ready (`engine.state.routes.traffic`)."""
     ready_path: Annotated[str, since(10)] = ""
     """The path that a new task must answer (`engine.orchestrate.ready_requests`)."""
     ready_port: Annotated[int, since(10)] = 0

@@ -3,7 +3,7 @@
 A hop works if each process that may get a new connection listens. Otherwise the connection must wait, and not for too long.
 """
 
-from stackd.engine.state.request_limits import WAIT_SECONDS
+from stackd.engine.state.routes.request_limits import WAIT_SECONDS
 from tests.explore.checks.check import PLANNED_WORK, Check
 from tests.explore.world import KILLED, STOPPED
 

@@ -1,6 +1,6 @@
 """Guarantee 11: a service with a route is released without a failed request."""
 
-from stackd.engine.state.request_limits import WAIT_SECONDS
+from stackd.engine.state.routes.request_limits import WAIT_SECONDS
 from tests.explore.checks.check import Check
 from tests.explore.checks.corrections import ROLLBACKS
 from tests.explore.checks.results import EXIT_CODES

@@ -19,8 +19,8 @@ from stackd.api.control.service import SYNC, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
-from stackd.engine.state.data_history import data_history
-from stackd.engine.state.declared_entries import declaration, managing_source
+from stackd.engine.state.sources.cluster_file_entries import declaration, managing_source
+from stackd.engine.state.volumes.restore_history import data_history
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from tests.explore.checks.rebuilds import Rebuilds
 from tests.explore.data.operations import data_operation

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from stackd.api.control.restores import PREVIEW_DATA_ROLLBACK
 from stackd.api.control.revisions import RollbackRevisionRequest
 from stackd.base.errors import NotFound, Refused
-from stackd.engine.state.stack_data import active_rehearsal, active_rollback, stack_data
+from stackd.engine.state.volumes.stack_data import active_rehearsal, active_rollback, stack_data
 from stackd.manager.deploy.data_rollback import DataRollbackRunner
 from stackd.manager.rehearsal.runner import RehearsalRunner
 from stackd.manager.volumes.backups import VolumeBackups

@@ -17,8 +17,8 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.backup.repository import Repository
 from stackd.base.errors import StackdError
-from stackd.engine.state.ready_checks import ReadyAnswer
-from stackd.engine.state.tag_lookups import TagLookup
+from stackd.engine.state.values.ready_checks import ReadyAnswer
+from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.ingress.traffic import TrafficReport
 from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.notify.sender import NotificationSender

@@ -8,7 +8,7 @@ import pytest
 from stackd.agent.executor.host_folders import find_folder
 from stackd.api.agent.volumes import BackUp, FolderAccess, Restore
 from stackd.base.errors import StackdError
-from stackd.engine.state.data_identity import ExpectedCopy
+from stackd.engine.state.values.data_identity import ExpectedCopy
 from stackd.spec.stack import Mount, MountType
 from tests.integration.backup.volume_backup_runner_support import ignore_progress, run_scenario
 

@@ -8,8 +8,8 @@ from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY, HOUR, SECOND
 from stackd.engine.admit.inputs import PutUser, RaiseLevel
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Role, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.auth.expiries import ExpiryRecorder
 from stackd.manager.ingress.certificates import ROOT
 from stackd.manager.views.certificates import certificate_problems

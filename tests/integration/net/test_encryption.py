@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from stackd.engine.state.network_keys import KEY, NEXT, READY, ROUND
-from stackd.engine.state.tunnel_stage import TunnelStage
+from stackd.engine.state.networks.network_keys import KEY, NEXT, READY, ROUND
+from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.net.kernel import namespaces
 from stackd.net.overlay.path_mtu import PathMtuCache
 from tests.support.hosts import overlay_host

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from stackd.engine.state.tunnel_stage import TUNNEL_ADDRESSES
 from stackd.engine.state.values import NodeWarning
+from stackd.engine.state.values.tunnel_stage import TUNNEL_ADDRESSES
 from stackd.net.constants import TUNNEL_NETWORK
 from stackd.net.firewall.commands import Firewall, open_port
 from stackd.net.firewall.reconciler import FirewallReconciler

@@ -9,10 +9,10 @@ from stackd.api.control.stats import HostStats, UsagePoint
 from stackd.api.views import PlanView
 from stackd.base.time import HOUR, SECOND
 from stackd.engine.admit.inputs import PutSource, ReportSource, ScaleService
-from stackd.engine.state.disks import DiskUsage
 from stackd.engine.state.model import Certificate, Source
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
+from stackd.engine.state.values.disks import DiskUsage
 from stackd.http.messages import HttpError
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.ingress_activity import Series

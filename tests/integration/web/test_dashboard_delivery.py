@@ -12,13 +12,13 @@ from stackd.api.views import PlanView
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import HOUR, SECOND
 from stackd.engine.admit.inputs import RaiseLevel, RecordBuildFailure, RegisterNode, ReportSource, UpdateNode
-from stackd.engine.state.builds import Build
-from stackd.engine.state.data_operations import Rehearsal, RehearsalSettings, RehearsalState, StackData
-from stackd.engine.state.environments import DeployEnvironment
 from stackd.engine.state.model import ENTRY_LABEL, Source
-from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
-from stackd.engine.state.pending import progress_from_waits
+from stackd.engine.state.model.builds import Build
+from stackd.engine.state.model.data_operations import Rehearsal, RehearsalSettings, RehearsalState, StackData
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SkippedCommit, SourceKind, Wait, WaitReason
+from stackd.engine.state.values.environments import DeployEnvironment
+from stackd.engine.state.values.pending_changes import progress_from_waits
 from stackd.manager.core.reply import accepted
 from stackd.spec.build_recipe import BuildRecipe
 from stackd.spec.canary import CanarySettings

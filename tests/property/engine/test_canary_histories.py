@@ -8,9 +8,9 @@ import pytest
 
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import JudgeCanary, PauseService, Rejected, RollbackService, ScaleService
-from stackd.engine.state.canary import CanaryVerdict
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
+from stackd.engine.state.values.canary import CanaryVerdict
 from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import FailureAction, Placement, ServiceMode, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings

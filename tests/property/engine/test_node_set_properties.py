@@ -21,13 +21,13 @@ from stackd.engine.schedule.node_set import FAILURE_WINDOW, NodeSet, replaces_in
 from stackd.engine.schedule.spread import Candidate, candidate
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft, drafting
-from stackd.engine.state.failures import failure_of
-from stackd.engine.state.ledger import UNUSED, Charge, Usage, charge_of, is_schedulable
+from stackd.engine.state.indexes.failures import failure_of
+from stackd.engine.state.indexes.ledger import UNUSED, Charge, Usage, charge_of, is_schedulable
+from stackd.engine.state.indexes.resources import NOTHING, minus, unreserved
+from stackd.engine.state.indexes.task_counts import running_of, underway_of
 from stackd.engine.state.model import Node, Row, Service, SpecRow, Task
-from stackd.engine.state.resources import NOTHING, minus, unreserved
 from stackd.engine.state.status import NodeStatus, TaskStatus
 from stackd.engine.state.store import Store, Transaction
-from stackd.engine.state.task_counts import running_of, underway_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeDescription, NodeState, StartGate
 from stackd.engine.state.view import View

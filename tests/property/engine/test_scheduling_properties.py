@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stackd.engine.schedule.placement import NodeInfo, TaskGroup
-from stackd.engine.state.resources import claim, minus, overlap, plus, returned, unreserved
+from stackd.engine.state.indexes.resources import claim, minus, overlap, plus, returned, unreserved
 from stackd.spec.stack import GenericResource, Placement, Resources
 from tests.support.builders.scheduler import a_group, a_node, a_spec, place
 

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import settings as options
 from hypothesis import strategies as st
 
-from stackd.engine.state.tables import Counts, SortedKeys
+from stackd.engine.state.indexes.containers import Counts, SortedKeys
 
 keys = st.sampled_from([f"n{number:03d}" for number in range(300)])
 moves = st.lists(st.tuples(st.sampled_from(["add", "add", "add", "discard", "fork"]), st.integers(0, 3), keys), max_size=600)

@@ -12,8 +12,8 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY
 from stackd.engine.admit.inputs import PutUser, RaiseLevel
 from stackd.engine.state.store import Changes
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.net.dns.fallback import FallbackDnsServer
 from stackd.net.dns.message import wire_name

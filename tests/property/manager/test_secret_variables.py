@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from stackd.api.control.environment_keys import ADD_ENVIRONMENT_KEY, AddEnvironmentKeyRequest
 from stackd.api.control.service import ADD_FILE_KEY, AddFileKeyRequest
 from stackd.base.errors import StackdError
-from stackd.engine.state.node_features import SPEC_FEATURES
+from stackd.engine.state.nodes.features import SPEC_FEATURES
 from tests.property.manager.posted_output_support import MISUSES, PLANTED, USES, a_secret
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app

@@ -20,16 +20,14 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handlers_of
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
-from stackd.engine.state.routes import ENTRY_LABEL
 from stackd.engine.state.status import ListeningSocket
-from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.deploy.image_tags import TagResolver
 from tests.explore import virtual_cli
-from tests.released.untidy.simulator import PACKAGE, Container, FakeHost, SimulatedCluster
+from tests.released.untidy.simulator import ENTRY_LABEL, PACKAGE, Container, FakeHost, SimulatedCluster, TagLookup
 
 STACK = "shop"
 

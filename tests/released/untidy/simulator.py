@@ -10,3 +10,10 @@ Container = import_module(f"{PACKAGE}.host").Container
 FakeHost = import_module(f"{PACKAGE}.host").FakeHost
 VirtualClock = import_module(f"{PACKAGE}.loop").VirtualClock
 run = import_module(f"{PACKAGE}.loop").run
+
+if find_spec("stackd.engine.state.tag_lookups"):  # the paths of releases up to 1.3
+    ENTRY_LABEL = import_module("stackd.engine.state.routes").ENTRY_LABEL
+    TagLookup = import_module("stackd.engine.state.tag_lookups").TagLookup
+else:
+    ENTRY_LABEL = import_module("stackd.engine.state.routes.lookups").ENTRY_LABEL
+    TagLookup = import_module("stackd.engine.state.values.tag_lookups").TagLookup

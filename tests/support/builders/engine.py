@@ -33,8 +33,8 @@ from stackd.engine.admit.inputs import (
     Wake,
 )
 from stackd.engine.slots.health import ServiceHealth, service_health
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Node, Row, Service, SpecRow, Task
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.task_state import Step, TaskState, fault_state, next_step

@@ -27,9 +27,9 @@ from stackd.engine.slots.health import ServiceHealth, service_health
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Changes, Store
-from stackd.engine.state.tag_lookups import TagLookup
 from stackd.engine.state.task_state import Step, TaskState, next_step
 from stackd.engine.state.values import NodeDescription, Owner, Principal, PrincipalKind
+from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.engine.state.view import View
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.control.build import Control

@@ -13,7 +13,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
 from stackd.engine.state.model import Source
-from stackd.engine.state.node_features import FETCHES_FILES, LEVEL_7_SPECS, LEVEL_9_SPECS
+from stackd.engine.state.nodes.features import FETCHES_FILES, LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.git import TreeEntry
 from stackd.gitops.git_tree import GitTree

@@ -11,7 +11,7 @@ from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import encode, pairs
 from stackd.engine.admit.inputs import IngressChanges, RegisterNode, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL, Blob, Row, Secret
-from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.store import Transaction
 from stackd.ingress.desired_state import NO_INGRESS, IngressRoute, merge_ingress_update
 from stackd.manager.core.faults import FaultLog

@@ -16,8 +16,8 @@ from stackd.daemon.docker_api.router import DockerApi
 from stackd.daemon.roles.base import MANAGER
 from stackd.daemon.roles.dashboard_sessions import UserClient
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, RemoveUser
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.http.messages import Request
 from stackd.http.server import serve_unix
 from stackd.manager.auth.authorization import Authorizer

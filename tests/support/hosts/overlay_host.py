@@ -13,8 +13,8 @@ import sys
 from pathlib import Path
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.engine.state.tunnel_stage import TUNNEL_ADDRESSES, TunnelStage
 from stackd.engine.state.values import Attachment
+from stackd.engine.state.values.tunnel_stage import TUNNEL_ADDRESSES, TunnelStage
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks, TunnelHost, WireGuardPeer
 from stackd.net.overlay.member import OverlayMember
 from stackd.net.overlay.plan import veths_of

@@ -14,8 +14,8 @@ from typing import Any
 
 from stackd.base.time import SECOND, Clock
 from stackd.engine.admit.inputs import CreateFile, StageContent, UpdateCluster
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob
+from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer

@@ -13,11 +13,11 @@ import msgspec
 
 from stackd.base.time import seconds
 from stackd.engine.admit.inputs import PauseService
-from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.model import Event, Task
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeState, RolloutState
+from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import TrafficReport
 from stackd.spec.canary import CanarySettings

@@ -15,9 +15,9 @@ import msgspec
 from stackd.base.ids import ServiceId
 from stackd.engine.admit.inputs import Wake
 from stackd.engine.state.dirty import slot_key
-from stackd.engine.state.ledger import Ledger
+from stackd.engine.state.indexes.ledger import Ledger
 from stackd.engine.state.model import Event, Row, Service, Task
-from stackd.engine.state.outcomes import ServiceOutcome
+from stackd.engine.state.model.outcomes import ServiceOutcome
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Tables
 from stackd.engine.state.view import TABLE_OF, View, buckets_of

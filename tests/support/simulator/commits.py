@@ -23,7 +23,7 @@ from stackd.engine.admit.commands.source_reports import SKIPPED_COMMITS_MAX
 from stackd.engine.admit.inputs import ApproveSource, PutSource, Rejected
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Revision, Source
-from stackd.engine.state.release_history import release_images
+from stackd.engine.state.releases.history import release_images
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, RevisionState, RolloutState, SourceKind

@@ -36,15 +36,15 @@ from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
-from stackd.engine.state.data_identity import (
+from stackd.engine.state.status import ListeningSocket, TaskStatus
+from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
+from stackd.engine.state.values.data_identity import (
     DataIdentity,
     DiskState,
     FoundCopy,
 )
-from stackd.engine.state.filesystems import Filesystem
-from stackd.engine.state.persistent_volumes import writable_folders
-from stackd.engine.state.status import ListeningSocket, TaskStatus
-from stackd.engine.state.values import Attachment, NodeCondition, NodeDescription, PushedImage
+from stackd.engine.state.values.filesystems import Filesystem
+from stackd.engine.state.volumes.persistent_volumes import writable_folders
 from stackd.images.logins import RegistryLogins
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
 from stackd.spec.stack import ContainerSpec

@@ -28,13 +28,13 @@ from stackd.api.agent.messages import REMOVES_VOLUMES
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import decoder, encode
 from stackd.base.time import Instant
-from stackd.engine.state.data_identity import (
-    DataIdentity,
-    ExpectedCopy,
-)
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription
+from stackd.engine.state.values.data_identity import (
+    DataIdentity,
+    ExpectedCopy,
+)
 from stackd.spec.stack import Resources
 
 _EXITS = re.compile(r":exits-(\d+)-after-(\d+)s")

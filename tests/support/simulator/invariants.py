@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 
 from stackd.base.ids import ServiceId, SpecDigest, TaskId
 from stackd.base.time import SECOND, Instant
-from stackd.engine.state.groups import has_members
 from stackd.engine.state.model import Revision, Service, Task
+from stackd.engine.state.services.member_groups import has_members
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState, is_terminal

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from stackd.engine.outcome.revisions import last_good_revision
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Revision, Service, Task
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.model.releases import Release
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RevisionState

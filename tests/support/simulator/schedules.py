@@ -18,7 +18,7 @@ from stackd.engine.orchestrate.triggered_jobs import current_run, tasks_of_run
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slots import is_lost
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.runs import Run
+from stackd.engine.state.model.runs import Run
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM

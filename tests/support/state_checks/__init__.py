@@ -15,7 +15,7 @@ from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import DesiredSpec, accepts_tasks, is_live, is_unplaceable, slots_of, task_eviction_reason
 from stackd.engine.slots.task_moves import is_move_replacement
-from stackd.engine.state.ledger import UNUSED, Listener, Usage, charge_of, listeners
+from stackd.engine.state.indexes.ledger import UNUSED, Listener, Usage, charge_of, listeners
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ACTIVE, Availability, NodeState

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Sequence
 from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.engine.allocate.ip_ranges import AddressRange, address_number, address_space
 from stackd.engine.schedule.node_set import replaces_in_place, shared_with_predecessor
-from stackd.engine.state.addresses import Attachments, addresses_of, attachments_held, proxy_attachments
+from stackd.engine.state.indexes.addresses import Attachments, addresses_of, attachments_held, proxy_attachments
+from stackd.engine.state.indexes.resources import NOTHING, minus
 from stackd.engine.state.model import Task
-from stackd.engine.state.resources import NOTHING, minus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.stack import PublishMode, Resources

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.engine.slots.slots import is_live, task_eviction_reason
-from stackd.engine.state.canary import CanaryPhase
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
+from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
 
 

@@ -8,7 +8,7 @@ from stackd.engine.outcome.members import judged_stacks
 from stackd.engine.outcome.revert_extent import Extents
 from stackd.engine.outcome.revision_results import open_releases, open_revisions, release_result, replaces_state, scan_revision
 from stackd.engine.outcome.service_outcomes import judge_service
-from stackd.engine.state.outcomes import OUTCOMES_LEVEL
+from stackd.engine.state.model.outcomes import OUTCOMES_LEVEL
 from stackd.engine.state.view import View
 
 

@@ -13,7 +13,7 @@ from stackd.agent.disk_usage import is_worth_reporting, largest_consumer, measur
 from stackd.agent.executor.image_cache import PRESSURE_UNUSED_SECONDS, UNUSED_SECONDS, CollectedImages, ImageCollector
 from stackd.agent.executor.storage import measure_directory
 from stackd.base.errors import StackdError
-from stackd.engine.state.disks import ConsumerKind, DiskConsumer, DiskUsage
+from stackd.engine.state.values.disks import ConsumerKind, DiskConsumer, DiskUsage
 from stackd.images.reference import kept_name
 from tests.support.simulator.loop import run
 

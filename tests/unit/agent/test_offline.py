@@ -16,7 +16,7 @@ from stackd.agent.offline.saved_state import SavedState, load_state, save_state
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.base.time import SECOND
-from stackd.engine.state.restart_rules import has_movable_data
+from stackd.engine.state.services.restart_rules import has_movable_data
 from stackd.engine.state.task_state import TaskState
 from stackd.ingress.desired_state import NO_INGRESS, HostCertificate, IngressRoute, NodeIngress
 from stackd.net.probes.paths import ProbePeers

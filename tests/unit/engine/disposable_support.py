@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from stackd.engine.state.data_identity import DataMount
-from stackd.engine.state.persistent_volumes import kept_volume_name
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values.data_identity import DataMount
+from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from tests.unit.engine.task_data_support import ANONYMOUS, FOLDER, DataCluster
 
 LOGS = replace(FOLDER, source="/srv/logs", target="/var/log/nginx")

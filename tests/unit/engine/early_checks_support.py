@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND
-from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.spec.stack import Healthcheck, UpdateConfig
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 

@@ -8,8 +8,8 @@ from stackd.engine.admit.inputs import (
     Reply,
     StageContent,
 )
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob
+from stackd.engine.state.model.manifest import FileManifest
 from stackd.spec.digest import blob_digest
 from stackd.spec.stack import ContainerSpec, FileRef, TaskSpec
 from tests.support.builders.engine import NO_WAIT, ToyCluster, settings

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.time import HOUR, MINUTE
-from stackd.engine.state.sign_ins import SignIn
+from stackd.engine.state.model.sign_ins import SignIn
 from stackd.engine.state.values import UserRole
 from tests.support.builders.engine import TEST_USER
 

@@ -12,12 +12,12 @@ from stackd.base.ids import NodeId, TaskId
 from stackd.engine.admit import inputs
 from stackd.engine.admit.inputs import RetryServices, SetStopped
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.audit import audit_events_after
-from stackd.engine.state.builds import Build
-from stackd.engine.state.data_operations import ReturningVolume, SavedVolume
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.events.audit import audit_events_after
 from stackd.engine.state.model import Node, Source, SpecRow
-from stackd.engine.state.releases import StackHold
+from stackd.engine.state.model.builds import Build
+from stackd.engine.state.model.data_operations import ReturningVolume, SavedVolume
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.model.releases import StackHold
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import (
     BackupTarget,

@@ -7,8 +7,8 @@ import pytest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY, Instant
 from stackd.engine.admit.inputs import RaiseLevel, RecordAction, Rejected, UpdateCluster
-from stackd.engine.state import audit
 from stackd.engine.state.draft import EVENTS_MAX
+from stackd.engine.state.events import audit
 from stackd.engine.state.model import AUDIT_LEVEL
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind
 from tests.support.builders.engine import TEST_USER, ToyCluster

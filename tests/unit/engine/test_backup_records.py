@@ -17,9 +17,9 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
     UpdateNode,
 )
-from stackd.engine.state.data_history import data_history
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, Availability
+from stackd.engine.state.volumes.restore_history import data_history
 from stackd.spec.stack import BackupSettings, RestartCondition
 from tests.support.builders.engine import QUICK, ToyCluster, settings
 from tests.unit.engine.backup_records_support import a_database

@@ -10,8 +10,8 @@ from stackd.engine.admit.inputs import FullPass, RegisterNode, ReportNode, Updat
 from stackd.engine.orchestrate.path_verdicts import FIRST_REPORT_TIME, RETURN_TIME
 from stackd.engine.slots.health import service_condition
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, SPEC_FEATURES
-from stackd.engine.state.outcomes import CauseKind, OutcomeState
+from stackd.engine.state.model.outcomes import CauseKind, OutcomeState
+from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, SPEC_FEATURES
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeState, PathReport, RevisionState
 from stackd.manager.deploy.blocked_placements import blocked_placement_warnings

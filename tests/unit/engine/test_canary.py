@@ -18,10 +18,10 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.failure_forecast import forecast_crash, working_tasks
 from stackd.engine.forecast import forecast
 from stackd.engine.slots.health import service_health
-from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.model import ENTRY_LABEL, Source, SpecRow
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState, SourceKind
+from stackd.engine.state.values.canary import CanaryPhase, CanaryVerdict
 from stackd.spec.canary import CanarySettings
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Dependency, DependencyCondition, FailureAction, Placement, ServiceMode, UpdateConfig

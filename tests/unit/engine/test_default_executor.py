@@ -6,9 +6,9 @@ import pytest
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import Applied, PutUser, RaiseLevel, Rejected, UpdateCluster
-from stackd.engine.state.executor_choice import PER_NODE, chosen_executor
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.engine.state.node_features import LEVEL_6_SPECS
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS
+from stackd.engine.state.services.executor_choice import PER_NODE, chosen_executor
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.manager.views.host_access_warnings import host_access_warnings
 from stackd.spec.stack import ContainerSpec, ServiceMode, TaskSpec

@@ -25,8 +25,8 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.outcome.revisions import REVISIONS_KEPT
 from stackd.engine.slots import manifest_retention
 from stackd.engine.slots.reaper import DEFAULT_HISTORY
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Blob, Revision, Source, SpecRow
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, RevisionState, SourceKind
 from stackd.manager.views import shown_stacks

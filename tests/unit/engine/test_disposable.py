@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import Rejected, ReportCopies, UpdateNode
-from stackd.engine.state.data_identity import DiskState, FoundCopy, find_mismatch
-from stackd.engine.state.groups import has_members
+from stackd.engine.state.services.member_groups import has_members
 from stackd.engine.state.values import Availability
-from stackd.engine.state.volume_copies import expected_copies
+from stackd.engine.state.values.data_identity import DiskState, FoundCopy, find_mismatch
+from stackd.engine.state.volumes.copies import expected_copies
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.data_problems import data_problems
 from stackd.manager.views.members import member_problems

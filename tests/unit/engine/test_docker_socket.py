@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from stackd.engine.admit.inputs import Applied, PutUser, Rejected, UpdateCluster
-from stackd.engine.state.node_features import LEVEL_6_SPECS
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, TaskSpec
 from tests.support.builders.engine import TEST_USER, ToyCluster, settings

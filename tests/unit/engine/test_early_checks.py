@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.engine.forecast import forecast
-from stackd.engine.state.node_features import LEVEL_7_SPECS, LEVEL_9_SPECS
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.manager.networks.endpoints import takes_traffic

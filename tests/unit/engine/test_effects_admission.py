@@ -24,8 +24,8 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.admit.policy.effects import check_volume_change
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Source
+from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, SourceKind, UserRole
 from stackd.manager.views.warnings import warnings_of
 from stackd.spec.digest import blob_digest

@@ -6,7 +6,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY, SECOND
 from stackd.engine.admit.inputs import RaiseLevel, RecordAction
 from stackd.engine.state.draft import EVENTS_MAX
-from stackd.engine.state.event_folding import SERVICE_EVENTS_MAX
+from stackd.engine.state.events.folding import SERVICE_EVENTS_MAX
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM
 from stackd.spec.stack import RestartPolicy

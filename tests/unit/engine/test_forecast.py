@@ -12,8 +12,8 @@ from stackd.engine import forecast as module
 from stackd.engine.admit.inputs import Applied, ApplyStacks, Input, RemoveService, ScaleService, StageContent
 from stackd.engine.forecast import RUNNING, Forecast, TaskTimings, forecast
 from stackd.engine.slots.health import service_health
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import SpecRow
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Owner
 from stackd.spec.digest import spec_digest

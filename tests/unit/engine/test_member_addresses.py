@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import ForceUpdate
-from stackd.engine.state.node_features import SPEC_FEATURES
+from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ContainerSpec, Mount, MountType, UpdateOrder
 from tests.support.builders.engine import BAD, QUICK, TEST_USER, ToyCluster, settings

@@ -14,10 +14,10 @@ from stackd.engine.admit.inputs import (
     RestartVolumeUsers,
 )
 from stackd.engine.forecast import forecast
-from stackd.engine.state.node_features import SPEC_FEATURES
-from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.model.outcomes import OutcomeState
+from stackd.engine.state.nodes.features import SPEC_FEATURES
+from stackd.engine.state.routes.traffic import takes_traffic
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.traffic import takes_traffic
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.plan_failures import crash_outcomes, node_loss
 from stackd.manager.views.members import drain_warnings, member_problems, member_warnings

@@ -5,12 +5,12 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ForceUpdate, RemoveVolume, ReportBackup, ReportCopies
-from stackd.engine.state.backup_pauses import backup_pause
-from stackd.engine.state.data_identity import DiskState, FoundCopy, find_mismatch
-from stackd.engine.state.filesystems import Filesystem, is_disk_missing
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, StackKeys
-from stackd.engine.state.volume_copies import expected_copies
+from stackd.engine.state.values.data_identity import DiskState, FoundCopy, find_mismatch
+from stackd.engine.state.values.filesystems import Filesystem, is_disk_missing
+from stackd.engine.state.volumes.backup_pauses import backup_pause
+from stackd.engine.state.volumes.copies import expected_copies
 from stackd.manager.views.data_problems import data_problems
 from stackd.spec.stack import WhenLost
 from stackd.spec.stack.service import BackupSettings, HostFolders

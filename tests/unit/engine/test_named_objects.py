@@ -20,8 +20,8 @@ from stackd.engine.admit.inputs import (
     StageContent,
     UpdateFile,
 )
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import ENTRY_LABEL, Blob
+from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.digest import blob_digest
 from stackd.spec.stack import External, ExternalKind, Route

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import RenewNetworkKeys
-from stackd.engine.state.network_keys import KEY, NEXT, active_key, pending_key, ready_feature
+from stackd.engine.state.networks.network_keys import KEY, NEXT, active_key, pending_key, ready_feature
 from tests.support.builders.engine import TEST_USER, ToyCluster, settings
 from tests.support.builders.network import a_network, a_spec_on
 

@@ -18,9 +18,9 @@ from stackd.engine.admit.inputs import (
     ScaleService,
 )
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.base_version import base_version
 from stackd.engine.state.model import Source
-from stackd.engine.state.runs import RunResult
+from stackd.engine.state.model.runs import RunResult
+from stackd.engine.state.releases.base_version import base_version
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SourceKind
 from stackd.manager.control.log_targets import present_target

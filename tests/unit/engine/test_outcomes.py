@@ -12,7 +12,7 @@ from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveService, RollbackService, ScaleService
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Source
-from stackd.engine.state.outcomes import CauseKind, OutcomeState
+from stackd.engine.state.model.outcomes import CauseKind, OutcomeState
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeCondition, SourceKind
 from stackd.spec.stack import (

@@ -7,7 +7,7 @@ import pytest
 
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import RegisterNode, UpdateCluster
-from stackd.engine.state.node_features import LEVEL_9_SPECS
+from stackd.engine.state.nodes.features import LEVEL_9_SPECS
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_description
 
 

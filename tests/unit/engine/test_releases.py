@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, ScaleService, SuspendSource
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.release_history import release_images, releases_of
+from stackd.engine.state.releases.history import release_images, releases_of
 from stackd.spec.stack import FailureAction, UpdateConfig
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 from tests.unit.engine.moved_sources_support import INFRA

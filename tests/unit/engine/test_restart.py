@@ -9,7 +9,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND, Duration, Instant
 from stackd.engine.admit.inputs import RaiseLevel, ReportNode, ReportTasks, RollbackService, SetSpec, StageContent
 from stackd.engine.state.model import SpecRow
-from stackd.engine.state.restart_rules import counted_restarts
+from stackd.engine.state.services.restart_rules import counted_restarts
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState, RolloutState
 from stackd.spec.digest import spec_digest

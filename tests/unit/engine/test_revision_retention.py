@@ -9,8 +9,8 @@ from stackd.base.time import MINUTE
 from stackd.engine.admit.commands.changes import CHANGES_KEPT
 from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, StageContent
 from stackd.engine.slots import manifest_retention
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Revision, SpecRow
+from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.values import Change, ChangeAction
 from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.key_positions import KeyPosition

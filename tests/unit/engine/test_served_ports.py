@@ -4,7 +4,7 @@ import pytest
 
 from stackd.base.time import MINUTE
 from stackd.engine.orchestrate.served_ports import awaited_ports
-from stackd.engine.state.listening import AwaitedPorts
+from stackd.engine.state.routes.listening import AwaitedPorts
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import Dependency, Port

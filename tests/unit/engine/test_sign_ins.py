@@ -18,8 +18,8 @@ from stackd.engine.admit.inputs import (
     UpdateCluster,
     UseSignIn,
 )
-from stackd.engine.state.user_limits import OidcBinding
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
+from stackd.engine.state.values.user_limits import OidcBinding
 from tests.support.builders.engine import TEST_USER, ToyCluster
 from tests.unit.engine.ca_support import AUTHORITY, ROTATION
 from tests.unit.engine.sign_ins_support import a_link

@@ -9,8 +9,8 @@ from stackd.engine.admit.commands.deploy import apply_stacks
 from stackd.engine.admit.inputs import Applied, ApplyStacks, PutSource, Rejected, RemoveSource, StageContent, SuspendSource
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import drafting
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model import Source, SpecRow
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.values import Owner, SealedCredentials, SourceKind
 from stackd.spec.digest import spec_digest
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings

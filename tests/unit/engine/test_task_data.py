@@ -7,10 +7,10 @@ from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.time import DAY, SECOND
 from stackd.engine.admit.inputs import MoveVolumes, ReleaseVolume, RemoveStack, RemoveVolume
 from stackd.engine.schedule.fit import why_unfit
-from stackd.engine.state.environments import DeployEnvironment
-from stackd.engine.state.persistent_volumes import writable_folders
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, NodeCondition, StackKeys
+from stackd.engine.state.values.environments import DeployEnvironment
+from stackd.engine.state.volumes.persistent_volumes import writable_folders
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.data_warnings import planned_data_warnings
 from stackd.manager.views.placement import verdicts_on

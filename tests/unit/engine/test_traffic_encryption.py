@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import RegisterNode, ReportNode, UpdateCluster
-from stackd.engine.state.encryption import current_stage
-from stackd.engine.state.network_keys import KEY, NEXT, active_key, ready_feature
-from stackd.engine.state.node_addresses import host_of
-from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE, LEVEL_9_SPECS, OVERLAY_FEATURE
-from stackd.engine.state.tunnel_stage import ERROR, MESH_IN_CLEAR_TEXT, MESH_IN_TUNNEL, STAGE, TUNNEL_PATH, TunnelStage
+from stackd.engine.state.networks.encryption import current_stage
+from stackd.engine.state.networks.network_keys import KEY, NEXT, active_key, ready_feature
+from stackd.engine.state.nodes.addresses import host_of
+from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE, LEVEL_9_SPECS, OVERLAY_FEATURE
 from stackd.engine.state.values import NodeState, NodeWarning, PathReport
+from stackd.engine.state.values.tunnel_stage import ERROR, MESH_IN_CLEAR_TEXT, MESH_IN_TUNNEL, STAGE, TUNNEL_PATH, TunnelStage
 from stackd.manager.views.encryption import encryption_problems, encryption_view
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, a_node
 

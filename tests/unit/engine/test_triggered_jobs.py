@@ -17,7 +17,7 @@ from stackd.engine.admit.inputs import (
     StartRun,
     StopRun,
 )
-from stackd.engine.state.runs import RunResult
+from stackd.engine.state.model.runs import RunResult
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RevisionState
 from stackd.spec.stack import Dependency, DependencyCondition, RestartPolicy, ServiceMode, ServiceSettings

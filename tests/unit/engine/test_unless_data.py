@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RegisterNode
-from stackd.engine.state.data_identity import DataMount
-from stackd.engine.state.node_features import SPEC_FEATURES
-from stackd.engine.state.persistent_volumes import kept_volume_name
+from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values.data_identity import DataMount
+from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.spec.stack import Lifecycle
 from stackd.spec.stack.service import UnlessData
 from tests.support.builders.engine import FLAPPING, ToyCluster, a_description, a_spec, settings

@@ -21,8 +21,8 @@ from stackd.engine.admit.inputs import (
     UpdateFile,
     Wake,
 )
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, SpecRow
+from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.step import step
 from stackd.spec.digest import blob_digest, spec_digest

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import HOUR, SECOND
 from stackd.engine.admit.inputs import RollbackService
-from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.model.outcomes import OutcomeState
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import Dependency, DependencyCondition, FailureAction, Healthcheck, UpdateConfig, UpdateOrder

@@ -8,8 +8,8 @@ import pytest
 
 from stackd.engine.admit.inputs import PutUser, Rejected, RemoveUser, UpdateNode
 from stackd.engine.state.model import User
-from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
+from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
 from stackd.manager.views.users import user_problems
 from tests.support.builders.engine import TEST_USER, ToyCluster
 from tests.support.builders.routes import RoutedCluster

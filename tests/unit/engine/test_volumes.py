@@ -11,9 +11,9 @@ from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume, RemoveService,
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.volumes import hold_volumes, reconcile_volumes
 from stackd.engine.state.draft import drafting
-from stackd.engine.state.persistent_volumes import persistent_volumes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeCondition, VolumeLocation
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Placement, ServiceMode, UpdateOrder, WhenLost
 from tests.support.builders.engine import NO_WAIT, QUICK, TaskSpec, ToyCluster, settings
 from tests.unit.engine.volumes_support import a_database, a_running_database, a_volume, number_of, pending_reason, running_on

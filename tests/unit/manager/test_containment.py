@@ -27,8 +27,8 @@ from stackd.base.records import encode, pairs
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import PutSource, ScaleService
 from stackd.engine.allocate import networks
-from stackd.engine.state import routes
 from stackd.engine.state.model import Source
+from stackd.engine.state.routes import lookups as routes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.values import SYSTEM, SourceKind

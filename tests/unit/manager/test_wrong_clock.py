@@ -15,8 +15,8 @@ from stackd.base.time import DAY, MINUTE, SECOND
 from stackd.engine.admit.inputs import RaiseLevel, ReportClock, UpdateNode
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.engine.state.time_jumps import CALENDAR_TIMES, TimeJump
 from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values.time_jumps import CALENDAR_TIMES, TimeJump
 from stackd.manager.cluster.clock_watch import clock_watch
 from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.certificates import CertificateReconciler

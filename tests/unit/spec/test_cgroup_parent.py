@@ -7,7 +7,7 @@ import pytest
 from stackd.base.levels import required_level
 from stackd.engine.schedule.node_info import TaskRequirements
 from stackd.engine.state.host_policy import DATA_FOLDERS, denied_access, host_access_of
-from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from tests.support.builders.spec import a_service, load, service_file
 
 CONFIRMED = "cgroup_parent: /srv/batch\nx-stackd: {confirm: [cgroup_parent]}"

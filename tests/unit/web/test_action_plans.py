@@ -11,8 +11,8 @@ from stackd.base.errors import Refused
 from stackd.base.time import HOUR
 from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ScaleService, StartRun, StopRun, SuspendSource
 from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.web.actions import ACTIONS, ActionParams, action_call, plan_action

@@ -60,7 +60,7 @@ from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant
 from stackd.base.truncation import truncate_middle
-from stackd.engine.state.listening import IMAGE_PORT, reachable_ports
+from stackd.engine.state.routes.listening import IMAGE_PORT, reachable_ports
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
 

@@ -47,7 +47,7 @@ from stackd.api.control.swarm_migration import SWARM_MIGRATION_FEATURE
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
-from stackd.engine.state.node_features import ON_ONE_ADDRESS, SHARES_PORTS
+from stackd.engine.state.nodes.features import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeCondition, NodeDescription
 from stackd.spec.stack import CONTAINER, Resources
 from stackd.util.files import write_atomic

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from stackd.engine.state.pushed_images import IMAGES_MAX
+from stackd.engine.state.images.pushed_images import IMAGES_MAX
 from stackd.engine.state.values import PushedImage
 from stackd.spec.build_recipe import is_built_name
 from stackd.util.files import write_atomic

@@ -13,7 +13,7 @@ from collections.abc import Collection
 
 from stackd.agent.executor.docker.engine.container_config import Body
 from stackd.agent.executor.health import resolve_health_check
-from stackd.engine.state.networks import PREDEFINED
+from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.spec.stack import Healthcheck, Mount, MountType, Port, TaskSpec
 
 BRIEF_WAIT_SECONDS = 1.0

@@ -20,7 +20,7 @@ from stackd.agent.executor.docker.engine.engine import Lane
 from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.base.ids import TaskId
-from stackd.engine.state.disks import ConsumerKind, DiskConsumer
+from stackd.engine.state.values.disks import ConsumerKind, DiskConsumer
 from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)

@@ -14,7 +14,7 @@ from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.host_folders import FoundFolder, find_folder
 from stackd.agent.executor.volume_marks import has_mark, inspect_folder, write_mark
 from stackd.base.errors import TaskFault
-from stackd.engine.state.data_identity import (
+from stackd.engine.state.values.data_identity import (
     DataIdentity,
     DiskState,
     FoundCopy,

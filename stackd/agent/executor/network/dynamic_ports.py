@@ -12,7 +12,7 @@ from itertools import chain
 
 import msgspec
 
-from stackd.engine.state.networks import DYNAMIC_FIRST, DYNAMIC_LAST
+from stackd.engine.state.networks.properties import DYNAMIC_FIRST, DYNAMIC_LAST
 from stackd.spec.stack import Port, TaskSpec
 
 Listener = tuple[str, int]

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from pathlib import Path
 
 from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
-from stackd.engine.state.listening import FIRST_EPHEMERAL_PORT
+from stackd.engine.state.routes.listening import FIRST_EPHEMERAL_PORT
 from stackd.net.kernel import sock_diag
 from stackd.net.kernel.conntrack import LOOPBACKS
 from stackd.spec.stack import Port

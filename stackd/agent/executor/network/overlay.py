@@ -22,7 +22,7 @@ from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_ENCRYPTION_FEATURE, OVERLAY_FEATURE
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
-from stackd.engine.state.networks import has_managed_addresses
+from stackd.engine.state.networks.properties import has_managed_addresses
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import Attachment, NodeWarning
 from stackd.net.bridge.ipam import DEFAULT_POOLS, prefix_length

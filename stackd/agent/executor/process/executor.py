@@ -25,11 +25,11 @@ from stackd.agent.executor.process.plan.rootless import image_support_error, may
 from stackd.agent.executor.process.storage import ProcessStorage
 from stackd.agent.executor.volume_marks import has_mark, inspect_folder, write_mark
 from stackd.base.ids import TaskId
-from stackd.engine.state.data_identity import (
+from stackd.engine.state.values import NodeCondition, NodeDescription
+from stackd.engine.state.values.data_identity import (
     DataIdentity,
     FoundCopy,
 )
-from stackd.engine.state.values import NodeCondition, NodeDescription
 from stackd.net.ports.backend import detect_port_backend
 
 log = logging.getLogger(__name__)

@@ -37,7 +37,7 @@ from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
 from stackd.engine.state.host_policy import is_within
-from stackd.engine.state.node_features import SHARES_ASSIGNED_PORTS, SHARES_PORTS
+from stackd.engine.state.nodes.features import SHARES_ASSIGNED_PORTS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription
 from stackd.net.bridge.host_network import BridgeNetwork
 from stackd.net.ports.relay_client import PortUnusable, RelayManager

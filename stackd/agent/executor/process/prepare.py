@@ -24,7 +24,7 @@ from stackd.agent.executor.process.shared_network import in_owner_network, owner
 from stackd.agent.executor.task_dir import HOSTS_FILE, NetworkRecord, PortRecord, ResolverRecord, TaskDirectory, TaskRecord
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.base.errors import Retry, TaskFault
-from stackd.engine.state.networks import PREDEFINED
+from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.engine.state.values import NodeDescription
 from stackd.images.model import Image
 from stackd.net.bridge.host_network import open_loopback

@@ -9,7 +9,7 @@ from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.image_cache import names_of
 from stackd.agent.executor.storage import measure_directory
 from stackd.base.ids import TaskId
-from stackd.engine.state.disks import ConsumerKind, DiskConsumer
+from stackd.engine.state.values.disks import ConsumerKind, DiskConsumer
 from stackd.images.store import CLAIM_FILE
 from stackd.util.threads import run_detached
 

@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from stackd.cli.commands.key_options import key_option
-from stackd.engine.state.user_limits import OidcBinding, StackLimit
+from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
 from stackd.spec.cluster_file.keys import USERS
 
 

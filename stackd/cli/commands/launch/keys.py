@@ -13,7 +13,7 @@ from stackd.cli.commands.launch.release import Release
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.objects.recovery_key import read_recovery_key, store_recovery_key
 from stackd.cli.commands.objects.sops_files import EncryptOptions, encrypt_for_recipients, sops_timestamp
-from stackd.engine.state.declaration import RECOVERY
+from stackd.engine.state.model.cluster_file import RECOVERY
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile
 

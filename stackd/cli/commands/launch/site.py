@@ -17,7 +17,7 @@ from stackd.cli.commands.launch.release import Release
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.wait.poll import poll_until
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS, entry_ports
+from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS, entry_ports
 from stackd.security.internal_ca import is_private_name
 from stackd.spec.stack import Route
 from stackd.util.http import tls_context

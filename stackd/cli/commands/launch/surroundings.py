@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from stackd.base.errors import Refused
 from stackd.cli.commands.launch.release import Release
 from stackd.cli.commands.launch.session import Session
-from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS
+from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS
 from stackd.gitops.discovery import project_name
 from stackd.gitops.stack_needs import denied_host_access
 from stackd.launch.findings import NO, YES, Finding, Findings, bad_answer

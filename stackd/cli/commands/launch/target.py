@@ -21,7 +21,7 @@ from stackd.cli.commands.objects.environment_keys import public_keys
 from stackd.cli.core.invocation import Invocation
 from stackd.engine.state.host_policy import DATA_FOLDERS
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.engine.state.routes import entry_ports
+from stackd.engine.state.routes.lookups import entry_ports
 from stackd.util.files import write_atomic
 
 

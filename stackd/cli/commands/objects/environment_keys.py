@@ -14,7 +14,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import list_document, table
-from stackd.engine.state.declaration import RECOVERY
+from stackd.engine.state.model.cluster_file import RECOVERY
 
 environment_option = click.option(
     "--environment", default="", metavar="NAME", help="Use this environment's key instead of the cluster's."

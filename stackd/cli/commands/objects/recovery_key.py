@@ -11,7 +11,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.commands.objects.environment_keys import public_keys
 from stackd.cli.core.invocation import Daemon
-from stackd.engine.state.declaration import RECOVERY
+from stackd.engine.state.model.cluster_file import RECOVERY
 from stackd.security import age
 from stackd.util.files import write_atomic
 

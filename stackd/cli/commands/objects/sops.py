@@ -21,7 +21,7 @@ from stackd.cli.core.confirm import yes_option
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import list_document
-from stackd.engine.state.declaration import RECOVERY
+from stackd.engine.state.model.cluster_file import RECOVERY
 
 _KEEP_KEY = "To keep it in git, run `stackd secret keygen --recovery FILE` once, and then `stackd cluster export DIR`."
 _SECOND_KEY = "Add an age key that you keep elsewhere: `stackd secret encrypt {} --for KEY`."

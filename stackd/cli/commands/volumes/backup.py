@@ -28,7 +28,7 @@ from stackd.cli.render.formats import document, table, warning_lines
 from stackd.cli.render.humanize import ago
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.results import report, result_option
-from stackd.engine.state.persistent_volumes import normalize_name
+from stackd.engine.state.volumes.persistent_volumes import normalize_name
 
 
 @click.group(

@@ -43,7 +43,7 @@ from stackd.cli.render.lists import print_list
 from stackd.cli.render.objects import format_volume, volume_table
 from stackd.cli.render.results import report, result_option
 from stackd.cli.wait.poll import PollResult, wait_with_progress
-from stackd.engine.state.persistent_volumes import normalize_name
+from stackd.engine.state.volumes.persistent_volumes import normalize_name
 
 _name_argument = click.argument("name", callback=lambda _context, _parameter, name: normalize_name(name))
 

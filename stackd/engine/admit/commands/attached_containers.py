@@ -14,7 +14,7 @@ from stackd.engine.schedule.network_drivers import ENCRYPTED, any_node_encrypts
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import AttachedContainer, Network
-from stackd.engine.state.networks import has_managed_addresses
+from stackd.engine.state.networks.properties import has_managed_addresses
 from stackd.engine.state.status import NetworkStatus, TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PrincipalKind

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import ReportUpkeep
-from stackd.engine.state.data_history import data_history, update_data_history
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.volumes.restore_history import data_history, update_data_history
 
 NAMES_MAX = 2000
 """Maximum length of each list. They are stored in the cluster record, and the oldest entries go first."""

@@ -23,31 +23,31 @@ from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.slots.data_users import DataUser, find_data_users
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.state.backup_pauses import backup_pause, end_pause, pause_backups
-from stackd.engine.state.data_history import (
-    data_history,
-    is_new,
-    record_decision,
-    update_data_history,
-)
-from stackd.engine.state.data_identity import (
-    Candidacy,
-)
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.task_data import users_of
 from stackd.engine.state.values import PauseReason, Principal
+from stackd.engine.state.values.data_identity import (
+    Candidacy,
+)
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.backup_pauses import backup_pause, end_pause, pause_backups
+from stackd.engine.state.volumes.copies import (
     as_next_generation,
     copy_on,
     identity_of,
     lineage_on_disk,
     new_lineage,
 )
+from stackd.engine.state.volumes.restore_history import (
+    data_history,
+    is_new,
+    record_decision,
+    update_data_history,
+)
+from stackd.engine.state.volumes.task_data import users_of
 from stackd.engine.update.containment import for_successor
 
 TARGETS_MAX = 64

@@ -24,15 +24,15 @@ from stackd.engine.admit.inputs import (
     SetImages,
 )
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.build_history import remember_result
-from stackd.engine.state.build_retries import failure_after
-from stackd.engine.state.builds import Build, BuildState, BuiltImage
-from stackd.engine.state.built_images import available_images, usable_images
-from stackd.engine.state.candidates import candidate_key
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.images.build_history import remember_result
+from stackd.engine.state.images.build_retries import failure_after
+from stackd.engine.state.images.built_images import available_images, usable_images
 from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.model import Source
-from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.model.builds import Build, BuildState, BuiltImage
+from stackd.engine.state.model.promotion_candidates import candidate_key
+from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.values import BUILDS_LEVEL, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from stackd.engine.admit.inputs import Applied, JudgeCanary
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.canary_state import canary_tasks, unfinished_canary
-from stackd.engine.state.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Principal
+from stackd.engine.state.values.canary import CanaryPhase, CanaryVerdict
 from stackd.engine.state.view import View
 from stackd.engine.update.canary import fail_canary, finish_canary, put_canary, record_verdict
 

@@ -15,15 +15,14 @@ from stackd.engine.admit.inputs import Applied, ReportDefinitions, ReportStackPr
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health
-from stackd.engine.state.candidates import STACK_PROMOTION_LEVEL, Candidate, candidate_key
-from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service, Source
-from stackd.engine.state.outcomes import OutcomeState
-from stackd.engine.state.revision_kind import RevisionKind
-from stackd.engine.state.source_progress import waits_of
-from stackd.engine.state.stack_promotion import (
+from stackd.engine.state.model.outcomes import OutcomeState
+from stackd.engine.state.model.promotion_candidates import STACK_PROMOTION_LEVEL, Candidate, candidate_key
+from stackd.engine.state.releases.definitions import has_definition
+from stackd.engine.state.sources.progress import waits_of
+from stackd.engine.state.sources.stack_promotion import (
     after_reading,
     as_changed,
     candidates_of,
@@ -33,6 +32,7 @@ from stackd.engine.state.stack_promotion import (
     unlink_promoted,
     upstream_of,
 )
+from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 
 

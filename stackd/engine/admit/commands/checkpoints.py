@@ -12,17 +12,17 @@ from stackd.engine.admit.inputs import Applied, ReportCheckpoint, SkipCheckpoint
 from stackd.engine.admit.refusal import Refusal, stack_of
 from stackd.engine.slots.dependencies import has_started
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.backup_folders import backed_up_data
-from stackd.engine.state.data_operations import Checkpoint
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Stack
-from stackd.engine.state.persistent_volumes import writable_folders
-from stackd.engine.state.release_history import releases_of
-from stackd.engine.state.slot_volumes import service_volumes
-from stackd.engine.state.stack_data import copies_in_use, stack_data, update_stack_data
+from stackd.engine.state.model.data_operations import Checkpoint
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.releases.history import releases_of
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.backup_folders import backed_up_data
+from stackd.engine.state.volumes.persistent_volumes import writable_folders
+from stackd.engine.state.volumes.slot_volumes import service_volumes
+from stackd.engine.state.volumes.stack_data import copies_in_use, stack_data, update_stack_data
 
 CHECKPOINTS_KEPT = 3
 """Number of recent checkpoints per stack whose snapshots are exempt from retention."""

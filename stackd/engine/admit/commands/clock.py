@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import Applied, ReportClock
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.time_jumps import Rewind, disproved_jump
+from stackd.engine.state.values.time_jumps import Rewind, disproved_jump
 
 JUMPS_KEPT = 16
 """Number of starts after which the jump of an earlier one can no longer be undone."""

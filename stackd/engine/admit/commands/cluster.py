@@ -19,22 +19,22 @@ from stackd.engine.admit.inputs import AddFileKey, Applied, RaiseLevel, UpdateCl
 from stackd.engine.admit.policy.host_policy import update_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.slots.volumes import track_existing_volumes
-from stackd.engine.state.data_history import (
-    update_data_history,
-)
-from stackd.engine.state.data_identity import (
-    DATA_IDENTITY_LEVEL,
-)
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist
-from stackd.engine.state.log_retention import MAX_AGE, MAX_BYTES, MIN_BYTES, LogRetention
 from stackd.engine.state.model import Cluster
-from stackd.engine.state.node_features import LEVEL_9_SPECS
-from stackd.engine.state.releases import GROUPS_LEVEL, RELEASES_LEVEL
-from stackd.engine.state.slot_volumes import expand_recorded_templates
+from stackd.engine.state.model.releases import GROUPS_LEVEL, RELEASES_LEVEL
+from stackd.engine.state.nodes.features import LEVEL_9_SPECS
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Acme
+from stackd.engine.state.values.data_identity import (
+    DATA_IDENTITY_LEVEL,
+)
+from stackd.engine.state.values.log_retention import MAX_AGE, MAX_BYTES, MIN_BYTES, LogRetention
+from stackd.engine.state.volumes.restore_history import (
+    update_data_history,
+)
+from stackd.engine.state.volumes.slot_volumes import expand_recorded_templates
 
 NAME_LENGTH_MAX = 63
 

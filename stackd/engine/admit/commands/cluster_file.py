@@ -29,8 +29,11 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.admit.policy.validation import validate
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.declaration import RECOVERY, DeclaredNode
-from stackd.engine.state.declared_entries import (
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Cluster
+from stackd.engine.state.model.cluster_file import RECOVERY, DeclaredNode
+from stackd.engine.state.sources.cluster_file_entries import (
     declaration,
     declared_commit,
     fingerprints,
@@ -38,9 +41,6 @@ from stackd.engine.state.declared_entries import (
     unbound_nodes,
     with_bindings,
 )
-from stackd.engine.state.dirty import Dirty
-from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Cluster
 from stackd.engine.state.values import Principal, PrincipalKind
 
 RECOVERY_KEYS_KEPT = 8

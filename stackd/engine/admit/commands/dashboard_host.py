@@ -9,8 +9,8 @@ from stackd.engine.admit.commands.sign_ins import end_sign_ins
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Cluster
-from stackd.engine.state.ownership import versions_of
-from stackd.engine.state.routes import older_entry_nodes, routes_of
+from stackd.engine.state.routes.lookups import older_entry_nodes, routes_of
+from stackd.engine.state.sources.ownership import versions_of
 from stackd.spec.routing.values import host_name
 
 

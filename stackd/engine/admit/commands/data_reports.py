@@ -19,26 +19,15 @@ from stackd.engine.admit.inputs import (
     ReportSurvey,
     ReportUpkeep,
 )
-from stackd.engine.state.backup_pauses import pause_after_release, pause_backups
-from stackd.engine.state.data_history import (
-    data_history,
-    foreign_backup,
-    lacks_first_backup,
-    undecided_volumes,
-    update_data_history,
-)
-from stackd.engine.state.data_identity import Candidacy, DataIdentity, DiskState, FoundCopy, Mismatch, TargetSurvey
 from stackd.engine.state.dirty import Dirty
-from stackd.engine.state.disposable import is_disposable
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.filesystems import is_mounted, is_unmounted
-from stackd.engine.state.scratch_folders import accepts_blank_disk
-from stackd.engine.state.stack_data import active_rehearsal
 from stackd.engine.state.status import Volume
-from stackd.engine.state.task_data import DataKind, kind_of, users_of
 from stackd.engine.state.values import NodeState, PauseReason
+from stackd.engine.state.values.data_identity import Candidacy, DataIdentity, DiskState, FoundCopy, Mismatch, TargetSurvey
+from stackd.engine.state.values.filesystems import is_mounted, is_unmounted
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.backup_pauses import pause_after_release, pause_backups
+from stackd.engine.state.volumes.copies import (
     accepting_any_disk,
     as_next_generation,
     copy_on,
@@ -50,6 +39,17 @@ from stackd.engine.state.volume_copies import (
     new_lineage,
     tracks_identity,
 )
+from stackd.engine.state.volumes.disposable import is_disposable
+from stackd.engine.state.volumes.restore_history import (
+    data_history,
+    foreign_backup,
+    lacks_first_backup,
+    undecided_volumes,
+    update_data_history,
+)
+from stackd.engine.state.volumes.scratch_folders import accepts_blank_disk
+from stackd.engine.state.volumes.stack_data import active_rehearsal
+from stackd.engine.state.volumes.task_data import DataKind, kind_of, users_of
 
 
 def admit_data_report(draft: Draft, dirty: Dirty, given: DataReport) -> Applied:

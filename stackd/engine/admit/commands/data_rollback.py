@@ -13,17 +13,17 @@ from stackd.engine.slots.data_waits import running_migration
 from stackd.engine.slots.dependencies import has_started
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.state.data_operations import DataRollback, RollbackPhase
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import manifest_of
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.release_records import releases_with, settle_revert
-from stackd.engine.state.releases import Release
-from stackd.engine.state.runs import RunResult
-from stackd.engine.state.stack_data import active_rollback, target_of, update_stack_data, uses_data
+from stackd.engine.state.model.data_operations import DataRollback, RollbackPhase
+from stackd.engine.state.model.manifest import manifest_of
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.model.runs import RunResult
+from stackd.engine.state.releases.records import releases_with, settle_revert
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import copy_on
+from stackd.engine.state.volumes.copies import copy_on
+from stackd.engine.state.volumes.stack_data import active_rollback, target_of, update_stack_data, uses_data
 
 MIGRATION_RUNS = "rollback.data.migration"
 

@@ -40,12 +40,12 @@ from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revisions import keep_manifests
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
-from stackd.engine.state.base_version import base_version
 from stackd.engine.state.dirty import CONTENT, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
-from stackd.engine.state.release_records import settle_revert
-from stackd.engine.state.releases import RELEASES_LEVEL
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.model.releases import RELEASES_LEVEL
+from stackd.engine.state.releases.base_version import base_version
+from stackd.engine.state.releases.records import settle_revert
 from stackd.engine.state.view import View
 from stackd.spec.digest import blob_digest, spec_digest
 

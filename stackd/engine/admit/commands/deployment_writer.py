@@ -25,17 +25,17 @@ from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.slots.job_attempts import is_protected
 from stackd.engine.slots.job_runs import is_complete
-from stackd.engine.state.definitions import is_same_version
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.local_builds import before_rollback
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.images.local_builds import before_rollback
 from stackd.engine.state.model import Revision, Service, SpecRow, Stack
-from stackd.engine.state.release_history import lacks_migrations, release_histories
-from stackd.engine.state.release_records import releases_that_served, releases_with
-from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL
-from stackd.engine.state.stack_data import record_drill_schedule, stack_data
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.model.runs import DEPLOYED_RUNS_LEVEL
+from stackd.engine.state.releases.definitions import is_same_version
+from stackd.engine.state.releases.history import lacks_migrations, release_histories
+from stackd.engine.state.releases.records import releases_that_served, releases_with
 from stackd.engine.state.values import SYSTEM, NextVersion, RevisionState
+from stackd.engine.state.volumes.stack_data import record_drill_schedule, stack_data
 from stackd.engine.update.versions import without_unproven_target
 from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ServiceSettings

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from stackd.engine.admit.commands.job_versions import completed_spec
 from stackd.engine.state.dirty import JOB_MODES
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Source
-from stackd.engine.state.releases import StackHold
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.model.releases import StackHold
 from stackd.engine.state.view import View
 
 

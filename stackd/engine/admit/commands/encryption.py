@@ -6,11 +6,17 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.encryption import REQUIREMENTS_HINT, current_stage, encryption_obstacle, switch_waits, target_stage
 from stackd.engine.state.model import Cluster
-from stackd.engine.state.node_addresses import data_path_address_of, data_path_name_of, is_behind_nat
+from stackd.engine.state.networks.encryption import (
+    REQUIREMENTS_HINT,
+    current_stage,
+    encryption_obstacle,
+    switch_waits,
+    target_stage,
+)
+from stackd.engine.state.nodes.addresses import data_path_address_of, data_path_name_of, is_behind_nat
 from stackd.engine.state.status import NodeStatus
-from stackd.engine.state.tunnel_stage import TUNNEL_ADDRESSES, TunnelStage
+from stackd.engine.state.values.tunnel_stage import TUNNEL_ADDRESSES, TunnelStage
 from stackd.engine.state.view import View
 
 _EVENTS = {

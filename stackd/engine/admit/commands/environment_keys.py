@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import Applied, ChangeEnvironmentKey
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.declaration import RECOVERY
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.environment_keys import EnvironmentKey
 from stackd.engine.state.model import Cluster
+from stackd.engine.state.model.cluster_file import RECOVERY
+from stackd.engine.state.model.environment_keys import EnvironmentKey
 from stackd.engine.state.values import FileKey
 
 KEYS_MAX = 128

@@ -25,9 +25,9 @@ from stackd.engine.slots.slots import is_down, spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import HANDOVER_LEVEL, Service
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.routes import has_ingress_node, routes_of
+from stackd.engine.state.routes.lookups import has_ingress_node, routes_of
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 
 
 def begin_handovers(draft: Draft, removed: Iterable[Service]) -> None:

@@ -12,14 +12,14 @@ from stackd.engine.admit.commands.sources import approver_of, reverts_on_failure
 from stackd.engine.admit.inputs import ApplyStacks, DeployCommit, DeployRevision, RestoreStacks
 from stackd.engine.outcome.phases import BUILD, FETCH
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
-from stackd.engine.state.build_history import build_time
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.holds import holds_of
+from stackd.engine.state.images.build_history import build_time
 from stackd.engine.state.model import Revision, Source
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.revision_kind import RevisionKind
-from stackd.engine.state.stack_groups import split_by_group
-from stackd.engine.state.stack_promotion import candidates_of
+from stackd.engine.state.releases.holds import holds_of
+from stackd.engine.state.sources.ownership import source_of
+from stackd.engine.state.sources.stack_groups import split_by_group
+from stackd.engine.state.sources.stack_promotion import candidates_of
+from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 
 

@@ -8,14 +8,14 @@ from stackd.base.ids import ManifestDigest
 from stackd.engine.admit.commands.empty_commits import retried_stacks
 from stackd.engine.admit.commands.releases import differing_stacks
 from stackd.engine.admit.inputs import DeployCommit, RestoreStacks
-from stackd.engine.state.definitions import as_running
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.holds import hold_of, is_rejected, retrying, unbuilt_definition_of, without_holds
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Source
-from stackd.engine.state.ownership import source_of
-from stackd.engine.state.release_history import current_manifest, current_release, definition_of, release_histories
-from stackd.engine.state.releases import RELEASES_LEVEL, Release, StackHold
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.model.releases import RELEASES_LEVEL, Release, StackHold
+from stackd.engine.state.releases.definitions import as_running
+from stackd.engine.state.releases.history import current_manifest, current_release, definition_of, release_histories
+from stackd.engine.state.releases.holds import hold_of, is_rejected, retrying, unbuilt_definition_of, without_holds
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.values import Hold
 from stackd.engine.state.view import View
 

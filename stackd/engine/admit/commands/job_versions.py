@@ -7,11 +7,11 @@ from msgspec.structs import replace
 from stackd.base.ids import SpecDigest
 from stackd.engine.slots.job_runs import is_complete
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.definitions import has_definition
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import ServiceManifest, StackManifest, manifest_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, SkippedRun
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, manifest_of
+from stackd.engine.state.model.runs import DEPLOYED_RUNS_LEVEL, SkippedRun
+from stackd.engine.state.releases.definitions import has_definition
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 from stackd.spec.commit_id import without_commit

@@ -13,13 +13,13 @@ from stackd.engine.outcome.revision_results import has_rolled_back_service
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.slots.manifest_retention import entry_has_space
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.holds import hold_after_failure_action
-from stackd.engine.state.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.model import Config, Network, Revision, Secret, Stack
-from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.release_history import definition_of, release_histories
-from stackd.engine.state.release_records import next_release
-from stackd.engine.state.releases import RELEASES_LEVEL, Release, StackHold
+from stackd.engine.state.model.manifest import FileManifest, ServiceManifest, StackManifest
+from stackd.engine.state.model.releases import RELEASES_LEVEL, Release, StackHold
+from stackd.engine.state.releases.history import definition_of, release_histories
+from stackd.engine.state.releases.holds import hold_after_failure_action
+from stackd.engine.state.releases.records import next_release
+from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import Hold
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind

@@ -16,10 +16,10 @@ from stackd.engine.slots.members import Member, describe_override, describe_wait
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.groups import MEMBERS_HINT
+from stackd.engine.state.services.member_groups import MEMBERS_HINT
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import node_argument
+from stackd.engine.state.volumes.copies import node_argument
 from stackd.engine.update.rule import awaited_members
 
 MEMBER_MISSING = "volume.member_missing"

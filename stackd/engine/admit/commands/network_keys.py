@@ -8,11 +8,11 @@ from stackd.base.ids import NetworkId
 from stackd.engine.admit.inputs import Applied, RenewNetworkKeys
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.encryption import current_stage
-from stackd.engine.state.network_keys import NEXT, READY, active_key, feature_value, is_ready_for, pending_key
+from stackd.engine.state.networks.encryption import current_stage
+from stackd.engine.state.networks.network_keys import NEXT, READY, active_key, feature_value, is_ready_for, pending_key
 from stackd.engine.state.status import NodeStatus
-from stackd.engine.state.tunnel_stage import TunnelStage
 from stackd.engine.state.values import NodeState
+from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.engine.state.view import View
 
 

@@ -17,15 +17,15 @@ from stackd.engine.slots.reported_data import record_reported_data
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.start_ports import start_ports_after
 from stackd.engine.slots.stranded import adopt_stranded
-from stackd.engine.state.declared_entries import declaration
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.ledger import is_schedulable
+from stackd.engine.state.indexes.ledger import is_schedulable
 from stackd.engine.state.model import Node, Service, Task
+from stackd.engine.state.sources.cluster_file_entries import declaration
 from stackd.engine.state.status import NODE_CONDITION_LEVEL, NodeStatus, TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal, is_valid_transition
 from stackd.engine.state.values import NodeState, Role
-from stackd.engine.state.volume_copies import node_argument
+from stackd.engine.state.volumes.copies import node_argument
 
 
 def register_node(draft: Draft, dirty: Dirty, given: RegisterNode) -> Applied:

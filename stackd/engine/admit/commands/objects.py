@@ -23,9 +23,9 @@ from stackd.engine.allocate.ip_ranges import AddressRange, address_space, subnet
 from stackd.engine.allocate.networks import initial_status
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Config, Network, Secret, Stack
-from stackd.engine.state.networks import PREDEFINED
+from stackd.engine.state.model.manifest import FileManifest
+from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.engine.state.values import Owner, Principal
 from stackd.engine.state.view import View
 from stackd.spec.names import MAX_FILE_OBJECT_NAME, MAX_NETWORK_NAME

@@ -22,13 +22,13 @@ from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.executor_choice import chosen_executor
-from stackd.engine.state.local_builds import with_local_build
+from stackd.engine.state.images.local_builds import with_local_build
 from stackd.engine.state.model import Service
-from stackd.engine.state.ownership import expand_volume_name
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.runs import OneOff, Run, Runs
+from stackd.engine.state.model.runs import OneOff, Run, Runs
+from stackd.engine.state.services.executor_choice import chosen_executor
+from stackd.engine.state.sources.ownership import expand_volume_name
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.spec.run import RunSettings
 from stackd.spec.stack import (
     CONTAINER,

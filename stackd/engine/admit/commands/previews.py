@@ -18,15 +18,15 @@ from stackd.engine.admit.policy.held_access import HOST_INTERFACE_DRIVERS
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.environments import DeployEnvironment, Preview
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Stack
-from stackd.engine.state.ownership import Claims, is_preview
-from stackd.engine.state.persistent_volumes import persistent_volumes
-from stackd.engine.state.routes import label_routing
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.routes.lookups import label_routing
+from stackd.engine.state.sources.ownership import Claims, is_preview
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values.environments import DeployEnvironment, Preview
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.spec.mounts import LOCAL_DRIVER
 from stackd.spec.names import is_named_after
 from stackd.spec.stack import MountType

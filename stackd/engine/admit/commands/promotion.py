@@ -15,8 +15,8 @@ from stackd.engine.slots.health import DEGRADED, FAILED, service_health
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service, Source
-from stackd.engine.state.outcomes import OutcomeState
-from stackd.engine.state.promotion import promotion_of, revisions_of
+from stackd.engine.state.model.outcomes import OutcomeState
+from stackd.engine.state.sources.promotion import promotion_of, revisions_of
 from stackd.engine.state.values import RevisionState, SourceKind
 from stackd.engine.state.view import View
 

@@ -7,12 +7,12 @@ import msgspec
 from stackd.engine.admit.inputs import Applied, SetImages, SetLogin
 from stackd.engine.admit.policy.image_limits import limited_push
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.built_images import spare_built_images
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.images.built_images import spare_built_images
+from stackd.engine.state.images.pushed_images import IMAGES_MAX, evictable_images, room_hint
 from stackd.engine.state.limited_access import limit_of
-from stackd.engine.state.pushed_images import IMAGES_MAX, evictable_images, room_hint
-from stackd.engine.state.tag_lookups import ReportTagLookups
 from stackd.engine.state.values import UserRole
+from stackd.engine.state.values.tag_lookups import ReportTagLookups
 from stackd.spec.build_recipe import BUILT_IMAGES, is_built_name
 
 LOGINS_MAX = 64

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Task
-from stackd.engine.state.stack_data import has_private_output, latest_rehearsal
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.volumes.stack_data import has_private_output, latest_rehearsal
 
 _WITHHELD = "only admins see the output of a rehearsal"
 

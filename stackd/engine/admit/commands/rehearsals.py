@@ -9,16 +9,16 @@ from stackd.engine.admit.commands.deploy import write_stacks
 from stackd.engine.admit.commands.removal import drop_stack
 from stackd.engine.admit.inputs import Applied, ApplyStacks, ReportRehearsal, StartRehearsal, StopRehearsal
 from stackd.engine.admit.refusal import Refusal, stack_of
-from stackd.engine.state.data_identity import Candidacy, DataIdentity
-from stackd.engine.state.data_operations import REHEARSAL_ID_LENGTH, Rehearsal, RehearsalState
 from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.environments import Preview
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Stack
-from stackd.engine.state.stack_data import active_rehearsal, update_stack_data
+from stackd.engine.state.model.data_operations import REHEARSAL_ID_LENGTH, Rehearsal, RehearsalState
+from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.values import SYSTEM, Owner
-from stackd.engine.state.volume_copies import as_next_generation, blank_copy, identity_of, new_lineage
+from stackd.engine.state.values.data_identity import Candidacy, DataIdentity
+from stackd.engine.state.values.environments import Preview
+from stackd.engine.state.volumes.copies import as_next_generation, blank_copy, identity_of, new_lineage
+from stackd.engine.state.volumes.stack_data import active_rehearsal, update_stack_data
 from stackd.spec.rehearsal import TIMEOUT_RULE, is_valid_timeout
 
 _COPY_LIFETIME = Duration(DAY + HOUR)

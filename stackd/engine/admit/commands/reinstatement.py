@@ -21,11 +21,11 @@ from stackd.engine.slots.dependencies import dependencies_of, reachable
 from stackd.engine.slots.visitors import serves_visitors
 from stackd.engine.state.dirty import REVERTING, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import ServiceManifest, StackManifest, mix_stacks
-from stackd.engine.state.outcomes import OutcomeState
-from stackd.engine.state.release_history import rejected_release, rejected_stack, restorable_manifest
-from stackd.engine.state.release_records import record_revert, settle_revert
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, mix_stacks
+from stackd.engine.state.model.outcomes import OutcomeState
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.history import rejected_release, rejected_stack, restorable_manifest
+from stackd.engine.state.releases.records import record_revert, settle_revert
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 

@@ -12,14 +12,14 @@ from stackd.engine.outcome.revert_extent import Extents
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.outcome.served import Judgement, judge_release
 from stackd.engine.slots.manifest_retention import entry_has_space
-from stackd.engine.state.definitions import has_definition, has_fallen_back
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.holds import end_failure_action_hold
-from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision, Stack
-from stackd.engine.state.release_history import definition_of, is_reverted_by_settings, release_histories
-from stackd.engine.state.release_records import as_replaced, as_return_to, next_release, restored_release
-from stackd.engine.state.releases import RELEASES_LEVEL, Release, Served
+from stackd.engine.state.model.manifest import StackManifest, manifest_of
+from stackd.engine.state.model.releases import RELEASES_LEVEL, Release, Served
+from stackd.engine.state.releases.definitions import has_definition, has_fallen_back
+from stackd.engine.state.releases.history import definition_of, is_reverted_by_settings, release_histories
+from stackd.engine.state.releases.holds import end_failure_action_hold
+from stackd.engine.state.releases.records import as_replaced, as_return_to, next_release, restored_release
 from stackd.engine.state.view import View
 
 

@@ -20,7 +20,7 @@ from stackd.engine.slots.slots import Slot, is_live, slots_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.outcomes import Deadline, OutcomeState
+from stackd.engine.state.model.outcomes import Deadline, OutcomeState
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PAUSED, RevisionState
 from stackd.engine.state.view import View

@@ -23,10 +23,10 @@ from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision
 from stackd.engine.state.dirty import REVERTING, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import StackManifest, manifest_of
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.promotion import revisions_of
-from stackd.engine.state.release_history import (
+from stackd.engine.state.model.manifest import StackManifest, manifest_of
+from stackd.engine.state.model.releases import Release, Revert
+from stackd.engine.state.releases.history import (
     current_manifest,
     current_release,
     release_histories,
@@ -34,8 +34,8 @@ from stackd.engine.state.release_history import (
     revert_targets,
     rollback_targets,
 )
-from stackd.engine.state.release_records import record_revert, restored_release
-from stackd.engine.state.releases import Release, Revert
+from stackd.engine.state.releases.records import record_revert, restored_release
+from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import SYSTEM, RevisionState
 from stackd.engine.state.view import View
 

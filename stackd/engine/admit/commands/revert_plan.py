@@ -10,11 +10,11 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revert_extent import Extent, revert_extent
 from stackd.engine.outcome.revision_results import failures_of
 from stackd.engine.outcome.staying_services import find_bystanders, find_staying, has_opened_data, keep_staying
-from stackd.engine.state.manifest import StackManifest, mix_stacks
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.outcomes import CauseKind
-from stackd.engine.state.release_history import current_manifest
-from stackd.engine.state.releases import Release
+from stackd.engine.state.model.manifest import StackManifest, mix_stacks
+from stackd.engine.state.model.outcomes import CauseKind
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.history import current_manifest
 from stackd.engine.state.view import View
 
 UNRELATED = "revision.unrelated"

@@ -7,10 +7,10 @@ from stackd.engine.admit.commands.runs import pause_schedule
 from stackd.engine.admit.inputs import Applied, PauseService
 from stackd.engine.admit.refusal import Refusal, check_not_stopped, service_of
 from stackd.engine.slots.canary_state import unfinished_canary
-from stackd.engine.state.canary import Canary, CanaryPhase
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
+from stackd.engine.state.values.canary import Canary, CanaryPhase
 from stackd.engine.update.canary import put_canary
 from stackd.engine.update.rollout import put_rollout, start_rollout
 

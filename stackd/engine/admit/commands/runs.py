@@ -19,9 +19,9 @@ from stackd.engine.orchestrate.triggered_jobs import current_run, put_runs, with
 from stackd.engine.slots.job_attempts import finishing_job
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.local_builds import with_local_build
+from stackd.engine.state.images.local_builds import with_local_build
 from stackd.engine.state.model import Service
-from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, Run, RunResult
+from stackd.engine.state.model.runs import DEPLOYED_RUNS_LEVEL, Run, RunResult
 from stackd.spec.stack import ServiceMode
 
 

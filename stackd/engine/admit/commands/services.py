@@ -21,14 +21,14 @@ from stackd.engine.slots.port_waits import find_port_wait, would_break_route
 from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.local_builds import before_restart, before_rollback, with_local_build
+from stackd.engine.state.images.local_builds import before_restart, before_rollback, with_local_build
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, SpecRow
-from stackd.engine.state.ownership import is_preview, source_of
-from stackd.engine.state.release_records import settle_revert
-from stackd.engine.state.slot_volumes import own_anonymous_volumes, service_volumes
+from stackd.engine.state.releases.records import settle_revert
+from stackd.engine.state.sources.ownership import is_preview, source_of
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, SYSTEM, NextVersion, PreviousSpec, Principal
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.slot_volumes import own_anonymous_volumes, service_volumes
 from stackd.engine.update.canary import begin_canary
 from stackd.engine.update.rollout import next_iteration, roll_back
 from stackd.engine.update.versions import present_version, rollback_target, with_history

@@ -10,7 +10,7 @@ from stackd.base.time import after
 from stackd.engine.admit.inputs import Applied, CreateSignIn, RevokeSignIns, UseSignIn
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.sign_ins import SignIn
+from stackd.engine.state.model.sign_ins import SignIn
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 
 PER_USER_MAX = 100

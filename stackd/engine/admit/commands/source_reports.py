@@ -13,12 +13,12 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
-from stackd.engine.state.pending import merge_progress
-from stackd.engine.state.source_progress import deferred_changes, progress_of, with_progress
+from stackd.engine.state.sources.progress import deferred_changes, progress_of, with_progress
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     SkippedCommit,
 )
+from stackd.engine.state.values.pending_changes import merge_progress
 from stackd.engine.state.view import View
 
 SKIPPED_COMMITS_MAX = 30

@@ -33,16 +33,16 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.admit.policy.host_policy import validate_allowlist
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.builds import Build, BuildState
-from stackd.engine.state.declared_entries import declaration, managing_source
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.holds import resumed, retrying, without_hold_of
 from stackd.engine.state.model import Source
-from stackd.engine.state.pending import with_approval
-from stackd.engine.state.promotion import promotable_commits, promotion_of
-from stackd.engine.state.source_builds import builds_of
-from stackd.engine.state.source_progress import progress_of, waits_of, with_progress
-from stackd.engine.state.stack_promotion import stack_offer
+from stackd.engine.state.model.builds import Build, BuildState
+from stackd.engine.state.releases.holds import resumed, retrying, without_hold_of
+from stackd.engine.state.routes.webhooks import find_obstacle
+from stackd.engine.state.sources.builds import builds_of
+from stackd.engine.state.sources.cluster_file_entries import declaration, managing_source
+from stackd.engine.state.sources.progress import progress_of, waits_of, with_progress
+from stackd.engine.state.sources.promotion import promotable_commits, promotion_of
+from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     Approval,
@@ -52,8 +52,8 @@ from stackd.engine.state.values import (
     Suspension,
     WaitReason,
 )
+from stackd.engine.state.values.pending_changes import with_approval
 from stackd.engine.state.view import View
-from stackd.engine.state.webhooks import find_obstacle
 
 HELD, UNAPPROVED, WAITING = "source.held", "source.unapproved", "source.waiting"
 """Refusal codes for a git commit that is not deployed yet: it was reverted, needs approval, or is deferred by the source's

@@ -17,10 +17,10 @@ from stackd.engine.admit.references import NamedObject, delete_object, find_obje
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Network, Secret
-from stackd.engine.state.networks import PREDEFINED
-from stackd.engine.state.ownership import source_of
+from stackd.engine.state.model.manifest import FileManifest, StackManifest
+from stackd.engine.state.networks.properties import PREDEFINED
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind, FileRef, NetworkSpec, TaskSpec
 

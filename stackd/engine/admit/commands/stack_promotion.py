@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import ApproveSource, DeployCommit
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.candidates import Candidate, candidate_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Source
-from stackd.engine.state.source_progress import waits_of
-from stackd.engine.state.stack_promotion import candidates_of, obstacles, stack_offer, with_linked
+from stackd.engine.state.model.promotion_candidates import Candidate, candidate_key
+from stackd.engine.state.sources.progress import waits_of
+from stackd.engine.state.sources.stack_promotion import candidates_of, obstacles, stack_offer, with_linked
 from stackd.engine.state.values import Approval, TrialState
 from stackd.engine.state.view import View
 

@@ -16,8 +16,8 @@ from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
-from stackd.engine.state.stops import Stop
 from stackd.engine.state.values import ACTIVE, Principal, RolloutState
+from stackd.engine.state.values.stops import Stop
 from stackd.engine.state.view import View
 from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.versions import has_worked

@@ -15,8 +15,8 @@ from stackd.engine.slots.port_waits import find_port_wait, would_break_route
 from stackd.engine.slots.update_order import has_ordered_updates, is_update_blocked, update_blockers
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.groups import peers_of
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service
+from stackd.engine.state.services.member_groups import peers_of
 from stackd.engine.state.values import SYSTEM, NextVersion
 from stackd.engine.update.versions import has_worked
 

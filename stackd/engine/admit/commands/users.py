@@ -15,8 +15,8 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist
 from stackd.engine.state.model import User
-from stackd.engine.state.user_limits import OidcBinding, StackLimit, is_secure_url
 from stackd.engine.state.values import UserRole
+from stackd.engine.state.values.user_limits import OidcBinding, StackLimit, is_secure_url
 from stackd.spec.nodes import shortened
 
 ENTRIES_MAX = 100

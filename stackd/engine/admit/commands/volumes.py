@@ -16,32 +16,18 @@ from stackd.engine.schedule.data_gate import (
 )
 from stackd.engine.slots.slots import is_lost
 from stackd.engine.slots.volumes import release_copy
-from stackd.engine.state.backup_pauses import pause_after_release, pause_backups
-from stackd.engine.state.data_history import (
-    awaited_backup,
-    data_history,
-    foreign_backup,
-    record_decision,
-    undecided_volumes,
-)
-from stackd.engine.state.data_identity import (
-    Candidacy,
-)
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.missing_volumes import is_missing
 from stackd.engine.state.model import Task
-from stackd.engine.state.persistent_volumes import is_folder
-from stackd.engine.state.slot_volumes import (
-    expand_recorded_templates,
-    with_slot,
-)
 from stackd.engine.state.status import Holder, Volume
-from stackd.engine.state.task_data import data_of_slot, data_of_task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState, PauseReason, VolumeLocation
+from stackd.engine.state.values.data_identity import (
+    Candidacy,
+)
 from stackd.engine.state.view import View
-from stackd.engine.state.volume_copies import (
+from stackd.engine.state.volumes.backup_pauses import pause_after_release, pause_backups
+from stackd.engine.state.volumes.copies import (
     as_next_generation,
     copy_arguments,
     copy_on,
@@ -52,6 +38,20 @@ from stackd.engine.state.volume_copies import (
     mismatch_of,
     replaced_copies,
 )
+from stackd.engine.state.volumes.missing_volumes import is_missing
+from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.restore_history import (
+    awaited_backup,
+    data_history,
+    foreign_backup,
+    record_decision,
+    undecided_volumes,
+)
+from stackd.engine.state.volumes.slot_volumes import (
+    expand_recorded_templates,
+    with_slot,
+)
+from stackd.engine.state.volumes.task_data import data_of_slot, data_of_task
 
 
 class _Loss(IntEnum):

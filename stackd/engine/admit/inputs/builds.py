@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from stackd.base.records import Pairs, Record
-from stackd.engine.state.builds import Build, FailureKind
+from stackd.engine.state.model.builds import Build, FailureKind
 from stackd.engine.state.values import BUILDS_LEVEL, Principal, PushedImage, UserRole
 
 

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from stackd.base.ids import ServiceId
 from stackd.base.records import Record
-from stackd.engine.state.canary import CanaryVerdict
+from stackd.engine.state.values.canary import CanaryVerdict
 
 
 class JudgeCanary(Record):

@@ -8,8 +8,8 @@ from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.engine.state.model import Certificate, CertificateAuthority, CertificateOrder
-from stackd.engine.state.user_certificates import UserCertificate
 from stackd.engine.state.values import Principal, Role, RootRotation
+from stackd.engine.state.values.user_certificates import UserCertificate
 
 
 class CreateAuthority(Record):

@@ -7,8 +7,8 @@ from typing import Annotated
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
-from stackd.engine.state.time_jumps import TimeJump
 from stackd.engine.state.values import Acme, Principal
+from stackd.engine.state.values.time_jumps import TimeJump
 from stackd.spec.stack import ROUTES_LEVEL, BackupSettings, NetworkSpec
 
 

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from stackd.base.ids import NodeId
 from stackd.base.records import Pairs, Record
-from stackd.engine.state.declaration import DeclaredEntry, DeclaredNode
+from stackd.engine.state.model.cluster_file import DeclaredEntry, DeclaredNode
 from stackd.engine.state.values import Change, FileKey, Principal
 
 

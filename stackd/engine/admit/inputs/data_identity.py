@@ -5,8 +5,8 @@ from __future__ import annotations
 from stackd.base.ids import NodeId
 from stackd.base.records import Record
 from stackd.base.time import Instant
-from stackd.engine.state.data_identity import AgentHost, FoundCopy, TargetSurvey, UpkeepFailure
 from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.values.data_identity import AgentHost, FoundCopy, TargetSurvey, UpkeepFailure
 
 
 class ReportCopies(Record):

@@ -8,8 +8,8 @@ from stackd.base.ids import RevisionId
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
-from stackd.engine.state.data_operations import Rehearsal, ReturningVolume, RollbackPhase, SavedVolume
-from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.model.data_operations import Rehearsal, ReturningVolume, RollbackPhase, SavedVolume
+from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.values import Principal
 from stackd.spec.rehearsal import RehearsalSettings
 

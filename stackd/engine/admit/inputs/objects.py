@@ -7,7 +7,7 @@ from typing import Annotated, ClassVar
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
-from stackd.engine.state.manifest import FileManifest
+from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.values import Principal, UserRole
 from stackd.spec.stack import ExternalKind, NetworkSpec
 

@@ -7,7 +7,7 @@ from typing import ClassVar
 from stackd.base.ids import ServiceId
 from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
-from stackd.engine.state.local_builds import LocalBuild
+from stackd.engine.state.images.local_builds import LocalBuild
 from stackd.engine.state.values import Principal
 
 

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from stackd.base.ids import SpecDigest
 from stackd.base.records import Record
-from stackd.engine.state.local_builds import LocalBuild
+from stackd.engine.state.images.local_builds import LocalBuild
 from stackd.engine.state.values import Principal, UserRole
 from stackd.spec.stack import ServiceSettings
 

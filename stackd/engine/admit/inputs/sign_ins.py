@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from stackd.base.records import Record
-from stackd.engine.state.sign_ins import SIGN_INS_LEVEL, SignIn
+from stackd.engine.state.model.sign_ins import SIGN_INS_LEVEL, SignIn
 from stackd.engine.state.values import Principal
 
 

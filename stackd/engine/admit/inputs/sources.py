@@ -9,8 +9,8 @@ from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Duration
 from stackd.engine.state.model import Source
-from stackd.engine.state.pending import SyncProgress
 from stackd.engine.state.values import NotificationSettings, Principal, SentNotification, SkippedCommit, SkippedFile, Webhook
+from stackd.engine.state.values.pending_changes import SyncProgress
 
 
 class PutSource(Record):

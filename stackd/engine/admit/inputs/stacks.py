@@ -9,10 +9,10 @@ from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Duration
 from stackd.engine.admit.inputs.cluster_file import ClusterChanges
-from stackd.engine.state.environments import DeployEnvironment
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Blob, SpecRow
+from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.values import Principal, StackKeys, UserRole, VolumeLocation
+from stackd.engine.state.values.environments import DeployEnvironment
 from stackd.spec.key_positions import KeyPosition
 
 

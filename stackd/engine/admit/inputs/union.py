@@ -93,7 +93,7 @@ from stackd.engine.admit.inputs.volumes import (
     ReportVolumes,
     RestartVolumeUsers,
 )
-from stackd.engine.state.tag_lookups import ReportTagLookups
+from stackd.engine.state.values.tag_lookups import ReportTagLookups
 
 Input = (
     StageContent

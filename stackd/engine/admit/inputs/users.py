@@ -6,8 +6,8 @@ from typing import Annotated
 
 from stackd.base.levels import since
 from stackd.base.records import Record
-from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import Principal, UserRole
+from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
 
 
 class PutUser(Record):

@@ -17,10 +17,10 @@ from stackd.engine.admit.inputs import (
     UpdateFile,
 )
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.declared_entries import declaration
 from stackd.engine.state.draft import Draft, Savepoint
 from stackd.engine.state.model import Config, Network, Secret
-from stackd.engine.state.ownership import secrets_of_settings
+from stackd.engine.state.sources.cluster_file_entries import declaration
+from stackd.engine.state.sources.ownership import secrets_of_settings
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import TABLE_OF
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.manifest import StackManifest
+from stackd.engine.state.model.manifest import StackManifest
 
 
 def check_dependencies(stack: StackManifest) -> None:

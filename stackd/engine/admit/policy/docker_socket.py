@@ -10,7 +10,7 @@ import msgspec
 
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.model import DOCKER_API_LEVEL, Service
-from stackd.engine.state.node_features import LEVEL_6_SPECS
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.spec.docker_socket import CLUSTER, DOCKER_SOCKETS, SOCKET_LABEL, mounts_usual_socket

@@ -55,13 +55,13 @@ from stackd.engine.admit.refusal import Refusal, refusals_as_errors
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import HostAccess, host_access_of
 from stackd.engine.state.limited_access import LimitedAccess, limit_of
-from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Network, Service
-from stackd.engine.state.ownership import expand_volume_name, may_reach_volume
-from stackd.engine.state.stack_data import active_rehearsal
-from stackd.engine.state.task_data import DataKind, kind_of
+from stackd.engine.state.model.manifest import FileManifest, StackManifest
+from stackd.engine.state.sources.ownership import expand_volume_name, may_reach_volume
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.stack_data import active_rehearsal
+from stackd.engine.state.volumes.task_data import DataKind, kind_of
 from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import External, ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
 

@@ -13,10 +13,10 @@ from typing import NamedTuple
 from stackd.engine.admit.inputs import DeployRevision, Violation
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.host_policy import is_within
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Stack
-from stackd.engine.state.mounted_data import MountedData, data_of
+from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.mounted_data import MountedData, data_of
 from stackd.spec.stack import Mount
 
 

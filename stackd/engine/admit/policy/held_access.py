@@ -14,11 +14,11 @@ import msgspec
 
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.engine.slots.slots import node_matches
-from stackd.engine.state.executor_choice import PER_NODE, chosen_executor, has_command
 from stackd.engine.state.host_policy import HOST, HostAccess, host_access_of, weakened_protection
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import Service
-from stackd.engine.state.ownership import is_cluster_credential
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.services.executor_choice import PER_NODE, chosen_executor, has_command
+from stackd.engine.state.sources.ownership import is_cluster_credential
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.view import View
 from stackd.spec.stack import CONTAINER, DOCKER, PROCESS, TaskSpec

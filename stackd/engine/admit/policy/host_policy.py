@@ -17,7 +17,6 @@ import msgspec
 from stackd.engine.admit.inputs import Violation
 from stackd.engine.admit.policy.held_access import admission_only_access, granted_specs
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.executor_choice import PER_NODE, chosen_executor
 from stackd.engine.state.host_policy import (
     EVERYTHING,
     HOST,
@@ -29,7 +28,8 @@ from stackd.engine.state.host_policy import (
 )
 from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.release_history import releases_of, rollback_targets
+from stackd.engine.state.releases.history import releases_of, rollback_targets
+from stackd.engine.state.services.executor_choice import PER_NODE, chosen_executor
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.engine.state.view import View
 from stackd.spec.stack import PROCESS, TaskSpec

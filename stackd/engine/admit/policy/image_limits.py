@@ -17,8 +17,8 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import RowChange
 from stackd.engine.state.limited_access import LimitedAccess, limit_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.user_limits import matches_stack
 from stackd.engine.state.values import PushedImage
+from stackd.engine.state.values.user_limits import matches_stack
 from stackd.engine.state.view import View
 from stackd.spec.shorthand import tagged_name
 from stackd.spec.stack import MountType

@@ -28,7 +28,8 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.model import Service
-from stackd.engine.state.ownership import (
+from stackd.engine.state.routes.lookups import dashboard_host, has_ingress_node, label_routing, routes_from_labels
+from stackd.engine.state.sources.ownership import (
     Claims,
     RouteClaim,
     VolumeClaim,
@@ -41,7 +42,6 @@ from stackd.engine.state.ownership import (
     versions_of,
     volume_claims,
 )
-from stackd.engine.state.routes import dashboard_host, has_ingress_node, label_routing, routes_from_labels
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.spec.stack import ROUTE_RULES_LEVEL, Route

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.model import Service
-from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS, ingress_ports
+from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS, ingress_ports
 from stackd.engine.state.view import View
 from stackd.spec.stack import EndpointMode, Port, PublishMode
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.data_operations import Rehearsal
 from stackd.engine.state.draft import RowChange
 from stackd.engine.state.model import Network, Row, Service, Stack
+from stackd.engine.state.model.data_operations import Rehearsal
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 

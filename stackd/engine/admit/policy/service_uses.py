@@ -12,9 +12,9 @@ from typing import NamedTuple
 from stackd.base.errors import StackdError
 from stackd.engine.admit.references import names_in
 from stackd.engine.state.model import Service
-from stackd.engine.state.networks import PREDEFINED
-from stackd.engine.state.ownership import route_claims, volume_claims
-from stackd.engine.state.routes import label_routing, routers_of
+from stackd.engine.state.networks.properties import PREDEFINED
+from stackd.engine.state.routes.lookups import label_routing, routers_of
+from stackd.engine.state.sources.ownership import route_claims, volume_claims
 from stackd.engine.state.view import View
 from stackd.spec.routing import values
 from stackd.spec.routing.router import Middleware, middleware_key

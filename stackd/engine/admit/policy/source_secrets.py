@@ -12,7 +12,7 @@ from stackd.engine.admit.inputs import CreateService, DeployRevision, Input, Set
 from stackd.engine.admit.policy.held_access import granted_specs, unresolved_spec
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.model import Secret, Service
-from stackd.engine.state.ownership import Claims, expand_volume_name, source_of, volume_claims
+from stackd.engine.state.sources.ownership import Claims, expand_volume_name, source_of, volume_claims
 from stackd.engine.state.view import View
 from stackd.spec.stack import MountType, ServiceSettings, TaskSpec
 

@@ -16,8 +16,8 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import RowChange
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Config, Network, Row, Secret, Service, Stack
-from stackd.engine.state.ownership import is_preview
-from stackd.engine.state.routes import cluster_middlewares, label_routing, routes_of
+from stackd.engine.state.routes.lookups import cluster_middlewares, label_routing, routes_of
+from stackd.engine.state.sources.ownership import is_preview
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind
 

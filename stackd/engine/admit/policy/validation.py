@@ -27,10 +27,10 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
 )
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.state.manifest import StackManifest
 from stackd.engine.state.model import ENTRY_LABEL, Service
-from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_10_SPECS
-from stackd.engine.state.routes import ingress_ports
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_10_SPECS
+from stackd.engine.state.routes.lookups import ingress_ports
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.state.view import View
 from stackd.spec import shorthand

@@ -7,7 +7,7 @@ This package has the desired state that users and sources write (`Node`, `Servic
 `TaskStatus`, `Rollout`, `SourceStatus`) is in `status`, so that a report never changes a version that a client has read. Enums
 and nested records are in `values`.
 
-Import the records from this package, which exports those of all its modules.
+Import the records of the modules below from this package, and those of a single feature from their own module.
 """
 
 # ruff: noqa: F403

@@ -8,20 +8,13 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import DAY, SECOND, Duration, Instant
-from stackd.engine.state.data_identity import DATA_IDENTITY_LEVEL, DataHistory
-from stackd.engine.state.data_operations import DataRollback, Rehearsal
-from stackd.engine.state.declaration import Declaration
-from stackd.engine.state.environment_keys import EnvironmentKey
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.engine.state.log_retention import LogRetention
+from stackd.engine.state.model.cluster_file import Declaration
+from stackd.engine.state.model.data_operations import DataRollback, Rehearsal
+from stackd.engine.state.model.environment_keys import EnvironmentKey
 from stackd.engine.state.model.events import AUDIT_LEVEL
-from stackd.engine.state.sign_ins import SIGN_INS_LEVEL
+from stackd.engine.state.model.sign_ins import SIGN_INS_LEVEL
 from stackd.engine.state.status import VolumeBackup
-from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL, TagLookup
-from stackd.engine.state.time_jumps import TimeJump
-from stackd.engine.state.tunnel_stage import ENCRYPTION_LEVEL, TunnelStage
-from stackd.engine.state.user_certificates import UserCertificate
-from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import (
     BACKUPS_LEVEL,
     Acme,
@@ -37,6 +30,13 @@ from stackd.engine.state.values import (
     SentNotification,
     UserRole,
 )
+from stackd.engine.state.values.data_identity import DATA_IDENTITY_LEVEL, DataHistory
+from stackd.engine.state.values.log_retention import LogRetention
+from stackd.engine.state.values.tag_lookups import TAG_LOOKUPS_LEVEL, TagLookup
+from stackd.engine.state.values.time_jumps import TimeJump
+from stackd.engine.state.values.tunnel_stage import ENCRYPTION_LEVEL, TunnelStage
+from stackd.engine.state.values.user_certificates import UserCertificate
+from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
 from stackd.spec.stack import ROUTE_RULES_LEVEL, ROUTES_LEVEL, BackupSettings, NetworkSpec
 
 DOCKER_API_LEVEL = 6

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from stackd.engine.state.builds import Build
-from stackd.engine.state.candidates import Candidate
-from stackd.engine.state.manifest import Manifest
+from stackd.engine.state.model.builds import Build
 from stackd.engine.state.model.cluster import CertificateAuthority, Cluster, Node, User
 from stackd.engine.state.model.events import AuditEntry, AuditQueue, Event
 from stackd.engine.state.model.files import Blob, Config, Secret
 from stackd.engine.state.model.ingress import Certificate, CertificateOrder
+from stackd.engine.state.model.manifest import Manifest
 from stackd.engine.state.model.networks import AttachedContainer, Network
+from stackd.engine.state.model.outcomes import ServiceOutcome
+from stackd.engine.state.model.promotion_candidates import Candidate
+from stackd.engine.state.model.releases import Release
 from stackd.engine.state.model.services import Service, SpecRow, Stack, Task
+from stackd.engine.state.model.sign_ins import SignIn
 from stackd.engine.state.model.sources import Revision, Source
-from stackd.engine.state.outcomes import ServiceOutcome
-from stackd.engine.state.releases import Release
-from stackd.engine.state.sign_ins import SignIn
 from stackd.engine.state.status import Endpoint, NetworkStatus, NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
 
 Row = (

@@ -10,15 +10,15 @@ from stackd.base.ids import NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
-from stackd.engine.state.data_operations import StackData
-from stackd.engine.state.environments import Preview
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model.cluster import DOCKER_API_LEVEL
-from stackd.engine.state.ready_checks import READY_LEVEL, ReleaseCheck
-from stackd.engine.state.runs import DEPLOYED_RUNS_LEVEL, OneOff, Runs, SkippedRun, StoppedRun
-from stackd.engine.state.stops import DataAtStop, Stop
+from stackd.engine.state.model.data_operations import StackData
+from stackd.engine.state.model.runs import DEPLOYED_RUNS_LEVEL, OneOff, Runs, SkippedRun, StoppedRun
 from stackd.engine.state.task_state import EarlyCheck, Stranded, TaskState
 from stackd.engine.state.values import Attachment, IgnoredKey, NextVersion, Owner, PreviousSpec, ServedAtStart, StartGate
+from stackd.engine.state.values.environments import Preview
+from stackd.engine.state.values.ready_checks import READY_LEVEL, ReleaseCheck
+from stackd.engine.state.values.stops import DataAtStop, Stop
 from stackd.spec.stack import ROUTE_RULES_LEVEL, GenericResource, ServiceSettings, TaskSpec, UpdateOrder
 
 UPDATE_ORDER_LEVEL = 4
@@ -72,7 +72,7 @@ class Service(Record, tag="service"):
     `version` changes with every write, and `spec_version` is the version at which the current spec was submitted. `iteration`
     starts at 1 for a job and increases with each new spec; it is 0 for other services. `allowed` lists the host paths and
     privileges that the spec's submitter was permitted. `next` is a newer version that waits for the service's dependencies.
-    `reads_label_rules` is set once its Traefik and Caddy labels are read in full (`state.routes`).
+    `reads_label_rules` is set once its Traefik and Caddy labels are read in full (`state.routes.lookups`).
     """
 
     id: ServiceId
@@ -122,7 +122,8 @@ class Service(Record, tag="service"):
     served_by_versions: Annotated[tuple[ServedAtStart, ...], since(9)] = ()
     """The ports that a return to one of its last working specs must serve, oldest first (`slots.start_ports`)."""
     undone_builds: Annotated[tuple[str, ...] | None, since(10)] = None
-    """The IDs of the local images that it was rolled back from, or None if that is not recorded (`state.local_builds`)."""
+    """The IDs of the local images that it was rolled back from, or None if that is not recorded
+    (`state.images.local_builds`)."""
 
     @property
     def key(self) -> str:

@@ -10,10 +10,9 @@ from stackd.base.ids import ManifestDigest, NodeId, RevisionId, ServiceId
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
-from stackd.engine.state.candidates import STACK_PROMOTION_LEVEL
-from stackd.engine.state.outcomes import OUTCOMES_LEVEL, Cause
-from stackd.engine.state.releases import GROUPS_LEVEL, RELEASES_LEVEL, ExpiredRelease, StackHold
-from stackd.engine.state.revision_kind import RevisionKind
+from stackd.engine.state.model.outcomes import OUTCOMES_LEVEL, Cause
+from stackd.engine.state.model.promotion_candidates import STACK_PROMOTION_LEVEL
+from stackd.engine.state.model.releases import GROUPS_LEVEL, RELEASES_LEVEL, ExpiredRelease, StackHold
 from stackd.engine.state.values import (
     SYSTEM,
     Approval,
@@ -29,6 +28,7 @@ from stackd.engine.state.values import (
     Suspension,
     Webhook,
 )
+from stackd.engine.state.values.revision_kind import RevisionKind
 
 
 class Source(Record, tag="source"):

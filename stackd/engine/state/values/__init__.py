@@ -3,7 +3,7 @@
 These types have no key or table of their own. The rules for the rows in `model` and `status` apply: they are frozen and encoded
 as arrays, so new fields must come last and have a default.
 
-Import the types from this package, which exports those of all its modules.
+Import the types of the modules below from this package, and those of a single feature from their own module.
 """
 
 # ruff: noqa: F403

@@ -8,7 +8,7 @@ from typing import Annotated, ClassVar
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
-from stackd.engine.state.disks import DiskUsage
+from stackd.engine.state.values.disks import DiskUsage
 from stackd.spec.stack import Resources
 
 

@@ -8,8 +8,8 @@ from typing import Annotated, ClassVar
 from stackd.base.levels import members_since, since
 from stackd.base.records import Record
 from stackd.base.time import Instant
-from stackd.engine.state.tag_lookups import TAG_LOOKUPS_LEVEL
 from stackd.engine.state.values.principals import SYSTEM, Principal
+from stackd.engine.state.values.tag_lookups import TAG_LOOKUPS_LEVEL
 
 BUILDS_LEVEL = 9
 """Minimum feature level at which a source's commits wait for their builds."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.engine.state.declared_entries import declaration, declared_commit
+from stackd.engine.state.sources.cluster_file_entries import declaration, declared_commit
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 

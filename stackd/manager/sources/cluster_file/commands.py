@@ -16,11 +16,11 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.records import Pairs, pairs
 from stackd.engine.admit import inputs
 from stackd.engine.admit.inputs import ChangeEnvironmentKey, Input
-from stackd.engine.state.environment_keys import EnvironmentKey
-from stackd.engine.state.manifest import FileManifest
 from stackd.engine.state.model import Blob, Source
-from stackd.engine.state.user_limits import OidcBinding, StackLimit
+from stackd.engine.state.model.environment_keys import EnvironmentKey
+from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.values import Acme, FileKey, Principal, PrincipalKind, UserRole
+from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.view import View
 from stackd.gitops.cluster_file import fields_for, source_fields
 from stackd.gitops.credentials import NO_CREDENTIALS

@@ -9,10 +9,10 @@ from typing import Any
 from stackd.base.ids import NodeId
 from stackd.base.records import Pairs
 from stackd.base.time import Instant
-from stackd.engine.state.declared_entries import stored_entries
-from stackd.engine.state.environment_keys import EnvironmentKey
 from stackd.engine.state.model import ENTRY_LABEL, Config, Node, Secret, Source, User
-from stackd.engine.state.routes import DEFAULT_INGRESS_PORTS, ingress_ports
+from stackd.engine.state.model.environment_keys import EnvironmentKey
+from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS, ingress_ports
+from stackd.engine.state.sources.cluster_file_entries import stored_entries
 from stackd.engine.state.values import Acme, BackupTarget, FileKey, IngressSettings, SealedLogin
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer

@@ -19,9 +19,9 @@ from stackd.base.errors import Forbidden, Position, Problem, SpecErrors, StackdE
 from stackd.base.records import pairs
 from stackd.engine.admit.inputs import ClusterChanges, DeployCommit, Input, Rejected, StageContent
 from stackd.engine.forecast import ForecastRun, TaskTimings
-from stackd.engine.state.declaration import DeclaredNode
-from stackd.engine.state.declared_entries import declaration, fingerprints, stored_entries, unbound_nodes
 from stackd.engine.state.model import ENTRY_LABEL, Blob, Source
+from stackd.engine.state.model.cluster_file import DeclaredNode
+from stackd.engine.state.sources.cluster_file_entries import declaration, fingerprints, stored_entries, unbound_nodes
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Change, ChangeAction, Principal, PrincipalKind, Role
 from stackd.engine.state.view import View

@@ -7,9 +7,9 @@ from typing import Any
 
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import ReportAgreement
-from stackd.engine.state.declaration import DeclaredEntry
-from stackd.engine.state.declared_entries import declaration, drifted_entries, fingerprints
 from stackd.engine.state.model import CertificateAuthority, Cluster, Config, Network, Node, Secret, Source, User
+from stackd.engine.state.model.cluster_file import DeclaredEntry
+from stackd.engine.state.sources.cluster_file_entries import declaration, drifted_entries, fingerprints
 from stackd.engine.state.view import View
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import BlobSealer

@@ -10,7 +10,7 @@ from stackd.engine.admit.inputs import Input
 from stackd.engine.failure_forecast import working_tasks
 from stackd.engine.forecast import forecast
 from stackd.engine.slots.health import service_health
-from stackd.engine.state.routes import has_ingress_node, routes_of
+from stackd.engine.state.routes.lookups import has_ingress_node, routes_of
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import ChangeAction, UserRole
 from stackd.engine.state.view import View

@@ -11,7 +11,7 @@ from typing import Any
 
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.records import Pairs, pairs
-from stackd.engine.state.declaration import DeclaredEntry
+from stackd.engine.state.model.cluster_file import DeclaredEntry
 from stackd.spec.cluster_file.keys import CONFIGS, FILE_KINDS, REGISTRIES, SECRETS, SETTINGS, Key, Kind, key_of
 
 _DIGEST_LENGTH = 16

@@ -13,7 +13,7 @@ from stackd.api.agent.log_filter import LineMatcher
 from stackd.api.agent.logs import LogFilter
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import DAY
-from stackd.engine.state.log_retention import LogRetention
+from stackd.engine.state.values.log_retention import LogRetention
 from tests.support.builders.task_logs import LoggedTask, WallClock, write_log
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from stackd.agent.tasks.listener_wait import RESTART_SECONDS
 from stackd.base.time import SECOND
-from stackd.engine.state.listening import AwaitedPorts
+from stackd.engine.state.routes.listening import AwaitedPorts
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ContainerSpec, Healthcheck, TaskSpec

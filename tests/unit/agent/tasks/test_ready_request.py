@@ -10,8 +10,8 @@ import pytest
 
 from stackd.agent.executor.base import TaskHandle
 from stackd.agent.tasks import ready_request
-from stackd.engine.state.ready_checks import ReadyRequest
 from stackd.engine.state.status import ListeningSocket
+from stackd.engine.state.values.ready_checks import ReadyRequest
 
 
 async def ask(port, sockets=None, path="/up?deep=1", **fields):

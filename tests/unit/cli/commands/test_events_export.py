@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 from stackd.api.control.service import EventsRequest
-from stackd.engine.state.audit import ENTRIES_MAX
 from stackd.engine.state.draft import EVENTS_MAX
+from stackd.engine.state.events.audit import ENTRIES_MAX
 from tests.support.fakes.cli_runner import CliRunner
 from tests.unit.cli.commands.sources.status_support import EVENT
 

@@ -20,8 +20,8 @@ from stackd.daemon.roles.dashboard_backend import DashboardBackend
 from stackd.daemon.roles.dashboard_relay import DashboardRelay
 from stackd.daemon.roles.dashboard_sessions import DashboardManager, StoredSessions
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, RemoveUser, UpdateCluster
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, Role, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.http.messages import HttpError, Request, RequestHead
 from stackd.manager.auth.authorization import Authorizer
 from tests.support.builders.live_manager import NODE, play

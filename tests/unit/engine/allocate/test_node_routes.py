@@ -10,7 +10,7 @@ from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import CreateNetwork, RegisterNode, UpdateCluster
 from stackd.engine.allocate.networks import hidden_routes
 from stackd.engine.state.model import Node
-from stackd.engine.state.node_routes import MAX_ROUTES, reported_routes, routes_feature
+from stackd.engine.state.nodes.host_routes import MAX_ROUTES, reported_routes, routes_feature
 from stackd.engine.state.values import NodeDescription, Role
 from tests.support.builders.engine import TEST_USER, ToyCluster
 from tests.support.builders.network import a_network, status_of

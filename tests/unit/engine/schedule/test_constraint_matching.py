@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.engine.state.constraints import matches
+from stackd.engine.state.nodes.constraints import matches
 from stackd.engine.state.values import Role
 from tests.support.builders.scheduler import a_node
 

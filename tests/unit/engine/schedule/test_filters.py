@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from stackd.engine.schedule.placement import NodeInfo, ReusableResources
-from stackd.engine.state.ledger import is_schedulable
-from stackd.engine.state.node_features import FETCHES_FILES
+from stackd.engine.state.indexes.ledger import is_schedulable
+from stackd.engine.state.nodes.features import FETCHES_FILES
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import ContainerSpec, GenericResource, LogDriver, Mount, MountType, Placement, Resources, TaskSpec
 from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, listeners, place

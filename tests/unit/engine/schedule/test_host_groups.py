@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.engine.state.failures import FAILURE_THRESHOLD
-from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
+from stackd.engine.state.indexes.failures import FAILURE_THRESHOLD
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.plan_failures import node_loss

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.engine.state.resources import (
+from stackd.engine.state.indexes.resources import (
     NOTHING,
     beyond,
     claim,

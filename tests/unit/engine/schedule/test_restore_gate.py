@@ -9,8 +9,8 @@ import pytest
 from stackd.engine.admit import inputs
 from stackd.engine.admit.inputs import ReportMissingVolume
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.missing_volumes import open_restores
 from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.volumes.missing_volumes import open_restores
 from tests.support.builders.live_manager import NODE, play
 from tests.support.builders.managed_cluster import ADMIN
 from tests.support.builders.planned_source import PlannedSource, app

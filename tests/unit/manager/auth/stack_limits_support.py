@@ -7,8 +7,8 @@ from typing import Any
 
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
 from stackd.api.rpc.method import Caller
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.spec.stack import StackSpec
 from tests.support.builders.spec import as_yaml, load
 

@@ -19,8 +19,8 @@ from stackd.api.transport.mtls import Peer
 from stackd.base.errors import Refused, Unavailable
 from stackd.base.time import DAY, SECOND, Instant
 from stackd.engine.state.model import Node, User
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, Role, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.auth.authorization import MAX_STREAMS_PER_USER, Authorizer
 from stackd.security.identity import NodeIdentity, UserIdentity, subject_of
 from tests.support.simulator.loop import run

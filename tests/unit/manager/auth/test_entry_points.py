@@ -34,8 +34,8 @@ from stackd.api.rpc.method import Empty, Streaming
 from stackd.base.errors import StackdError
 from stackd.daemon.docker_api import networks, router, swarm
 from stackd.docker_api import get_routes
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.http.messages import Hijack, Request, Response
 from stackd.manager.control import docker_api_writes
 from stackd.web.actions import ACTIONS, ActionParams, action_call

@@ -16,8 +16,8 @@ from stackd.base.time import DAY, HOUR, Duration, Instant
 from stackd.engine.admit.inputs import CreateAuthority, FullPass, Input, RaiseLevel, Reply, UpdateCluster, UpdateNode
 from stackd.engine.state.model import DOCKER_API_LEVEL, CertificateAuthority
 from stackd.engine.state.store import Store, encode_transaction
-from stackd.engine.state.tunnel_stage import ENCRYPTION_LEVEL
 from stackd.engine.state.values import SYSTEM, Availability, Role, UserRole
+from stackd.engine.state.values.tunnel_stage import ENCRYPTION_LEVEL
 from stackd.engine.step import step
 from stackd.manager.auth.issuer import Issuer, effective_role, new_authority, roots_of
 from stackd.manager.cluster.join import JoinHandlers

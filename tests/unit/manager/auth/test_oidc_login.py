@@ -16,8 +16,8 @@ from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.engine.admit.inputs import CreateAuthority, PutUser, RaiseLevel
-from stackd.engine.state.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.values import SYSTEM, UserRole
+from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
 from stackd.manager.auth import issuer_keys
 from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.manager.auth.oidc_login import REFUSALS_PER_MINUTE, OidcLogin

@@ -3,7 +3,7 @@
 import pytest
 
 from stackd.engine.state.limited_access import LimitedAccess
-from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.auth.scope_filter import filter_response
 from tests.support.builders.engine import ToyCluster
 from tests.support.fakes.control_service import a_problem, a_stack, a_status

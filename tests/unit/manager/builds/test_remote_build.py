@@ -20,7 +20,7 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.records import encode
 from stackd.content.layout import open_joined, stored_layout
 from stackd.content.store import ContentStore
-from stackd.engine.state.builds import Build
+from stackd.engine.state.model.builds import Build
 from stackd.images.logins import RegistryLogin
 from stackd.manager.builds.progress import BuildLog
 from stackd.manager.builds.remote_build import RemoteBuild

@@ -6,7 +6,7 @@ from itertools import pairwise
 import pytest
 
 from stackd.base.levels import downgrade
-from stackd.engine.state.build_retries import retryable_builds, will_retry
+from stackd.engine.state.images.build_retries import retryable_builds, will_retry
 from stackd.manager.builds.builders import plan_builds
 from stackd.manager.notify.pending import statuses_due
 from stackd.manager.notify.topics import topics_of

@@ -13,8 +13,8 @@ from stackd.api.control.service import LogsRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import NotFound, Refused, Unavailable
 from stackd.base.time import SECOND
-from stackd.engine.state.node_features import LEVEL_6_SPECS
-from stackd.engine.state.user_limits import StackLimit
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.control.log_handlers import LogHandlers
 from stackd.manager.control.logs import TOO_OLD
 from stackd.manager.core.watermark import Watermark

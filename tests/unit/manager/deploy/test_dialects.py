@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import ReportTasks, UpdateNode
 from stackd.engine.slots.health import service_health
-from stackd.engine.state.manifest import ServiceManifest
 from stackd.engine.state.model import SpecRow
-from stackd.engine.state.node_features import LEVEL_6_SPECS, LEVEL_7_SPECS
+from stackd.engine.state.model.manifest import ServiceManifest
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.compose_keys import _Decider

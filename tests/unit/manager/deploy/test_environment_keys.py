@@ -15,8 +15,8 @@ from stackd.api.control.service import ADD_FILE_KEY, APPLY, PLAN, AddFileKeyRequ
 from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, RemoveSource, RemoveUser
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.security import age
 from stackd.security.sops.file import encrypt
 from tests.support.builders.live_manager import ANN, play

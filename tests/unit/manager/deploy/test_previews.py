@@ -13,8 +13,8 @@ from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY, HOUR
 from stackd.engine.admit.inputs import PutUser, RaiseLevel
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.ingress.resolve import RouteResolver
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, LiveManager, play

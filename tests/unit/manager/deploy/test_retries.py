@@ -10,10 +10,10 @@ from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, PutUser, RaiseLevel, ReportTasks
 from stackd.engine.state.model import Source
-from stackd.engine.state.outcomes import OutcomeState
+from stackd.engine.state.model.outcomes import OutcomeState
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from tests.support.builders.live_manager import ANN, NODE, play
 from tests.support.builders.spec import as_yaml, load
 

@@ -9,8 +9,8 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.engine.admit.inputs import UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.engine.state.node_features import MIXED_NETWORKS, SPEC_FEATURES
-from stackd.engine.state.release_history import releases_of
+from stackd.engine.state.nodes.features import MIXED_NETWORKS, SPEC_FEATURES
+from stackd.engine.state.releases.history import releases_of
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.deploy.route_networks import route_network_name
 from tests.support.builders.live_manager import ANN, NODE, play

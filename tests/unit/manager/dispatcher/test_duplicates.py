@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from stackd.base.errors import Unavailable
-from stackd.engine.state.data_identity import AgentHost
+from stackd.engine.state.values.data_identity import AgentHost
 from stackd.manager.dispatcher.duplicates import DuplicateGuard
 from tests.support.builders.engine import ToyCluster
 

@@ -27,7 +27,7 @@ from stackd.api.control.swarm_migration import SwarmRequest
 from stackd.api.rpc import codec
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.errors import StackdError, Unavailable
-from stackd.engine.state.node_features import LEVEL_6_SPECS
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS
 from stackd.engine.state.values import NodeDescription
 from tests.support.builders.agent import a_host, until
 from tests.support.builders.manager import NODE, DispatcherHarness

@@ -12,8 +12,8 @@ from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.content.store import ContentStore
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, ReportBuilds
-from stackd.engine.state.builds import Build
 from stackd.engine.state.model import Source
+from stackd.engine.state.model.builds import Build
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.manager.images.built import record_image
 from stackd.spec.build_recipe import BuildRecipe

@@ -19,7 +19,7 @@ from stackd.content.fetcher import ContentChunk, ContentFetcher
 from stackd.content.layout import stored_layout
 from stackd.content.store import ContentStore, DiskBytes
 from stackd.engine.admit.inputs import RecordBuild, SetImages
-from stackd.engine.state.built_images import spare_built_images
+from stackd.engine.state.images.built_images import spare_built_images
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.builds.retries import FailedOnNode

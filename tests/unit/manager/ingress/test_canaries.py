@@ -12,7 +12,7 @@ from stackd.base.time import SECOND, Instant
 from stackd.cli.wait.progress import PlainProgress
 from stackd.engine.admit.inputs import JudgeCanary, RaiseLevel
 from stackd.engine.slots.health import service_condition
-from stackd.engine.state.canary import CanaryVerdict
+from stackd.engine.state.values.canary import CanaryVerdict
 from stackd.ingress.traffic import TrafficMeter, TrafficReport
 from stackd.manager.core.canary_counts import CanaryTraffic, Comparison, Tally
 from stackd.manager.core.ingress_activity import IngressActivity

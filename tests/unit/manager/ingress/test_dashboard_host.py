@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import PutUser, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.engine.state.routes import dashboard_origins
+from stackd.engine.state.routes.lookups import dashboard_origins
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.ingress.desired_state import dashboard_route
 from stackd.manager.ingress.certificates import wanted_hosts

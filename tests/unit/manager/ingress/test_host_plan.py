@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import Rejected
-from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.spec.stack import Route
 from tests.support.builders.routes import NODE, RoutedCluster, labelled, routed
 from tests.unit.manager.ingress.labels_support import ALLOW, OFFICE, WEB

@@ -13,7 +13,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import PutSource, Rejected, RemoveSource, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL, Source
-from stackd.engine.state.node_features import LEVEL_10_SPECS
+from stackd.engine.state.nodes.features import LEVEL_10_SPECS
 from stackd.engine.state.values import Principal, PrincipalKind, SourceKind
 from stackd.gitops.credentials import Credentials
 from stackd.ingress.desired_state import NO_INGRESS, ServedWebhook

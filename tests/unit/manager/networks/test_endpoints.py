@@ -11,7 +11,7 @@ from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.base.ids import NetworkId, NodeId, TaskId
 from stackd.base.records import encode
 from stackd.engine.state.model import AttachedContainer, Cluster, Network, Row, Task
-from stackd.engine.state.network_keys import KEY
+from stackd.engine.state.networks.network_keys import KEY
 from stackd.engine.state.status import BlockedSender, Endpoint, NetworkStatus, NodeStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.task_state import TaskState

@@ -9,12 +9,12 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.engine.state.model import Cluster, Row
-from stackd.engine.state.network_keys import KEY
-from stackd.engine.state.node_features import LEVEL_9_SPECS
+from stackd.engine.state.networks.network_keys import KEY
+from stackd.engine.state.nodes.features import LEVEL_9_SPECS
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store, Transaction
-from stackd.engine.state.tunnel_stage import TUNNEL_PATH, TunnelStage
 from stackd.engine.state.values import NodeDescription, NodeState
+from stackd.engine.state.values.tunnel_stage import TUNNEL_PATH, TunnelStage
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.manager.networks.routing_mesh import MeshPorts
 from stackd.manager.networks.subscriptions import NetworkSubscriptions

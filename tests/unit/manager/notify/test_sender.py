@@ -14,8 +14,8 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ApplyStacks, PutSource, RaiseLevel, ReportNotifications, UpdateCluster
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.engine.state.manifest import FileManifest, StackManifest
 from stackd.engine.state.model import Source
+from stackd.engine.state.model.manifest import FileManifest, StackManifest
 from stackd.engine.state.values import SYSTEM, Owner, SentNotification, SourceKind
 from stackd.gitops.settings import read_settings
 from stackd.gitops.snapshot import SourceSnapshot

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from stackd.cli.render.rebuild import is_done
 from stackd.engine.admit.inputs import MoveVolumes
-from stackd.engine.state.declaration import DeclaredNode
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.model.cluster_file import DeclaredNode
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.rebuild.progress import rebuild_progress
 from tests.unit.engine.members_support import Database

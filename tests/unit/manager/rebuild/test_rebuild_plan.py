@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from stackd.api.rpc.method import Empty
 from stackd.engine.admit import inputs
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.persistent_volumes import kept_volume_name
 from stackd.engine.state.status import Holder, Volume, VolumeBackup
 from stackd.engine.state.values import PushedImage
+from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.manager.deploy.sops_keys import seal_key
 from stackd.manager.rebuild.data import DataForecast
 from stackd.spec.build_recipe import built_name

@@ -3,7 +3,7 @@
 import pytest
 
 from stackd.base.errors import Refused
-from stackd.engine.state.data_operations import Rehearsal
+from stackd.engine.state.model.data_operations import Rehearsal
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.rehearsal.copy import build_copy, select_services
 from stackd.spec.rehearsal import RehearsalSettings

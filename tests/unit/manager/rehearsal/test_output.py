@@ -7,11 +7,11 @@ from stackd.api.control.runs import FOLLOW_RUN, RunRequest
 from stackd.api.control.service import LOGS, SEARCH_LOGS, LogsRequest
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import ReportRehearsal, ReportTasks, StartRehearsal
-from stackd.engine.state.data_operations import RehearsalState
-from stackd.engine.state.manifest import ServiceManifest, StackManifest
-from stackd.engine.state.stack_data import has_private_output, latest_rehearsal
+from stackd.engine.state.model.data_operations import RehearsalState
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Owner, UserRole
+from stackd.engine.state.volumes.stack_data import has_private_output, latest_rehearsal
 from tests.support.builders.live_manager import ANN, NODE, a_log_line, first, play
 from tests.support.builders.planned_source import PlannedSource, app
 

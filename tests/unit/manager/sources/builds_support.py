@@ -22,7 +22,7 @@ from stackd.engine.admit.inputs import (
     RecordBuildFailure,
     RegisterNode,
 )
-from stackd.engine.state.source_builds import wanted_builds
+from stackd.engine.state.sources.builds import wanted_builds
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, UserRole
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.sources.build_handlers import BuildHandlers

@@ -7,7 +7,7 @@ from stackd.api.control.builds import BUILD_ORDERS, PUSH_BUILD, BuildsRequest, P
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import UpdateCluster
-from stackd.engine.state.node_features import LEVEL_10_SPECS
+from stackd.engine.state.nodes.features import LEVEL_10_SPECS
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.builds.builders import base_images_of, plan_builds
 from stackd.spec import build_order

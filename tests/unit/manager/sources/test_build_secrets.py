@@ -10,8 +10,8 @@ from stackd.api.control.environment_keys import ADD_ENVIRONMENT_KEY, AddEnvironm
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
-from stackd.engine.state.node_features import LEVEL_10_SPECS
-from stackd.engine.state.source_builds import builds_of
+from stackd.engine.state.nodes.features import LEVEL_10_SPECS
+from stackd.engine.state.sources.builds import builds_of
 from stackd.manager.builds.builders import plan_builds
 from stackd.manager.builds.secrets import open_secrets
 from stackd.security.sops.file import encrypt

@@ -22,11 +22,11 @@ from stackd.engine.admit.inputs import (
     SuspendSource,
     UpdateCluster,
 )
-from stackd.engine.state import built_images
-from stackd.engine.state.built_images import expired_built_images
-from stackd.engine.state.data_history import data_history
+from stackd.engine.state.images import built_images
+from stackd.engine.state.images.built_images import expired_built_images
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import BUILDS_LEVEL, SYSTEM, PushedImage, SourceKind
+from stackd.engine.state.volumes.restore_history import data_history
 from stackd.manager.images.retention import retained_images
 from tests.explore import virtual_cli
 from tests.support.builders.engine import a_node

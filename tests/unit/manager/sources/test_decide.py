@@ -8,8 +8,8 @@ from stackd.base.time import HOUR
 from stackd.engine.admit.commands.sources import UNAPPROVED
 from stackd.engine.admit.inputs import DeployCommit, PutSource, RaiseLevel
 from stackd.engine.state.model import Source
-from stackd.engine.state.pending import PENDING_LEVEL, SyncProgress
 from stackd.engine.state.values import SYSTEM, Owner, SourceKind, WaitReason
+from stackd.engine.state.values.pending_changes import PENDING_LEVEL, SyncProgress
 from stackd.gitops.settings import read_settings
 from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.commit import SourceCommit

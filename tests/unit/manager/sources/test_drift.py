@@ -8,8 +8,8 @@ from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit import inputs
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.gitops.credentials import Credentials
 from stackd.manager.deploy.sops_keys import seal_key
 from stackd.security import age

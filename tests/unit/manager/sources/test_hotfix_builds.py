@@ -10,7 +10,7 @@ from stackd.api.control.builds import PUSH_BUILD, PushBuildRequest
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.engine.admit.inputs import ReportClusterRestore, SuspendSource
-from stackd.engine.state.built_images import expired_built_images
+from stackd.engine.state.images.built_images import expired_built_images
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.builds.handlers import BuilderHandlers

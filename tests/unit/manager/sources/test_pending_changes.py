@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from stackd.base.errors import Unavailable
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, ScaleService
-from stackd.engine.state.pending import PENDING_LEVEL
 from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values.pending_changes import PENDING_LEVEL
 from stackd.manager.sources.lookups import Lookups
 from stackd.manager.sources.options import SyncOptions
 from tests.support.builders.gated_source import GatedSource, database

@@ -5,7 +5,7 @@ from stackd.api.control.stats import StatsHistoryRequest
 from stackd.base.errors import Unavailable
 from stackd.base.time import SECOND
 from stackd.daemon.listeners.service_metrics import service_metrics
-from stackd.engine.state.node_features import LEVEL_6_SPECS
+from stackd.engine.state.nodes.features import LEVEL_6_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.control.stats import StatsHandlers
 from stackd.manager.usage.monitor import INTERVAL_SECONDS, UsageMonitor

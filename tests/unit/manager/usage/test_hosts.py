@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from stackd.api.agent.usage import HostUsageReport
 from stackd.base.errors import Unavailable
-from stackd.engine.state.node_features import LEVEL_9_SPECS
+from stackd.engine.state.nodes.features import LEVEL_9_SPECS
 from stackd.manager.usage.hosts import REUSE_SECONDS, HostUsage
 from tests.support.builders.engine import ToyCluster
 from tests.support.simulator.loop import run

@@ -10,12 +10,12 @@ from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.cli.render.nodes import node_table
 from stackd.daemon.doctor.network_checks import check_probes, check_problems
-from stackd.engine.state.blocked_paths import blocked_paths
 from stackd.engine.state.model import Node
+from stackd.engine.state.networks.blocked_paths import blocked_paths
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store, Transaction
-from stackd.engine.state.tunnel_stage import STAGE, TunnelStage
 from stackd.engine.state.values import NarrowSender, NodeDescription, NodeState, NodeWarning, PathReport, Role
+from stackd.engine.state.values.tunnel_stage import STAGE, TunnelStage
 from stackd.manager.core.local_problems import local_problems
 from stackd.manager.networks.probe_peers import ProbeRing
 from stackd.manager.views.network_problems import network_problems

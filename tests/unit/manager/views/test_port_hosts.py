@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.ids import NodeId
-from stackd.engine.state.node_features import CLUSTER_NETWORKS_FEATURE
+from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.manager.views.port_hosts import port_authority

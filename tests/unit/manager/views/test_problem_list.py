@@ -10,11 +10,11 @@ from stackd.api.views import StatusView, rfc3339
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import HOUR, MINUTE, SECOND, Instant
 from stackd.engine.admit.inputs import RaiseLevel, UpdateCluster, UpdateNode
-from stackd.engine.state.disks import DiskUsage
 from stackd.engine.state.model import ENTRY_LABEL, Certificate
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, ManagerStatus, NodeCondition
+from stackd.engine.state.values.disks import DiskUsage
 from stackd.manager import views
 from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.certificates import CertificateReconciler

@@ -3,7 +3,7 @@
 import pytest
 
 from stackd.engine.slots import manifest_retention
-from stackd.engine.state.source_progress import COMMITS_KEPT
+from stackd.engine.state.sources.progress import COMMITS_KEPT
 from stackd.manager.notify.pending import statuses_due
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import ROLLS_BACK

@@ -39,12 +39,12 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import PutUser, RegisterNode, UpdateCluster, UpdateNode
-from stackd.engine.state.audit import audit_events_after
+from stackd.engine.state.events.audit import audit_events_after
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.engine.state.node_features import LEVEL_8_SPECS
+from stackd.engine.state.nodes.features import LEVEL_8_SPECS
 from stackd.engine.state.store import Store
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Availability, Principal, PrincipalKind, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.volumes.backups import VolumeBackups

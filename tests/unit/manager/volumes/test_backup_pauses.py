@@ -19,7 +19,7 @@ from stackd.backup.snapshots import CONSISTENT_TAG, MANUAL_TAG, Snapshot, select
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR
 from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, ReleaseVolume, RemoveVolume
-from stackd.engine.state.node_features import LEVEL_7_SPECS
+from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
 from stackd.spec.stack import Keep, WhenLost

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 from stackd.api.control.backups import RESTORE_VOLUME, RestoreRequest
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import RemoveStack, ReportBackup, ReportCopies
-from stackd.engine.state.backup_folders import backup_folders, reaches_folder
-from stackd.engine.state.data_identity import DiskState, FoundCopy
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, UserRole
+from stackd.engine.state.values.data_identity import DiskState, FoundCopy
+from stackd.engine.state.volumes.backup_folders import backup_folders, reaches_folder
 from stackd.gitops.reader import StackReader
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.volumes.views import volume_view

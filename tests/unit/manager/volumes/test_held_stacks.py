@@ -8,8 +8,8 @@ from stackd.base.errors import Refused
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutUser, RestartVolumeUsers
 from stackd.engine.state.limited_access import LimitedAccess
-from stackd.engine.state.user_limits import StackLimit
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.views.backups import backup_problems
 from stackd.manager.volumes.folders import folder_access
 from stackd.manager.volumes.held_stacks import check_node_spares_others, held_stacks

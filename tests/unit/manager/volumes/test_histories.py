@@ -20,9 +20,9 @@ from stackd.engine.admit.inputs import (
     ReportVolumes,
     SetBackupTarget,
 )
-from stackd.engine.state.data_identity import DataIdentity, DiskState, FoundCopy, TargetSurvey
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, BackupTarget
+from stackd.engine.state.values.data_identity import DataIdentity, DiskState, FoundCopy, TargetSurvey
 from stackd.manager.volumes.backup_policy import backup_warnings
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.choice import Need, choose_snapshot

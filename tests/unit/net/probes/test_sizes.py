@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from stackd.engine.state.tunnel_stage import TunnelStage
 from stackd.engine.state.values import NarrowSender
+from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.net.probes.paths import ProbePeers
 from stackd.net.probes.sizes import ATTEMPT_INTERVAL_ROUNDS, FAILED_ATTEMPTS, SizeTracker
 

@@ -7,7 +7,7 @@ import msgspec
 from stackd.api.agent.messages import OVERLAY_FEATURE
 from stackd.base.ids import NodeId
 from stackd.base.time import Instant
-from stackd.engine.state.node_addresses import reported_addresses
+from stackd.engine.state.nodes.addresses import reported_addresses
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.manager.networks.senders import VxlanSenders

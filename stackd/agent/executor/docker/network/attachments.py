@@ -20,7 +20,7 @@ from stackd.agent.executor.network.overlay import overlay_addresses
 from stackd.agent.executor.task_dir import EngineRecord, NetworkRecord, ResolverRecord, TaskRecord
 from stackd.base.errors import TaskFault
 from stackd.engine.state.model import AttachedContainer
-from stackd.engine.state.networks import PREDEFINED, has_managed_addresses
+from stackd.engine.state.networks.properties import PREDEFINED, has_managed_addresses
 from stackd.engine.state.values import Attachment
 from stackd.net.desired_state import NodeNetworks
 from stackd.spec.stack import NetworkAttachment, TaskSpec

@@ -20,7 +20,7 @@ from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.network.aliases import service_names
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId
-from stackd.engine.state.networks import PREDEFINED
+from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
 
 NETWORK_LABEL = "stackd.network"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 
 from stackd.agent.executor.network.dynamic_ports import choose_ports, is_port_free
-from stackd.engine.state.networks import DYNAMIC_LAST
+from stackd.engine.state.networks.properties import DYNAMIC_LAST
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, Port, TaskSpec
 
 STABLE = (Port(target=80, published=30_000),)

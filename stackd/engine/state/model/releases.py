@@ -1,0 +1,178 @@
+"""The records of each stack's releases, and of the holds that keep a rejected release from returning (design/061)."""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar
+
+from stackd.base.ids import ManifestDigest, RevisionId
+from stackd.base.levels import since
+from stackd.base.records import Record
+from stackd.base.time import Instant
+from stackd.engine.state.model.manifest import ServiceManifest
+from stackd.engine.state.model.outcomes import Cause
+from stackd.engine.state.values import BUILDS_LEVEL, SYSTEM, Principal, RevisionState
+
+RELEASES_LEVEL = 8
+"""Feature level from which releases and holds of stacks are stored. Below it, releases are derived from the revisions."""
+
+GROUPS_LEVEL = 9
+"""Feature level from which every hold is stored, and stacks are reverted and freed by group."""
+
+
+class Served(Record):
+    """The record of what worked of a stack when one of its releases was replaced (`outcome.served`).
+
+    - `manifest`: the stack with each service at its last version that worked. That is usually the release's own content.
+    - `is_target`: the release's own changes worked, so a user's rollback stops here.
+    - `unproven`: the services of which no version has worked. `manifest` has them as the release defines them.
+    - `crash_loops`: the services whose version in this release did nothing but crash.
+    - `completed_jobs`: the jobs that this release has run to their end. No rollback undoes what they did.
+    """
+
+    needs_level: ClassVar[int] = 9
+
+    manifest: ManifestDigest
+    is_target: bool
+    unproven: tuple[str, ...] = ()
+    crash_loops: tuple[str, ...] = ()
+    completed_jobs: tuple[str, ...] = ()
+
+
+class Revert(Record):
+    """The facts of an automatic revert that let services go back if their old version doesn't start.
+
+    - `rejected`: the number of the release that has failed.
+    - `displaced`: the services that ran that release without a failure, and can still get it again.
+    - `not_started`: the services that have got it again, because their old version has failed.
+    """
+
+    needs_level: ClassVar[int] = 10
+
+    rejected: int
+    displaced: tuple[str, ...]
+    not_started: tuple[str, ...] = ()
+
+
+class Release(Record, tag="release"):
+    """One definition of a stack, from its deployment until it was replaced. Releases of a stack are numbered from 1.
+
+    - `manifest`: its content. A rollback or a retry deploys the same content as another release.
+    - `revision`: the deployment that brought it. A release may outlive that record, so it repeats the fields up to `principal`.
+    - `state`, `finished_at`, `cause`: the result of this stack alone. Once converged, it stays so.
+    - `restores`: for a rollback, the number of the release that brought its content; otherwise 0.
+    - `is_undone`: a rollback with data has discarded what its migrations did.
+    - `served`: set when a deployment replaces it. Rollbacks and reverts read it through `what_served`.
+    - `stayed`: the services that a revert has left on a later version than that of the release which it `restores`.
+    - `revert`: set for an automatic revert, and for the releases that correct it.
+    """
+
+    needs_level: ClassVar[int] = RELEASES_LEVEL
+
+    stack: str
+    number: int
+    manifest: ManifestDigest
+    revision: RevisionId
+    source: str
+    label: str
+    author: str
+    subject: str
+    principal: Principal
+    created_at: Instant
+    replaced_at: Instant = Instant(0)
+    state: RevisionState = RevisionState.ROLLING
+    finished_at: Instant = Instant(0)
+    cause: Cause | None = None
+    restores: int = 0
+    is_undone: bool = False
+    served: Annotated[Served | None, since(9)] = None
+    stayed: Annotated[tuple[str, ...], since(9)] = ()
+    revert: Annotated[Revert | None, since(10)] = None
+
+    @property
+    def key(self) -> str:
+        return f"{self.stack}/{self.number}"
+
+    @property
+    def may_reinstate(self) -> bool:
+        """Return True for a current revert that has yet to work, and has displaced a version that did."""
+        return self.revert is not None and bool(self.revert.displaced) and not (self.replaced_at or self.has_worked)
+
+    @property
+    def not_started(self) -> tuple[str, ...]:
+        return self.revert.not_started if self.revert is not None else ()
+
+    @property
+    def what_served(self) -> Served | None:
+        """Return what is known to have worked. Without a record, as below feature level 9, only convergence shows that."""
+        if self.served is None and self.state is RevisionState.CONVERGED:
+            return Served(manifest=self.manifest, is_target=True)
+        return self.served
+
+    @property
+    def is_target(self) -> bool:
+        served = self.what_served
+        return served is not None and served.is_target
+
+    @property
+    def has_worked(self) -> bool:
+        """Return True if the stack has worked as a whole, as this release defines it."""
+        if self.served is not None and self.served.crash_loops:
+            return False
+        return self.state is RevisionState.CONVERGED
+
+    @property
+    def rollback_manifest(self) -> ManifestDigest:
+        """Return the content that a rollback to this release deploys."""
+        if self.served is not None and self.served.is_target:
+            return self.served.manifest
+        return self.manifest
+
+    @property
+    def manifests(self) -> set[ManifestDigest]:
+        """Return the definitions that must be retained with this release."""
+        if self.served is None:
+            return {self.manifest}
+        return {self.manifest, self.served.manifest}
+
+
+class ExpiredRelease(Record):
+    """The fields of a deleted `Release` that decide the results of commits. Its revision keeps them, but not its content."""
+
+    needs_level: ClassVar[int] = 10
+
+    stack: str
+    number: int
+    manifest: ManifestDigest
+    label: str
+    state: RevisionState
+    restores: int
+    replaced_at: Instant
+
+
+class StackHold(Record):
+    """Keeps a source from deploying a stack for as long as it has the definition that was rolled back.
+
+    - `definition`: the digest of that definition (`definition_of`), or "" if the stack's removal was rolled back.
+    - `release`: the number of the rejected release, or 0 if there is none.
+    - `commit`: the commit that was rolled back.
+    - `fallbacks`: the versions to which services of that release have returned by their `failure_action`.
+    - `returns_with`: if it was reverted only because others of its group have failed, those stacks.
+    - `unbuilt_definition`: the digest of that definition before its builds, or "" if it has none. It also keeps out another
+      image of the same code, as when a restored cluster builds it again.
+    """
+
+    needs_level: ClassVar[int] = RELEASES_LEVEL
+
+    stack: str
+    definition: str
+    release: int
+    commit: str
+    at: Instant
+    principal: Principal
+    fallbacks: tuple[ServiceManifest, ...] = ()
+    returns_with: Annotated[tuple[str, ...], since(GROUPS_LEVEL)] = ()
+    unbuilt_definition: Annotated[str, since(BUILDS_LEVEL)] = ""
+
+    @property
+    def is_automatic(self) -> bool:
+        return self.principal == SYSTEM

@@ -1,0 +1,1 @@
+"""What nodes report about themselves, and the constraints that select them."""

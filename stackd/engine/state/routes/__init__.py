@@ -1,0 +1,1 @@
+"""HTTP routes and published ports, and the tasks that they lead to."""

@@ -1,0 +1,72 @@
+"""The rules for restarts that both the leader and a node without a leader apply (semantics 9). Pure."""
+
+from __future__ import annotations
+
+from stackd.base.time import SECOND, Duration, Instant
+from stackd.engine.state.status import TaskStatus
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.spec.mounts import is_node_local
+from stackd.spec.stack import (
+    Mount,
+    MountType,
+    RestartCondition,
+    RestartPolicy,
+    ServiceMode,
+    ServiceSettings,
+    TaskSpec,
+    WhenLost,
+)
+
+SHORT_RUN = Duration(60 * SECOND)
+"""A task that has run for this long ends a crash loop."""
+
+_MAX_DOUBLINGS = 32
+
+
+def allows_restart(policy: RestartPolicy, ended: TaskStatus, restarts: tuple[Instant, ...]) -> bool:
+    """Return True if the policy allows another attempt after those at the times `restarts`."""
+    if policy.condition is RestartCondition.NONE:
+        return policy.fails_over and ended.state not in SELF_TERMINATED
+    if policy.condition is RestartCondition.ON_FAILURE and ended.state is TaskState.COMPLETE:
+        return False
+    if ended.is_interrupted or policy.max_attempts == 0:
+        return True
+    return len(counted_restarts(policy, restarts, ended.at)) < policy.max_attempts
+
+
+def counted_restarts(policy: RestartPolicy, restarts: tuple[Instant, ...], ended_at: Instant) -> tuple[Instant, ...]:
+    """Return the restart times that count against `max_attempts` at `ended_at`. Empty if attempts are unlimited."""
+    if policy.max_attempts == 0:
+        return ()
+    if policy.window_ns:
+        restarts = tuple(at for at in restarts if at > ended_at - policy.window_ns)
+    return restarts[-policy.max_attempts :]
+
+
+def count_short_runs(before: int, ended: TaskStatus) -> int:
+    """Return the length of a replica's crash loop, including the task that has ended, or 0 if that task is no part of one."""
+    has_lasted = ended.running_at and ended.at - ended.running_at >= SHORT_RUN
+    return 0 if has_lasted or ended.is_interrupted or ended.state not in SELF_TERMINATED else before + 1
+
+
+def restart_delay(policy: RestartPolicy, limit: Duration, short_runs: int) -> Duration:
+    """Return the policy's delay, doubled for each short run after the first, up to `limit`. No delay grows like one second."""
+    if short_runs <= 1:
+        return policy.delay_ns
+    doubled = (policy.delay_ns or SECOND) << min(short_runs - 1, _MAX_DOUBLINGS)
+    return Duration(max(policy.delay_ns, min(doubled, limit)))
+
+
+def has_movable_data(spec: TaskSpec, settings: ServiceSettings) -> bool:
+    """Return True if a task writes to storage on which the cluster may start its replacement on another node."""
+    if settings.mode is ServiceMode.GLOBAL:
+        return False
+    moves_volumes = settings.when_lost is not WhenLost.WAIT and bool(persistent_volumes(spec))
+    return moves_volumes or any(not mount.read_only and _may_be_shared(mount) for mount in spec.container.mounts)
+
+
+def _may_be_shared(mount: Mount) -> bool:
+    if mount.type is MountType.VOLUME:
+        return not is_node_local(mount.driver, dict(mount.driver_options))
+    return mount.type is not MountType.TMPFS and not mount.content

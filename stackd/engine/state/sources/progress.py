@@ -1,0 +1,70 @@
+"""The changes that a source has yet to deploy, and the commit that brought each. No I/O.
+
+Decisions use the stored progress, and never `SourceStatus.waits`.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from stackd.engine.state.status import DeferredChanges, SourceStatus
+from stackd.engine.state.values import Wait
+from stackd.engine.state.values.pending_changes import SyncProgress, progress_from_waits
+from stackd.engine.state.view import View
+
+
+def progress_of(status: SourceStatus | None) -> SyncProgress:
+    """Return a source's stored progress, also if an earlier release has written its status."""
+    if status is None:
+        return SyncProgress()
+    return status.progress or progress_from_waits(status.waits)
+
+
+def waits_of(status: SourceStatus | None) -> tuple[Wait, ...]:
+    """Return what the changes of a source's newest commit wait for."""
+    if status is None:
+        return ()
+    return progress_of(status).waits(status.seen)
+
+
+def with_progress(status: SourceStatus, progress: SyncProgress) -> SourceStatus:
+    """Return a status with `progress`, and with the waits that follow from it."""
+    return replace(status, progress=progress, waits=progress.waits(status.seen))
+
+
+COMMITS_KEPT = 10
+"""Number of commits whose deferred changes are remembered. An older one counts all stacks that it left out as its own."""
+
+
+def undeployed_stacks(status: SourceStatus) -> dict[str, str]:
+    """Return the stacks that wait or were skipped, each with a text that changes when the stack does ("" if unknown)."""
+    return {
+        **dict.fromkeys(status.held_prune, "removed"),
+        **{one.stack: one.definition for one in status.waits if one.stack},
+        **{one.stack: one.digest + one.reason for one in status.skipped if one.stack},
+    }
+
+
+def deferred_changes(before: SourceStatus | None, status: SourceStatus) -> tuple[DeferredChanges, ...]:
+    """Return the value of `SourceStatus.deferred` after the poll that resulted in `status`."""
+    known = {one.commit: one for one in (before.deferred if before is not None else ())}
+    earlier = {gate.stack: gate.definition for change in progress_of(before).pending for gate in change.gates}
+    if before is not None:
+        earlier |= undeployed_stacks(before)
+    present = undeployed_stacks(status)
+    if present:
+        entry = known.pop(status.seen, DeferredChanges(commit=status.seen))
+        is_new_commit = before is None or before.seen != status.seen
+        same = {name for name, content in present.items() if content and earlier.get(name) == content}
+        inherited = same - set(entry.stacks) if is_new_commit else set(entry.inherited)
+        own = {*entry.stacks, *present} - inherited
+        known[status.seen] = DeferredChanges(commit=status.seen, stacks=tuple(sorted(own)), inherited=tuple(sorted(inherited)))
+    return tuple(known.values())[-COMMITS_KEPT:]
+
+
+def stacks_of_source(view: View, name: str) -> set[str]:
+    """Return the stacks that a source has deployed, and those that it has yet to deploy."""
+    source, status = view.sources.get(name), view.source_statuses.get(name)
+    deployed = {row.name for row in view.stacks.values() if name and row.owner.source == name}
+    held = (one.stack for one in (source.held_stacks if source is not None else ()))
+    return deployed.union(held, undeployed_stacks(status) if status is not None else ())

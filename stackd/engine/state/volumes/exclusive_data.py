@@ -1,0 +1,43 @@
+"""Finds the data that two versions of a service can't share (design/068).
+
+It keeps them from running at once, and keeps an old version from returning unasked. The rest is still data for placement
+and backups (`task_data`).
+"""
+
+from __future__ import annotations
+
+from stackd.engine.state.model import Service
+from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import is_per_task, persistent_volumes, writable_folders, writable_mounts
+from stackd.engine.state.volumes.slot_volumes import kept_copies
+from stackd.spec.shared_mounts import is_shareable
+from stackd.spec.stack import MountType, ServiceSettings, TaskSpec
+
+
+def exclusive_data(view: View, service: Service, spec: TaskSpec) -> list[str]:
+    """Return the paths in the container at which a service writes data that another of its versions must not use."""
+    targets = {mount.target for mount in writable_folders(spec).values()}
+    for mount in writable_mounts(spec):
+        outlives_task = bool(mount.source or spec.lifecycle) and not is_per_task(mount)
+        if mount.type is MountType.VOLUME and outlives_task:
+            targets.add(mount.target)
+    targets.update(copy.target for copy in kept_copies(view, service, spec))
+    return sorted(target for target in targets if not is_shareable(service.settings, spec.container, target))
+
+
+def keeps_exclusive_volume(view: View, service: Service, spec: TaskSpec, slot: int | None = None) -> bool:
+    """Return True if nodes keep an anonymous volume that two versions can't share, for one replica or any."""
+    copies = kept_copies(view, service, spec, slot)
+    return any(not is_shareable(service.settings, spec.container, copy.target) for copy in copies)
+
+
+def mounts_exclusive_volume(settings: ServiceSettings, spec: TaskSpec) -> bool:
+    """Return True if a named volume on the node makes an update stop-first, whatever its `order` says."""
+    return bool(exclusive_volume_targets(settings, spec))
+
+
+def exclusive_volume_targets(settings: ServiceSettings, spec: TaskSpec) -> list[str]:
+    """Return the paths of the named volumes on the node that two versions can't share. Read-only ones count too."""
+    names = persistent_volumes(spec)
+    targets = (mount.target for mount in spec.container.mounts if mount.source in names)
+    return [target for target in targets if not is_shareable(settings, spec.container, target)]
