@@ -18,7 +18,7 @@ from stackd.docker_api.request import ERROR_LABEL, DockerApiRequest, find_one
 from stackd.docker_api.spec_format import with_defaults
 from stackd.docker_api.spec_to_json import endpoint_spec, resources_body, service_spec, task_spec
 from stackd.docker_api.spelling import respell
-from stackd.engine.slots.job_runs import runs_of, wanted_completions
+from stackd.engine.slots.jobs.runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Network, Service, Task
 from stackd.engine.state.status import Rollout

@@ -31,14 +31,14 @@ from stackd.engine.admit.inputs import (
     Wake,
 )
 from stackd.engine.orchestrate.served_ports import awaited_ports
-from stackd.engine.slots.job_attempts import is_finishing
+from stackd.engine.slots.jobs.attempts import is_finishing
+from stackd.engine.slots.ordering.update_order import update_blockers
 from stackd.engine.slots.readiness import has_health_check
-from stackd.engine.slots.ready_answers import declared_path, ready_tasks
-from stackd.engine.slots.reported_data import assumed_data, shared_folders
+from stackd.engine.slots.releases.ready_answers import declared_path, ready_tasks
 from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_lost, spec_of
-from stackd.engine.slots.update_order import update_blockers
+from stackd.engine.slots.volumes.reported_data import assumed_data, shared_folders
 from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import drafting
 from stackd.engine.state.model import Service, Stack, Task

@@ -53,17 +53,17 @@ from stackd.engine.schedule.stuck_tasks import has_no_suitable_node
 from stackd.engine.slots import reaper
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.crash_loops import schedule_crash_loop_check
-from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
-from stackd.engine.slots.orphans import orphan_lost
-from stackd.engine.slots.port_waits import find_port_wait
+from stackd.engine.slots.nodes.orphans import orphan_lost
+from stackd.engine.slots.nodes.silent_peers import review_release_waits
+from stackd.engine.slots.nodes.stranded import review_stranded
+from stackd.engine.slots.ordering.restart_order import is_restart_due, restarting_dependencies
+from stackd.engine.slots.ordering.start_order import has_started, waits_for_dependencies
+from stackd.engine.slots.ordering.stop_order import databases_holding_update, is_update_due
+from stackd.engine.slots.ordering.update_order import is_update_blocked, still_waits
 from stackd.engine.slots.readiness import schedule_stability_check
-from stackd.engine.slots.restart_order import is_restart_due, restarting_dependencies
-from stackd.engine.slots.silent_peers import review_release_waits
+from stackd.engine.slots.releases.port_waits import find_port_wait
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.stops_before import databases_holding_update, is_update_due
-from stackd.engine.slots.stranded import review_stranded
-from stackd.engine.slots.update_order import is_update_blocked, still_waits
-from stackd.engine.slots.volumes import reconcile_volumes
+from stackd.engine.slots.volumes.locations import reconcile_volumes
 from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty, slot_key
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.faults import FAULT, describe_fault

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from stackd.engine.slots.request_waits import connections_wait
+from stackd.engine.slots.routes.request_waits import connections_wait
 from stackd.engine.state.routes.traffic import takes_traffic
 from tests.explore.inner_tiers_support import LOAD_SECONDS, play, stack
 

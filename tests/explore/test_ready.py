@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from stackd.engine.slots.request_waits import serves
+from stackd.engine.slots.routes.request_waits import serves
 from stackd.engine.state.values.ready_checks import ReadyAnswer
 from tests.released.untidy.cluster import Program, ProgramCluster
 from tests.support.simulator.loop import run

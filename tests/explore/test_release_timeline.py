@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from stackd.engine.slots.request_waits import requests_wait
+from stackd.engine.slots.routes.request_waits import requests_wait
 from stackd.engine.state.routes.traffic import takes_traffic
 from tests.released.untidy.cluster import Program, ProgramCluster
 from tests.support.simulator.loop import run

@@ -45,7 +45,7 @@ MUTANTS = (
     ),
     Mutant(
         5,
-        Bug("a change doesn't wait for a migration", "stackd.engine.slots.job_attempts:may_be_running", _returns(False)),
+        Bug("a change doesn't wait for a migration", "stackd.engine.slots.jobs.attempts:may_be_running", _returns(False)),
         "pipeline",
         ("good",),
     ),
@@ -63,7 +63,7 @@ MUTANTS = (
     ),
     Mutant(
         11,
-        Bug("no request waits", "stackd.engine.slots.request_waits:_is_expected", _returns(False)),
+        Bug("no request waits", "stackd.engine.slots.routes.request_waits:_is_expected", _returns(False)),
         "usual.volume@none",
         ("good",),
     ),
@@ -75,7 +75,7 @@ MUTANTS = (
     ),
     Mutant(
         11,
-        Bug("no connection waits while a tier loads", "stackd.engine.slots.request_waits:is_loading", _returns(False)),
+        Bug("no connection waits while a tier loads", "stackd.engine.slots.routes.request_waits:is_loading", _returns(False)),
         "application",
         ("database-change",),
     ),

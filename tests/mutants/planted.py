@@ -173,7 +173,7 @@ BUGS = (
     ),
     Bug(
         "the end of a job's last attempt is ignored",
-        "stackd.engine.slots.job_runs:_undetermined_slots",
+        "stackd.engine.slots.jobs.runs:_undetermined_slots",
         _no_slots,
         found_by=("tests/property/engine/test_job_properties.py",),
     ),

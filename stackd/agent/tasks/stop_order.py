@@ -1,6 +1,6 @@
 """Orders the stops that reach a node together, as when its host shuts down: a database waits for its local dependents.
 
-Where it can, the leader orders them itself (`engine.slots.stops_before`).
+Where it can, the leader orders them itself (`engine.slots.ordering.stop_order`).
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ from stackd.base.formatting import format_short_duration
 from stackd.base.time import SECOND, after
 from stackd.engine.orchestrate import jobs
 from stackd.engine.orchestrate.lifecycle import advance_slot
-from stackd.engine.slots.job_attempts import is_finishing, may_be_running, next_review, running_attempts
+from stackd.engine.slots.jobs.attempts import is_finishing, may_be_running, next_review, running_attempts
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import has_completed
 from stackd.engine.state.dirty import DEADLINE, Dirty

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
 from stackd.engine.orchestrate.fill import empty_slot, fill_slot, pending_task_budget
-from stackd.engine.slots.job_runs import runs_of, wanted_slots
+from stackd.engine.slots.jobs.runs import runs_of, wanted_slots
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.dirty import SlotKey
 from stackd.engine.state.task_state import TaskState

@@ -27,7 +27,11 @@ from stackd.engine.orchestrate.member_waits import members_holding_eviction
 from stackd.engine.orchestrate.stop_order import attempts_holding_eviction, eviction_version
 from stackd.engine.orchestrate.suspension import stays_suspended
 from stackd.engine.slots.fence import fence_end
-from stackd.engine.slots.job_attempts import next_review
+from stackd.engine.slots.jobs.attempts import next_review
+from stackd.engine.slots.nodes.silent_peers import release_wait, replaces_working_task
+from stackd.engine.slots.nodes.stranded import may_strand
+from stackd.engine.slots.nodes.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
+from stackd.engine.slots.ordering.stop_order import may_delay_eviction, stays_for_database, waits_for_dependents
 from stackd.engine.slots.readiness import is_ready, takes_over_at
 from stackd.engine.slots.restart_attempts import (
     attempts_after,
@@ -39,7 +43,6 @@ from stackd.engine.slots.restart_attempts import (
 )
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import active_rollout
-from stackd.engine.slots.silent_peers import release_wait, replaces_working_task
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import (
     Slot,
@@ -51,9 +54,6 @@ from stackd.engine.slots.slots import (
     is_unplaceable,
     task_eviction_reason,
 )
-from stackd.engine.slots.stops_before import may_delay_eviction, stays_for_database, waits_for_dependents
-from stackd.engine.slots.stranded import may_strand
-from stackd.engine.slots.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
 from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import Stranded, TaskState, is_terminal

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.base.ids import NodeId, ServiceId
-from stackd.engine.slots.members import Member, Members, members_of, names_of
+from stackd.engine.slots.ordering.members import Member, Members, members_of, names_of
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import DesiredSpec, is_live, is_unplaceable, node_eviction_reason, node_matches, spec_of
 from stackd.engine.state.dirty import Dirty

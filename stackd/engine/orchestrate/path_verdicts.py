@@ -6,8 +6,8 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration, after
-from stackd.engine.slots.entry_reach import nodes_holding_update
 from stackd.engine.slots.rollout_state import active_rollout
+from stackd.engine.slots.routes.unreachable_tasks import nodes_holding_update
 from stackd.engine.state.dirty import PATHS, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Cluster, Node

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from stackd.base.time import Duration
-from stackd.engine.slots.dependencies import reachable
-from stackd.engine.slots.ready_answers import answer_of, check_of, declared_path, must_pass, ready_tasks
+from stackd.engine.slots.ordering.start_order import reachable
+from stackd.engine.slots.releases.ready_answers import answer_of, check_of, declared_path, must_pass, ready_tasks
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Row, Service, Stack, Task
 from stackd.engine.state.routes.listening import IMAGE_PORT

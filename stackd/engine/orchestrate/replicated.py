@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from stackd.base.ids import NodeId
 from stackd.engine.orchestrate.fill import empty_slot, fill_slot, pending_task_budget
-from stackd.engine.slots.ready_answers import awaits_old_answers
+from stackd.engine.slots.releases.ready_answers import awaits_old_answers
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_finished
 from stackd.engine.state.dirty import UNFILLED, SlotKey, slot_key

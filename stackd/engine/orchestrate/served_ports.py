@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from stackd.base.ids import ServiceId, SpecDigest
 from stackd.base.time import Duration
 from stackd.engine.slots.readiness import is_checked, is_proven, loading_time, was_stable
+from stackd.engine.slots.releases.start_ports import can_be_awaited, is_same_program, served_at_start, served_last, stored_names
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import is_running
-from stackd.engine.slots.start_ports import can_be_awaited, is_same_program, served_at_start, served_last, stored_names
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from stackd.base.levels import field_level
-from stackd.engine.slots.dependencies import reachable
-from stackd.engine.slots.job_attempts import is_migration, may_be_running, migrations_using, running_attempts
+from stackd.engine.slots.jobs.attempts import is_migration, may_be_running, migrations_using, running_attempts
+from stackd.engine.slots.ordering.start_order import reachable
+from stackd.engine.slots.ordering.stop_order import may_delay_eviction
 from stackd.engine.slots.slots import is_lost, node_condition
-from stackd.engine.slots.stops_before import may_delay_eviction
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task

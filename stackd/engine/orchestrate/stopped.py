@@ -5,10 +5,10 @@ from __future__ import annotations
 from stackd.engine.orchestrate import jobs
 from stackd.engine.orchestrate.fill import empty_slot
 from stackd.engine.orchestrate.stop_order import has_stopping_dependents
-from stackd.engine.slots.orphans import orphan_lost
+from stackd.engine.slots.nodes.orphans import orphan_lost
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import has_completed, task_eviction_reason
-from stackd.engine.slots.volumes import reconcile_volumes
+from stackd.engine.slots.volumes.locations import reconcile_volumes
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import has_process
 from stackd.engine.state.view import View

@@ -11,11 +11,8 @@ from msgspec.structs import replace
 from stackd.base.time import SECOND, Duration, Instant, after
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.health import FAILED, ConditionKind, service_condition
-from stackd.engine.slots.job_attempts import migrations_using
-from stackd.engine.slots.restart_policy import may_restart
-from stackd.engine.slots.slot_set import SlotSet, task_name
-from stackd.engine.slots.slots import Slot, accepts_tasks, is_live, task_eviction_reason
-from stackd.engine.slots.stops_before import (
+from stackd.engine.slots.jobs.attempts import migrations_using
+from stackd.engine.slots.ordering.stop_order import (
     awaited_dependents,
     databases_of,
     dependents_stopping_first,
@@ -25,6 +22,9 @@ from stackd.engine.slots.stops_before import (
     runs_program,
     tasks_due_to_stop,
 )
+from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.slot_set import SlotSet, task_name
+from stackd.engine.slots.slots import Slot, accepts_tasks, is_live, task_eviction_reason
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task

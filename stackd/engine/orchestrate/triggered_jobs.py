@@ -13,14 +13,14 @@ from msgspec.structs import replace
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import SECOND, Duration, after
 from stackd.engine.orchestrate import jobs
-from stackd.engine.slots.dependencies import has_started, waits_for_dependencies
 from stackd.engine.slots.fence import fence_end
-from stackd.engine.slots.job_attempts import running_attempts
-from stackd.engine.slots.job_runs import runs_of, wanted_completions
+from stackd.engine.slots.jobs.attempts import running_attempts
+from stackd.engine.slots.jobs.runs import runs_of, wanted_completions
+from stackd.engine.slots.ordering.start_order import has_started, waits_for_dependencies
+from stackd.engine.slots.ordering.update_order import is_update_blocked
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import accepts_tasks, has_completed, is_down, is_live
-from stackd.engine.slots.update_order import is_update_blocked
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.runs import Run, RunResult, Runs

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.volumes import VolumeAffinity, unavailable_reason, volume_affinity_of
+from stackd.engine.slots.volumes.locations import VolumeAffinity, unavailable_reason, volume_affinity_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from stackd.engine.schedule.stuck_tasks import StuckTask, stuck_tasks
-from stackd.engine.slots.dependencies import startup_blockers
 from stackd.engine.slots.health import DEGRADED, FAILED, ConditionKind, ServiceCondition, service_health
-from stackd.engine.slots.update_order import update_blockers
+from stackd.engine.slots.ordering.start_order import startup_blockers
+from stackd.engine.slots.ordering.update_order import update_blockers
 from stackd.engine.state.dirty import Scope, slot_key
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.outcomes import UNREACHABLE_LEVEL, Cause, CauseKind

@@ -16,17 +16,17 @@ from stackd.engine.orchestrate.ready_requests import answer_delay
 from stackd.engine.orchestrate.served_ports import guessed_delay, is_unreachable
 from stackd.engine.outcome.absent_data import awaits_data_nodes, services_whose_data_returns
 from stackd.engine.slots.canary_state import unfinished_canary
-from stackd.engine.slots.data_waits import find_data_wait
-from stackd.engine.slots.entry_reach import nodes_holding_update
-from stackd.engine.slots.group_turns import find_group_wait
 from stackd.engine.slots.health import ConditionKind, service_condition
-from stackd.engine.slots.job_attempts import is_finishing
-from stackd.engine.slots.port_waits import find_port_wait
+from stackd.engine.slots.jobs.attempts import is_finishing
+from stackd.engine.slots.ordering.group_turns import find_group_wait
+from stackd.engine.slots.ordering.restart_order import is_restart_due
+from stackd.engine.slots.ordering.stop_order import databases_holding_update, is_ready_to_stop
 from stackd.engine.slots.readiness import is_ready, ready_at, stable_at, start_period, takes_over_at
-from stackd.engine.slots.restart_order import is_restart_due
+from stackd.engine.slots.releases.port_waits import find_port_wait
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
+from stackd.engine.slots.routes.unreachable_tasks import nodes_holding_update
 from stackd.engine.slots.slots import begins_eviction, is_live, is_lost, slots_of, spec_of
-from stackd.engine.slots.stops_before import databases_holding_update, is_ready_to_stop
+from stackd.engine.slots.volumes.data_waits import find_data_wait
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service
 from stackd.engine.state.model.outcomes import (

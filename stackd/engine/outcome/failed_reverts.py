@@ -11,7 +11,7 @@ from functools import partial
 from stackd.base.time import SECOND, Duration, Instant, after
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.crash_loops import has_only_crashed
-from stackd.engine.slots.dependencies import dependencies_of, reachable
+from stackd.engine.slots.ordering.start_order import dependencies_of, reachable
 from stackd.engine.slots.readiness import is_ready, ready_at, was_stable
 from stackd.engine.slots.slots import is_live, is_lost
 from stackd.engine.state.model import Service, Task

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.engine.slots.dependencies import dependencies_of
+from stackd.engine.slots.ordering.start_order import dependencies_of
 from stackd.engine.slots.restart_attempts import failure_count
 from stackd.engine.slots.slots import slots_of
 from stackd.engine.state.dirty import Scope

@@ -12,7 +12,7 @@ from stackd.base.ids import RevisionId
 from stackd.engine.outcome.members import Membership, Scope, members_of
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.outcome.staying_services import find_staying_for_data
-from stackd.engine.slots.visitors import is_public_definition, serves_visitors
+from stackd.engine.slots.routes.public_services import is_public_definition, serves_visitors
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.outcomes import Cause, OutcomeState
 from stackd.engine.state.model.releases import Release

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from stackd.engine.outcome.revert_extent import Extent, Extents
 from stackd.engine.outcome.staying_services import find_staying
 from stackd.engine.slots.crash_loops import has_only_crashed
-from stackd.engine.slots.job_runs import is_complete
+from stackd.engine.slots.jobs.runs import is_complete
 from stackd.engine.slots.readiness import has_converged
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.dirty import JOB_MODES

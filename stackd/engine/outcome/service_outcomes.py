@@ -17,8 +17,8 @@ from stackd.engine.outcome.deadlines import describe_missed_deadline, next_deadl
 from stackd.engine.outcome.first_crashes import count_crashes, with_crashes_excused
 from stackd.engine.outcome.silent_nodes import nodes_awaited_until
 from stackd.engine.schedule.scheduler import Guard
-from stackd.engine.slots.dependencies import reachable
 from stackd.engine.slots.health import ConditionKind, ServiceCondition, service_condition
+from stackd.engine.slots.ordering.start_order import reachable
 from stackd.engine.state.dirty import Dirty, Scope, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task

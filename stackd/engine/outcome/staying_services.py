@@ -9,9 +9,9 @@ from collections.abc import Iterator, Set
 
 from msgspec.structs import replace
 
-from stackd.engine.slots.failed_preparation import was_refused
+from stackd.engine.slots.releases.failed_preparation import was_refused
+from stackd.engine.slots.routes.public_services import is_public_definition
 from stackd.engine.slots.slots import Slot, slots_of, spec_of
-from stackd.engine.slots.visitors import is_public_definition
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, mix_stacks

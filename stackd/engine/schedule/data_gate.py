@@ -7,7 +7,7 @@ import shlex
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.schedule.placement import PlacementFailure
-from stackd.engine.slots.volumes import VolumeAffinity
+from stackd.engine.slots.volumes.locations import VolumeAffinity
 from stackd.engine.state.model import Task
 from stackd.engine.state.services.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState, Role

@@ -11,7 +11,7 @@ from stackd.engine.schedule.filters import Filter, applicable_filters
 from stackd.engine.schedule.network_drivers import network_drivers
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
-from stackd.engine.slots.volumes import VolumeAffinity, nodes_with_stale_copies, volume_affinity_of
+from stackd.engine.slots.volumes.locations import VolumeAffinity, nodes_with_stale_copies, volume_affinity_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.task_data import pinning_data

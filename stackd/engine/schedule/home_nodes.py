@@ -18,7 +18,7 @@ from stackd.engine.schedule.host_groups import HostGroups, Member
 from stackd.engine.schedule.node_info import NodeInfo, ReusableResources, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet
 from stackd.engine.schedule.placement import TaskGroup
-from stackd.engine.slots.volumes import node_with_disposable_data, nodes_with_stale_copies
+from stackd.engine.slots.volumes.locations import node_with_disposable_data, nodes_with_stale_copies
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.indexes.failures import FAILURE_THRESHOLD
 from stackd.engine.state.model import Service, Task

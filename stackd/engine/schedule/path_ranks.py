@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Set
 from typing import NamedTuple
 
 from stackd.base.ids import NodeId
-from stackd.engine.slots.entry_reach import is_beyond_entries, network_paths, working_entry_nodes
+from stackd.engine.slots.routes.unreachable_tasks import is_beyond_entries, network_paths, working_entry_nodes
 from stackd.engine.state.model import Service
 from stackd.engine.state.networks.blocked_paths import MESH_PATHS, nodes_with_blocked_senders
 from stackd.engine.state.routes.lookups import routes_of

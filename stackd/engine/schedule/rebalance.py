@@ -17,11 +17,11 @@ from stackd.engine.schedule.host_groups import HostGroups
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.node_set import NodeSet
 from stackd.engine.schedule.path_ranks import rank_by_paths
-from stackd.engine.slots.members import members_of
+from stackd.engine.slots.nodes.task_moves import is_move_replacement, last_move_attempt, move_task
+from stackd.engine.slots.ordering.members import members_of
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
-from stackd.engine.slots.task_moves import is_move_replacement, last_move_attempt, move_task
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task

@@ -37,7 +37,7 @@ from stackd.engine.schedule.volume_affinity import (
 from stackd.engine.schedule.writer_gate import hold_second_databases
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.slots.volumes import hold_volumes, leave_disposable_volumes, nodes_with_stale_copies
+from stackd.engine.slots.volumes.locations import hold_volumes, leave_disposable_volumes, nodes_with_stale_copies
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.indexes.resources import Generic

@@ -16,7 +16,7 @@ from stackd.base.ids import NodeId, TaskId
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import DesiredSpec, node_matches, spec_of
-from stackd.engine.slots.volumes import volume_affinity_of
+from stackd.engine.slots.volumes.locations import volume_affinity_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState

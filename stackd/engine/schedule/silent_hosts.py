@@ -1,10 +1,10 @@
-"""Holds back the new tasks that would turn a stopped or hung daemon into an outage (`slots.silent_peers`)."""
+"""Holds back the new tasks that would turn a stopped or hung daemon into an outage (`slots.nodes.silent_peers`)."""
 
 from __future__ import annotations
 
 from stackd.base.ids import TaskId
 from stackd.engine.schedule.placement import PlacementFailure
-from stackd.engine.slots.silent_peers import failover_wait, release_wait
+from stackd.engine.slots.nodes.silent_peers import failover_wait, release_wait
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.services.task_waits import DAEMON_SILENT

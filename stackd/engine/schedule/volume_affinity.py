@@ -12,7 +12,7 @@ from stackd.engine.schedule.data_gate import (
 )
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.slots import is_down, is_live, spec_of
-from stackd.engine.slots.volumes import VolumeAffinity, release_lost_copies, unavailable_reason, volume_affinity_of
+from stackd.engine.slots.volumes.locations import VolumeAffinity, release_lost_copies, unavailable_reason, volume_affinity_of
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.placement import PlacementFailure, Placements
-from stackd.engine.slots.reported_data import shared_folders
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.slots.volumes import was_placed
+from stackd.engine.slots.volumes.locations import was_placed
+from stackd.engine.slots.volumes.reported_data import shared_folders
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.task_data import holder_of

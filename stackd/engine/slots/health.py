@@ -20,14 +20,20 @@ from stackd.base.time import SECOND
 from stackd.base.waiting import AFTER_FAULT
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.crash_loops import find_crash_loop
-from stackd.engine.slots.dependencies import startup_wait_reason
-from stackd.engine.slots.entry_reach import describe_paths, nodes_holding_update, stay_beyond_entries, unreachable_nodes
-from stackd.engine.slots.finishing import finish_time
-from stackd.engine.slots.job_runs import is_complete, runs_of, wanted_completions
-from stackd.engine.slots.members import describe_override, describe_wait
+from stackd.engine.slots.jobs.runs import is_complete, runs_of, wanted_completions
+from stackd.engine.slots.ordering.members import describe_override, describe_wait
+from stackd.engine.slots.ordering.start_order import startup_wait_reason
+from stackd.engine.slots.ordering.update_order import update_blockers
 from stackd.engine.slots.readiness import consecutive_failures, is_confirmed, ready_at, stable_at
-from stackd.engine.slots.ready_answers import awaits_answers, rejection_cause
+from stackd.engine.slots.releases.ready_answers import awaits_answers, rejection_cause
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
+from stackd.engine.slots.routes.request_draining import finish_time
+from stackd.engine.slots.routes.unreachable_tasks import (
+    describe_paths,
+    nodes_holding_update,
+    stay_beyond_entries,
+    unreachable_nodes,
+)
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import (
     DesiredSpec,
@@ -43,7 +49,6 @@ from stackd.engine.slots.slots import (
     node_matches,
     slots_of,
 )
-from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.dirty import Scope, SlotKey
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.services.member_groups import has_members

@@ -13,10 +13,10 @@ import msgspec
 from stackd.base.ids import BlobDigest, SpecDigest
 from stackd.base.time import MINUTE, Duration, Instant, after
 from stackd.engine.slots.fence import fence_end
-from stackd.engine.slots.manifest_retention import entry_has_space, retain_manifests
+from stackd.engine.slots.ordering.stop_order import is_ready_to_stop, waits_for_dependents
+from stackd.engine.slots.releases.manifest_retention import entry_has_space, retain_manifests
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live
-from stackd.engine.slots.stops_before import is_ready_to_stop, waits_for_dependents
 from stackd.engine.state.dirty import CONTENT, DEADLINE, Scope, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Blob, Cluster, Service, SpecRow, Task

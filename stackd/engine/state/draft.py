@@ -85,7 +85,7 @@ class Draft(Tables):
       latter only lack tasks, addresses or another attempt at scheduling.
     - `opened`: the replica slots that got their first task.
     - `ready_to_stop`: the tasks that would have been stopped, but wait for their dependents.
-    - `tied_tasks`: a cache of the tasks with data on each silent node (`slots.silent_peers`).
+    - `tied_tasks`: a cache of the tasks with data on each silent node (`slots.nodes.silent_peers`).
     - `level`: the feature level that all managers support (`base.levels`).
     - `actor`: the sender of the command being applied, or SYSTEM.
     - `rewind`: the correction of the cluster time that follows these writes.

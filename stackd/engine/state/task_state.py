@@ -44,7 +44,7 @@ SELF_TERMINATED = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COM
 
 
 class Stranded(enum.StrEnum):
-    """The role of a task that may still be running on a silent node (`slots.stranded`)."""
+    """The role of a task that may still be running on a silent node (`slots.nodes.stranded`)."""
 
     IDLE = "idle"
     """Other replicas get its traffic."""

@@ -15,7 +15,7 @@ import msgspec
 
 from stackd.base.time import after
 from stackd.engine.slots.canary_state import canary_tasks, running_canaries, unfinished_canary
-from stackd.engine.slots.restart_order import is_restart_due
+from stackd.engine.slots.ordering.restart_order import is_restart_due
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_live, is_running, spec_of, task_eviction_reason
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key

@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 from stackd.base.time import Instant, after
 from stackd.engine.slots.canary_state import unfinished_canary
-from stackd.engine.slots.dependencies import dependencies_of, desired_task_count, reachable
+from stackd.engine.slots.ordering.start_order import dependencies_of, desired_task_count, reachable
 from stackd.engine.slots.readiness import ready_at
-from stackd.engine.slots.ready_answers import answer_of, check_of, declared_path, must_pass, ready_tasks
+from stackd.engine.slots.releases.ready_answers import answer_of, check_of, declared_path, must_pass, ready_tasks
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_finished, is_live, is_lost, slots_of

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Set
 from msgspec.structs import replace
 
 from stackd.base.ids import ServiceId
-from stackd.engine.slots.ready_answers import declared_path
+from stackd.engine.slots.releases.ready_answers import declared_path
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft

@@ -5,14 +5,14 @@ Restarts, drains and scaling create tasks outside the updater's limits. These fu
 
 from __future__ import annotations
 
-from stackd.engine.slots.data_at_stop import data_before_release
-from stackd.engine.slots.old_version import has_started_newest
+from stackd.engine.slots.nodes.task_moves import drains_start_first
 from stackd.engine.slots.readiness import was_stable
+from stackd.engine.slots.releases.old_version import has_started_newest
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost, node_matches
-from stackd.engine.slots.task_moves import drains_start_first
+from stackd.engine.slots.volumes.data_at_stop import data_before_release
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState

@@ -9,12 +9,12 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import Instant
-from stackd.engine.slots.data_at_stop import data_before_release
-from stackd.engine.slots.dependencies import desired_task_count
+from stackd.engine.slots.ordering.start_order import desired_task_count
 from stackd.engine.slots.readiness import has_converged, has_proof, is_ready, monitor_end
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import accepts_tasks, is_live, is_unplaceable
+from stackd.engine.slots.volumes.data_at_stop import data_before_release
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Service
 from stackd.engine.state.services.member_groups import has_members

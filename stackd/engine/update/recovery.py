@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from stackd.base.time import MINUTE, Duration, after
 from stackd.engine.slots import readiness
-from stackd.engine.slots.ready_answers import rejection_cause
+from stackd.engine.slots.releases.ready_answers import rejection_cause
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import RolloutState

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND, Duration, Instant, after
-from stackd.engine.slots.dependencies import dependencies_of, reachable
 from stackd.engine.slots.health import ConditionKind, service_condition
+from stackd.engine.slots.ordering.start_order import dependencies_of, reachable
 from stackd.engine.slots.readiness import ready_at
-from stackd.engine.slots.ready_answers import answer_of, is_leaving, ready_tasks
+from stackd.engine.slots.releases.ready_answers import answer_of, is_leaving, ready_tasks
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft

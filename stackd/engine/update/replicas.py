@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from itertools import islice
 
 from stackd.base.time import SECOND, Duration, Instant, after
+from stackd.engine.slots.nodes.task_moves import is_move_replacement
 from stackd.engine.slots.readiness import is_ready, monitor_end, ready_at, takes_over_at
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, accepts_tasks, is_finished, is_live, is_unplaceable, never_started
-from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Rollout

@@ -6,10 +6,10 @@ from datetime import UTC, datetime
 
 from stackd.base.time import SECOND, Instant
 from stackd.engine.slots.canary_state import describe_verdict
+from stackd.engine.slots.ordering.stop_order import awaited_dependents, is_ready_to_stop
 from stackd.engine.slots.readiness import is_ready, monitor_end, ready_at
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import is_live, is_unplaceable
-from stackd.engine.slots.stops_before import awaited_dependents, is_ready_to_stop
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout

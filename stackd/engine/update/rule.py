@@ -11,10 +11,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from stackd.base.time import after
-from stackd.engine.slots.entry_reach import would_cut_off
-from stackd.engine.slots.members import Member, Members, members_of
+from stackd.engine.slots.ordering.members import Member, Members, members_of
 from stackd.engine.slots.readiness import is_ready, is_stable, monitor_end, takes_over_at
 from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.routes.unreachable_tasks import would_cut_off
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Rollout

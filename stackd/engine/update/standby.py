@@ -7,7 +7,7 @@ it fails before it has listened, the old version restarts.
 from __future__ import annotations
 
 from stackd.base.levels import field_level
-from stackd.engine.slots.members import members_of
+from stackd.engine.slots.ordering.members import members_of
 from stackd.engine.slots.readiness import is_ready, ready_at
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.slot_set import SlotSet, task_name

@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from stackd.base.time import after
-from stackd.engine.slots.entry_reach import would_cut_off
+from stackd.engine.slots.ordering.stop_order import awaited_dependents, waits_for_dependents
 from stackd.engine.slots.readiness import is_checked, is_ready
-from stackd.engine.slots.ready_answers import awaits_old_answers
+from stackd.engine.slots.releases.ready_answers import awaits_old_answers
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.routes.unreachable_tasks import would_cut_off
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_unplaceable
-from stackd.engine.slots.stops_before import awaited_dependents, waits_for_dependents
-from stackd.engine.slots.unless_data import is_silent, order_yields
+from stackd.engine.slots.volumes.conditional_settings import is_silent, order_yields
 from stackd.engine.state.model import Task
 from stackd.engine.state.networks.fixed_addresses import needs_address_of
 from stackd.engine.state.status import Rollout

@@ -10,12 +10,12 @@ from itertools import islice
 
 from stackd.base.time import Instant, after
 from stackd.engine.slots import readiness
+from stackd.engine.slots.nodes.task_moves import is_move_replacement
 from stackd.engine.slots.readiness import is_checked
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_live, is_running, is_unplaceable
-from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from stackd.base.ids import SpecDigest
 from stackd.engine.slots.crash_loops import has_only_crashed
 from stackd.engine.slots.readiness import has_converged, is_ready, is_stable, was_stable
-from stackd.engine.slots.ready_answers import is_in_doubt
+from stackd.engine.slots.releases.ready_answers import is_in_doubt
+from stackd.engine.slots.releases.start_ports import remember_start_ports
 from stackd.engine.slots.slots import DesiredSpec, group_by_slot, is_live, is_unplaceable
-from stackd.engine.slots.start_ports import remember_start_ports
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState

@@ -32,7 +32,7 @@ from stackd.engine.admit.inputs import (
     UpdateNode,
 )
 from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
-from stackd.engine.slots.dependencies import dependencies_of, reachable
+from stackd.engine.slots.ordering.start_order import dependencies_of, reachable
 from stackd.engine.state.sources.promotion import promotion_of
 from stackd.engine.state.values import Availability, Principal, UserRole
 from stackd.engine.state.values.user_limits import StackLimit

@@ -15,7 +15,7 @@ from stackd.base.ids import ServiceId, TaskId
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import StartRun, StopRun
 from stackd.engine.orchestrate.triggered_jobs import tasks_of_run
-from stackd.engine.slots.job_attempts import finishing_job
+from stackd.engine.slots.jobs.attempts import finishing_job
 from stackd.engine.slots.slots import is_down
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState

@@ -16,7 +16,7 @@ from stackd.engine.failure_forecast import forecast_crash, forecast_node_loss, w
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.readiness import has_health_check
 from stackd.engine.slots.slots import is_live, is_unplaceable
-from stackd.engine.slots.unless_data import failure_action_yields
+from stackd.engine.slots.volumes.conditional_settings import failure_action_yields
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes.lookups import routes_of

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.engine.slots.visitors import outline_of
+from stackd.engine.slots.routes.public_services import outline_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.view import View

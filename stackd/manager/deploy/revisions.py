@@ -37,7 +37,7 @@ from stackd.engine.outcome.revisions import (
     latest_revision,
     rejected_releases,
 )
-from stackd.engine.slots.job_attempts import is_finishing
+from stackd.engine.slots.jobs.attempts import is_finishing
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.manifest import FileManifest, ServiceManifest, StackManifest

@@ -21,11 +21,11 @@ from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Duration, Instant
 from stackd.engine.orchestrate.ready_requests import ready_request
 from stackd.engine.orchestrate.served_ports import awaited_ports
-from stackd.engine.slots.finishing import finish_time
 from stackd.engine.slots.readiness import confirmation_time, is_proven
+from stackd.engine.slots.releases.untried_images import has_untried_image
 from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.routes.request_draining import finish_time
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.untried_images import has_untried_image
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.engine.state.routes.listening import AwaitedPorts

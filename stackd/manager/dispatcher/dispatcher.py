@@ -28,9 +28,9 @@ from stackd.engine.admit.inputs import (
     ReportCopies,
 )
 from stackd.engine.orchestrate.ready_requests import tasks_with_stale_requests
-from stackd.engine.slots.finishing import dependent_finishers
+from stackd.engine.slots.nodes.stranded import is_tied_to_node
+from stackd.engine.slots.routes.request_draining import dependent_finishers
 from stackd.engine.slots.slots import is_shutting_down
-from stackd.engine.slots.stranded import is_tied_to_node
 from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Service, Task
 from stackd.engine.state.nodes.addresses import address_of
 from stackd.engine.state.routes.lookups import ingress_ports

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from stackd.base.ids import ServiceId
 from stackd.engine.orchestrate.triggered_jobs import tasks_of_run
-from stackd.engine.slots.job_runs import runs_of, wanted_completions
+from stackd.engine.slots.jobs.runs import runs_of, wanted_completions
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.runs import Run, RunResult

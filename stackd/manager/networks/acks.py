@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from itertools import islice
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
-from stackd.engine.slots.request_waits import requests_wait
+from stackd.engine.slots.routes.request_waits import requests_wait
 from stackd.engine.state.model import Task
 from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.task_state import TaskState

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable
 
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.latency import LatencyWindow
-from stackd.engine.slots.finishing import finish_time
-from stackd.engine.slots.request_waits import requests_wait
+from stackd.engine.slots.routes.request_draining import finish_time
+from stackd.engine.slots.routes.request_waits import requests_wait
 from stackd.engine.state.model import Task
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Set
 import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
-from stackd.engine.slots.request_waits import connections_wait
+from stackd.engine.slots.routes.request_waits import connections_wait
 from stackd.engine.state.limited_access import limited_deployers
 from stackd.engine.state.model import AttachedContainer, Cluster, Network, Service, Stack, User
 from stackd.engine.state.networks.encryption import current_stage

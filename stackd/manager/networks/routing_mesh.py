@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from stackd.api.agent.messages import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId, ServiceId, TaskId
-from stackd.engine.slots.request_waits import connections_wait
+from stackd.engine.slots.routes.request_waits import connections_wait
 from stackd.engine.state.model import Cluster, Task
 from stackd.engine.state.networks.blocked_paths import MESH_PATHS, is_blocked
 from stackd.engine.state.networks.encryption import current_stage

@@ -1,11 +1,11 @@
-"""Index of the services whose clients wait for a task (`engine.slots.request_waits`). No I/O."""
+"""Index of the services whose clients wait for a task (`engine.slots.routes.request_waits`). No I/O."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
 from stackd.base.ids import ServiceId, TaskId
-from stackd.engine.slots.request_waits import requests_wait, serves
+from stackd.engine.slots.routes.request_waits import requests_wait, serves
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import ServiceOutcome
 from stackd.engine.state.status import TaskStatus

@@ -10,7 +10,7 @@ from stackd.base.ids import NodeId
 from stackd.engine.orchestrate.member_waits import members_on
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.schedule.volume_affinity import ways_to_leave
-from stackd.engine.slots.members import Member
+from stackd.engine.slots.ordering.members import Member
 from stackd.engine.slots.slots import node_matches, spec_of
 from stackd.engine.state.sources.cluster_file_entries import declaration
 from stackd.engine.state.status import Volume

@@ -19,7 +19,7 @@ import msgspec
 from stackd.base.errors import Problem, StackdError
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import Applied, ForceUpdate
-from stackd.engine.slots.port_waits import find_port_wait
+from stackd.engine.slots.releases.port_waits import find_port_wait
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.model import Service

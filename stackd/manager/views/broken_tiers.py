@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from stackd.engine.slots.crash_loops import find_crash_loop
-from stackd.engine.slots.dependencies import dependencies_of, reachable
 from stackd.engine.slots.health import DEGRADED, FAILED, service_condition
+from stackd.engine.slots.ordering.start_order import dependencies_of, reachable
 from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.engine.outcome.causes import current_rollback
-from stackd.engine.slots.dependencies import reachable
+from stackd.engine.slots.ordering.start_order import reachable
 from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.rollout_state import current_rollout
+from stackd.engine.slots.routes.public_services import outline_of
 from stackd.engine.slots.slots import is_live, slots_of, spec_of
-from stackd.engine.slots.visitors import outline_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.manifest import ServiceManifest
 from stackd.engine.state.model.releases import Release

@@ -9,10 +9,10 @@ from collections.abc import Iterator, Sequence
 from stackd.api.views import KNOW, ProblemView, WarningView, rfc3339
 from stackd.base.ids import NodeId
 from stackd.engine.orchestrate.member_waits import members_holding_eviction, members_on
-from stackd.engine.slots.members import Members, describe_override, describe_wait, members_of, names_of, read_members
+from stackd.engine.slots.ordering.members import Members, describe_override, describe_wait, members_of, names_of, read_members
+from stackd.engine.slots.ordering.update_order import has_ordered_updates
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.slots.update_order import has_ordered_updates
 from stackd.engine.state.model import Service
 from stackd.engine.state.services.member_groups import MEMBERS_HINT, is_exempt, is_guarded, peers_of
 from stackd.engine.state.view import View

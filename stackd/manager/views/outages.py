@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from stackd.api.views import ACT, ProblemView
 from stackd.engine.slots.readiness import was_stable
-from stackd.engine.slots.request_waits import serves
+from stackd.engine.slots.routes.request_waits import serves
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes.lookups import has_ingress_node, routes_of
 from stackd.engine.state.view import View

@@ -11,9 +11,9 @@ from stackd.engine.admit.commands.retries import is_retryable
 from stackd.engine.outcome.failure_evidence import find_witness
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition, crash_loop_condition
-from stackd.engine.slots.port_waits import find_port_wait
+from stackd.engine.slots.ordering.update_order import update_blockers
+from stackd.engine.slots.releases.port_waits import find_port_wait
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import CauseKind
 from stackd.engine.state.releases.holds import hold_of

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.slots.health import ConditionKind
-from stackd.engine.slots.ready_answers import answer_of, ready_tasks
+from stackd.engine.slots.releases.ready_answers import answer_of, ready_tasks
 from stackd.engine.state.model import Service
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.view import View

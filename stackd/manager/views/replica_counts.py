@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import assert_never
 
-from stackd.engine.slots.job_runs import runs_of, wanted_completions
+from stackd.engine.slots.jobs.runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import is_finished, is_live, slots_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.task_state import TaskState

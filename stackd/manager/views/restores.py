@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from stackd.api.control.restores import DataRollbackView
 from stackd.api.views import ProblemView, RehearsalView, SavedVolumeView, rfc3339
 from stackd.base.time import HOUR, SECOND, Instant
-from stackd.engine.slots.data_waits import running_migration
+from stackd.engine.slots.volumes.data_waits import running_migration
 from stackd.engine.state.model import Revision
 from stackd.engine.state.model.data_operations import (
     DataRollback,

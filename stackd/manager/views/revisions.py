@@ -12,7 +12,7 @@ from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND
 from stackd.engine.outcome.failed_reverts import reinstatement_times
 from stackd.engine.outcome.revisions import FAILURES, latest_revision
-from stackd.engine.slots.update_order import update_blockers
+from stackd.engine.slots.ordering.update_order import update_blockers
 from stackd.engine.state.model import Revision
 from stackd.engine.state.values import Change, FailureEvidence, RevisionState, SkippedCommit
 from stackd.engine.state.view import View

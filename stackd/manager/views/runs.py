@@ -10,11 +10,11 @@ from stackd.api.views import ProblemView, RunsView, RunView, rfc3339
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE, Instant, after
 from stackd.engine.orchestrate.triggered_jobs import tasks_of_run
-from stackd.engine.slots.dependencies import dependencies_of, startup_wait_reason
 from stackd.engine.slots.health import DEGRADED, FAILED, service_health
-from stackd.engine.slots.job_attempts import is_finishing, running_attempts
+from stackd.engine.slots.jobs.attempts import is_finishing, running_attempts
+from stackd.engine.slots.ordering.start_order import dependencies_of, startup_wait_reason
+from stackd.engine.slots.ordering.update_order import update_blockers
 from stackd.engine.slots.slots import is_live, is_unplaceable
-from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.runs import Run, Runs
 from stackd.engine.state.task_state import TaskState

@@ -11,11 +11,11 @@ from stackd.base.time import Instant
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.canary_state import unfinished_canary
-from stackd.engine.slots.dependencies import dependencies_of, startup_blockers
 from stackd.engine.slots.health import PROGRESSING, service_condition
-from stackd.engine.slots.job_runs import runs_of
+from stackd.engine.slots.jobs.runs import runs_of
+from stackd.engine.slots.ordering.start_order import dependencies_of, startup_blockers
+from stackd.engine.slots.ordering.update_order import update_blockers
 from stackd.engine.slots.slots import is_live
-from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import OutcomeState
 from stackd.engine.state.status import Rollout

@@ -22,8 +22,8 @@ from stackd.base.ids import BlobDigest, NodeId
 from stackd.engine.admit.commands.member_stops import MEMBER_MISSING, members_preventing_stop
 from stackd.engine.admit.commands.volumes import task_using
 from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, ReportUpkeep, RestartVolumeUsers
-from stackd.engine.slots.data_users import find_data_users
 from stackd.engine.slots.slots import spec_of
+from stackd.engine.slots.volumes.data_users import find_data_users
 from stackd.engine.state.model.data_operations import ReturningVolume
 from stackd.engine.state.nodes.features import LEVEL_8_SPECS
 from stackd.engine.state.status import Volume, VolumeBackup

@@ -11,7 +11,7 @@ from stackd.backup.snapshots import BEFORE_UPDATE_TAG
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import ReportCheckpoint
-from stackd.engine.slots.data_waits import running_migration
+from stackd.engine.slots.volumes.data_waits import running_migration
 from stackd.engine.state.model import Stack
 from stackd.engine.state.model.data_operations import Checkpoint, RollbackPhase, SavedVolume
 from stackd.engine.state.status import Volume, VolumeBackup

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from stackd.api.agent.volumes import HELD_STACKS_FEATURE
 from stackd.base.errors import Refused
-from stackd.engine.slots.data_users import DataUser, find_data_users
+from stackd.engine.slots.volumes.data_users import DataUser, find_data_users
 from stackd.engine.state.limited_access import limit_of, limits_of_authors
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Principal

@@ -217,7 +217,7 @@ class ServiceSettings(Record):
     shares_data: Annotated[bool, since(8)] = False
     """Several tasks are meant to write to the same volume or host folder."""
     update_group: Annotated[str, since(8)] = ""
-    """The services of a stack that have the same group stop their members in turn (`engine.slots.members`)."""
+    """The services of a stack that have the same group stop their members in turn (`engine.slots.ordering.members`)."""
     max_crashes: Annotated[int, since(8)] = 0
     """The crash of a replica at which the service's first deployment has failed. With 0, only its deadline decides."""
     unless_data: Annotated[tuple[UnlessData, ...], since(8)] = ()
@@ -243,7 +243,8 @@ class ServiceSettings(Record):
     unless_silent: Annotated[tuple[UnlessData, ...], since(9)] = ()
     """The orders that don't apply to a replica that listens on no port, such as a worker."""
     finish_time_ns: Annotated[Duration, since(9)] = Duration(0)
-    """The time for which a task that was replaced start-first may finish its requests (`engine.slots.finishing`)."""
+    """The time for which a task that was replaced start-first may finish its requests
+    (`engine.slots.routes.request_draining`)."""
     stops_before: Annotated[tuple[str, ...], since(9)] = ()
     """The short names of the dependencies, such as databases, that wait for this service if both stop."""
     switches_at_once: Annotated[bool, since(10)] = False

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import ForceUpdate, Input, RemoveService, RemoveStack, RollbackService, ScaleService
-from stackd.engine.slots.job_attempts import running_attempts
+from stackd.engine.slots.jobs.attempts import running_attempts
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.spec.stack import (

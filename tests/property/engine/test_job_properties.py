@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.records import encode
 from stackd.base.time import SECOND, Instant
-from stackd.engine.slots.job_runs import JobRuns, runs_of
+from stackd.engine.slots.jobs.runs import JobRuns, runs_of
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.model import Service, SpecRow, Task

@@ -18,7 +18,7 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, new_id
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import ApplyStacks, Input, RaiseLevel, Reply
-from stackd.engine.slots.manifest_retention import contents_of
+from stackd.engine.slots.releases.manifest_retention import contents_of
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Owner
 from stackd.engine.state.view import View

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.schedule.node_info import shared_listeners
+from stackd.engine.slots.nodes.task_moves import is_move_replacement
 from stackd.engine.slots.readiness import is_ready
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import DesiredSpec, accepts_tasks, is_live, is_unplaceable, slots_of, task_eviction_reason
-from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.state.indexes.ledger import UNUSED, Listener, Usage, charge_of, listeners
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState

@@ -12,12 +12,12 @@ import msgspec
 
 from stackd.engine.orchestrate.deployed_jobs import is_winding_down
 from stackd.engine.orchestrate.triggered_jobs import tasks_of_run
-from stackd.engine.slots.dependencies import dependencies_of, has_started, unmet_dependencies
-from stackd.engine.slots.job_runs import runs_of
+from stackd.engine.slots.jobs.runs import runs_of
+from stackd.engine.slots.nodes.task_moves import is_move_replacement
+from stackd.engine.slots.ordering.start_order import dependencies_of, has_started, unmet_dependencies
+from stackd.engine.slots.ordering.update_order import update_blockers
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import Slot, is_down, is_live, is_lost, slots_of, spec_of
-from stackd.engine.slots.task_moves import is_move_replacement
-from stackd.engine.slots.update_order import update_blockers
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability

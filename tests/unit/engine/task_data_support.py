@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ReleaseVolume
-from stackd.engine.slots.reported_data import assumed_data
+from stackd.engine.slots.volumes.reported_data import assumed_data
 from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM

@@ -23,8 +23,8 @@ from stackd.engine.admit.inputs import (
     StageContent,
 )
 from stackd.engine.outcome.revisions import REVISIONS_KEPT
-from stackd.engine.slots import manifest_retention
 from stackd.engine.slots.reaper import DEFAULT_HISTORY
+from stackd.engine.slots.releases import manifest_retention
 from stackd.engine.state.model import Blob, Revision, Source, SpecRow
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.task_state import TaskState

@@ -12,7 +12,8 @@ from stackd.engine.allocate import allocator
 from stackd.engine.orchestrate import global_service, jobs, lifecycle, replicated
 from stackd.engine.outcome import revision_results
 from stackd.engine.schedule import scheduler
-from stackd.engine.slots import dependencies, reaper
+from stackd.engine.slots import reaper
+from stackd.engine.slots.ordering import start_order as dependencies
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.inputs import ForceUpdate, RaiseLevel, RemoveStack, RollbackService, ScaleService, StartRun, StopRun
 from stackd.engine.forecast import STOPPED, forecast
-from stackd.engine.slots.job_attempts import PULL_PATIENCE
+from stackd.engine.slots.jobs.attempts import PULL_PATIENCE
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.views.runs import run_problems
 from stackd.spec.stack import Dependency, ServiceMode

@@ -5,7 +5,7 @@ import pytest
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ForceUpdate, RollbackService, SetSpec
 from stackd.engine.outcome.service_outcomes import outcome_of
-from stackd.engine.slots.request_waits import requests_wait
+from stackd.engine.slots.routes.request_waits import requests_wait
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.inputs import RollbackService, ScaleService
-from stackd.engine.slots.request_waits import requests_wait, serves
+from stackd.engine.slots.routes.request_waits import requests_wait, serves
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.networks.routing_mesh import MeshPorts

@@ -111,7 +111,7 @@ def test_revert_neither_reruns_nor_waits_for_jobs() -> None:
 @pytest.mark.parametrize("level", [7, FEATURE_LEVEL])
 @pytest.mark.parametrize("origin", [{}, {"source": "infra", "principal": INFRA}], ids=["apply", "git"])
 def test_deployments_of_other_stacks_do_not_evict_the_revert_target(monkeypatch, origin, level) -> None:
-    monkeypatch.setattr("stackd.engine.slots.manifest_retention.REVISIONS_KEPT_WHOLE", 2)
+    monkeypatch.setattr("stackd.engine.slots.releases.manifest_retention.REVISIONS_KEPT_WHOLE", 2)
     monkeypatch.setattr("stackd.engine.outcome.revisions.REVISIONS_KEPT", 3)
     cluster = a_cluster_with_source(level)
     cluster.deploy(("web", a_spec("v1"), settings(1)), label="good", **origin)

@@ -157,7 +157,7 @@ def test_task_that_was_rejected_on_a_node_that_is_now_drained_does_not_fail_the_
 
 
 def test_deployment_in_progress_is_judged_again_when_its_definitions_expire(monkeypatch):
-    monkeypatch.setattr("stackd.engine.slots.manifest_retention.REVISIONS_KEPT_WHOLE", 2)
+    monkeypatch.setattr("stackd.engine.slots.releases.manifest_retention.REVISIONS_KEPT_WHOLE", 2)
     cluster = ToyCluster()
     cluster.run(a_spec("v1"), label="one")
     cluster.now += SECOND

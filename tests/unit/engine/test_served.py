@@ -75,7 +75,7 @@ def fail(request):
 
 
 def test_stopped_neighbour_hides_no_release(fail, monkeypatch):
-    monkeypatch.setattr("stackd.engine.slots.manifest_retention.KEPT_BYTES", 0)
+    monkeypatch.setattr("stackd.engine.slots.releases.manifest_retention.KEPT_BYTES", 0)
     cluster = ToyCluster()
     release(cluster, web="v1", worker="v1")
     submit(cluster, SetStopped(services=("shop_worker",), stopped=True, principal=TEST_USER))

@@ -3,8 +3,8 @@
 import pytest
 
 from stackd.base.time import SECOND
-from stackd.engine.slots.request_waits import requests_wait
-from stackd.engine.slots.untried_images import has_untried_image
+from stackd.engine.slots.releases.untried_images import has_untried_image
+from stackd.engine.slots.routes.request_waits import requests_wait
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import Resources, RestartPolicy, ServiceMode, UpdateConfig, UpdateOrder

@@ -9,7 +9,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume, RemoveService, RemoveStack, Wake
 from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.volumes import hold_volumes, reconcile_volumes
+from stackd.engine.slots.volumes.locations import hold_volumes, reconcile_volumes
 from stackd.engine.state.draft import drafting
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeCondition, VolumeLocation

@@ -20,9 +20,9 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.schedule.fit import why_unfit
-from stackd.engine.slots.data_users import DataUser, find_data_users
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.volumes.data_users import DataUser, find_data_users
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.limited_access import limit_of

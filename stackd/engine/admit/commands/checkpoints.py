@@ -10,7 +10,7 @@ from stackd.base.ids import RevisionId
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import Applied, ReportCheckpoint, SkipCheckpoint
 from stackd.engine.admit.refusal import Refusal, stack_of
-from stackd.engine.slots.dependencies import has_started
+from stackd.engine.slots.ordering.start_order import has_started
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft

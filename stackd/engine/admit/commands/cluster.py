@@ -18,7 +18,7 @@ from stackd.engine.admit.commands.notifications import with_notification_targets
 from stackd.engine.admit.inputs import AddFileKey, Applied, RaiseLevel, UpdateCluster
 from stackd.engine.admit.policy.host_policy import update_allowlist
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.slots.volumes import track_existing_volumes
+from stackd.engine.slots.volumes.locations import track_existing_volumes
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.host_policy import format_allowlist

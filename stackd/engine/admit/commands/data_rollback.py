@@ -9,10 +9,10 @@ from stackd.engine.admit.commands.runs import end_run
 from stackd.engine.admit.inputs import Applied, CancelDataRollback, ReportDataRollback, RestoreStacks, StartDataRollback
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.orchestrate.deployed_jobs import stop_job
-from stackd.engine.slots.data_waits import running_migration
-from stackd.engine.slots.dependencies import has_started
-from stackd.engine.slots.job_runs import is_complete
+from stackd.engine.slots.jobs.runs import is_complete
+from stackd.engine.slots.ordering.start_order import has_started
 from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.volumes.data_waits import running_migration
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service
@@ -102,7 +102,7 @@ def _mark_undone(draft: Draft, rollback: DataRollback, given: RestoreStacks) -> 
 def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None:
     """Stop everything that uses a rollback's volumes.
 
-    `slots.data_waits` keeps it from starting until the rollback has ended.
+    `slots.volumes.data_waits` keeps it from starting until the rollback has ended.
     """
     _store(draft, dirty, replace(rollback, phase=RollbackPhase.EXCHANGING, error=""))
     for stack in rollback.stacks:

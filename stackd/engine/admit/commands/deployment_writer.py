@@ -23,8 +23,8 @@ from stackd.engine.admit.inputs import ApplyStacks, DeployRevision, RepairStacks
 from stackd.engine.admit.policy.docker_socket import with_docker_socket
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.outcome.causes import current_rollback
-from stackd.engine.slots.job_attempts import is_protected
-from stackd.engine.slots.job_runs import is_complete
+from stackd.engine.slots.jobs.attempts import is_protected
+from stackd.engine.slots.jobs.runs import is_complete
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.images.local_builds import before_rollback

@@ -19,8 +19,8 @@ import msgspec
 from stackd.base.ids import ServiceId, TaskId
 from stackd.engine.schedule.stuck_tasks import PERSISTENT_FAILURE_CODES
 from stackd.engine.slots.health import service_health
-from stackd.engine.slots.job_attempts import running_attempts
-from stackd.engine.slots.ready_answers import awaits_old_answers, declared_path
+from stackd.engine.slots.jobs.attempts import running_attempts
+from stackd.engine.slots.releases.ready_answers import awaits_old_answers, declared_path
 from stackd.engine.slots.slots import is_down, spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft

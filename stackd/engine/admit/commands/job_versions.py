@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.ids import SpecDigest
-from stackd.engine.slots.job_runs import is_complete
+from stackd.engine.slots.jobs.runs import is_complete
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service

@@ -11,7 +11,7 @@ from stackd.engine.admit.inputs import DeployCommit
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.revision_results import has_rolled_back_service
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
-from stackd.engine.slots.manifest_retention import entry_has_space
+from stackd.engine.slots.releases.manifest_retention import entry_has_space
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Config, Network, Revision, Secret, Stack
 from stackd.engine.state.model.manifest import FileManifest, ServiceManifest, StackManifest

@@ -11,9 +11,9 @@ from stackd.base.time import MINUTE, Duration, after
 from stackd.engine.admit.inputs import Applied, HoldCopy
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.orchestrate.member_waits import bound_members, members_on
-from stackd.engine.slots.data_users import DataUser
-from stackd.engine.slots.members import Member, describe_override, describe_wait, names_of
+from stackd.engine.slots.ordering.members import Member, describe_override, describe_wait, names_of
 from stackd.engine.slots.rollout_state import current_rollout
+from stackd.engine.slots.volumes.data_users import DataUser
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.services.member_groups import MEMBERS_HINT

@@ -12,11 +12,11 @@ from stackd.engine.admit.commands.network_keys import activate_next_keys
 from stackd.engine.admit.commands.rehearsal_output import withhold_output
 from stackd.engine.admit.inputs import Applied, RegisterNode, RemoveNode, ReportNode, ReportTasks
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.slots.ready_answers import dated_answer
-from stackd.engine.slots.reported_data import record_reported_data
+from stackd.engine.slots.nodes.stranded import adopt_stranded
+from stackd.engine.slots.releases.ready_answers import dated_answer
+from stackd.engine.slots.releases.start_ports import start_ports_after
 from stackd.engine.slots.slot_set import task_name
-from stackd.engine.slots.start_ports import start_ports_after
-from stackd.engine.slots.stranded import adopt_stranded
+from stackd.engine.slots.volumes.reported_data import record_reported_data
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.indexes.ledger import is_schedulable
@@ -125,7 +125,7 @@ def report_node(draft: Draft, dirty: Dirty, given: ReportNode) -> Applied:
         host_lost_at=draft.now if before.host_answers and not given.host_answers else before.host_lost_at,
     )
     if given.host_answers and not before.host_answers:
-        dirty.mark_waiting(task.service_id for task in draft.replacement_tasks())  # see `slots.silent_peers`
+        dirty.mark_waiting(task.service_id for task in draft.replacement_tasks())  # see `slots.nodes.silent_peers`
     return _put_status(draft, dirty, before, status)
 
 

@@ -17,8 +17,8 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.failed_reverts import reinstatement_times
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.outcome.staying_services import missing_dependencies, with_manual_changes
-from stackd.engine.slots.dependencies import dependencies_of, reachable
-from stackd.engine.slots.visitors import serves_visitors
+from stackd.engine.slots.ordering.start_order import dependencies_of, reachable
+from stackd.engine.slots.routes.public_services import serves_visitors
 from stackd.engine.state.dirty import REVERTING, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, mix_stacks

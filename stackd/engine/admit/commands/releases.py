@@ -11,7 +11,7 @@ from stackd.engine.admit.inputs import ApplyStacks, DeployCommit, DeployRevision
 from stackd.engine.outcome.revert_extent import Extents
 from stackd.engine.outcome.revisions import keep_manifests, latest_revision
 from stackd.engine.outcome.served import Judgement, judge_release
-from stackd.engine.slots.manifest_retention import entry_has_space
+from stackd.engine.slots.releases.manifest_retention import entry_has_space
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Stack
 from stackd.engine.state.model.manifest import StackManifest, manifest_of

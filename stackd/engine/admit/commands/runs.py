@@ -16,7 +16,7 @@ from stackd.engine.admit.inputs import Applied, PauseService, ScheduledTime, Sta
 from stackd.engine.admit.refusal import Refusal, check_not_stopped, service_of
 from stackd.engine.orchestrate.deployed_jobs import stop_job
 from stackd.engine.orchestrate.triggered_jobs import current_run, put_runs, with_current_schedule
-from stackd.engine.slots.job_attempts import finishing_job
+from stackd.engine.slots.jobs.attempts import finishing_job
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.images.local_builds import with_local_build

@@ -16,9 +16,9 @@ from stackd.engine.admit.policy.ports import check_ports
 from stackd.engine.admit.refusal import Refusal, check_not_owned, service_of
 from stackd.engine.orchestrate.triggered_jobs import is_mid_run
 from stackd.engine.slots.canary_state import unfinished_canary
-from stackd.engine.slots.job_attempts import is_protected, running_attempts
-from stackd.engine.slots.port_waits import find_port_wait, would_break_route
-from stackd.engine.slots.update_order import update_blockers
+from stackd.engine.slots.jobs.attempts import is_protected, running_attempts
+from stackd.engine.slots.ordering.update_order import update_blockers
+from stackd.engine.slots.releases.port_waits import find_port_wait, would_break_route
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.images.local_builds import before_restart, before_rollback, with_local_build

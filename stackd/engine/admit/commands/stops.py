@@ -9,10 +9,10 @@ from stackd.engine.admit.commands.runs import end_run
 from stackd.engine.admit.inputs import Applied, PauseService, SetStopped
 from stackd.engine.admit.refusal import Refusal, service_of, stack_of
 from stackd.engine.orchestrate.served_ports import served_by_service
-from stackd.engine.slots.data_at_stop import read_data_at_stop
-from stackd.engine.slots.dependencies import dependencies_of
-from stackd.engine.slots.job_attempts import is_protected, migrations_using, running_attempts
+from stackd.engine.slots.jobs.attempts import is_protected, migrations_using, running_attempts
+from stackd.engine.slots.ordering.start_order import dependencies_of
 from stackd.engine.slots.rollout_state import current_rollout
+from stackd.engine.slots.volumes.data_at_stop import read_data_at_stop
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service

@@ -9,10 +9,10 @@ import msgspec
 from stackd.engine.admit.commands.job_versions import decide_run
 from stackd.engine.admit.commands.services import change_service
 from stackd.engine.orchestrate.triggered_jobs import is_mid_run
-from stackd.engine.slots.dependencies import has_started
-from stackd.engine.slots.job_attempts import migrations_using, next_review, running_attempts
-from stackd.engine.slots.port_waits import find_port_wait, would_break_route
-from stackd.engine.slots.update_order import has_ordered_updates, is_update_blocked, update_blockers
+from stackd.engine.slots.jobs.attempts import migrations_using, next_review, running_attempts
+from stackd.engine.slots.ordering.start_order import has_started
+from stackd.engine.slots.ordering.update_order import has_ordered_updates, is_update_blocked, update_blockers
+from stackd.engine.slots.releases.port_waits import find_port_wait, would_break_route
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service
@@ -25,7 +25,7 @@ def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
     """Return True if a new version of a service may have to wait for its dependencies, its group or a listener.
 
     A change that replaces no tasks waits only for a listener. Jobs and services without tasks take the new version at once,
-    because they wait before starting tasks anyway (`slots.dependencies`).
+    because they wait before starting tasks anyway (`slots.ordering.start_order`).
     """
     if would_break_route(draft, service, version):
         return True

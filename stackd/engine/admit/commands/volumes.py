@@ -15,7 +15,7 @@ from stackd.engine.schedule.data_gate import (
     unreported_nodes,
 )
 from stackd.engine.slots.slots import is_lost
-from stackd.engine.slots.volumes import release_copy
+from stackd.engine.slots.volumes.locations import release_copy
 from stackd.engine.state.dirty import GLOBAL_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Task

@@ -120,7 +120,7 @@ class Service(Record, tag="service"):
     served_at_stop: Annotated[tuple[str, ...], since(8)] = ()
     """The routes and published ports that its tasks served before a stop deleted them (`orchestrate.served_ports`)."""
     served_by_versions: Annotated[tuple[ServedAtStart, ...], since(9)] = ()
-    """The ports that a return to one of its last working specs must serve, oldest first (`slots.start_ports`)."""
+    """The ports that a return to one of its last working specs must serve, oldest first (`slots.releases.start_ports`)."""
     undone_builds: Annotated[tuple[str, ...] | None, since(10)] = None
     """The IDs of the local images that it was rolled back from, or None if that is not recorded
     (`state.images.local_builds`)."""
@@ -246,7 +246,7 @@ class Task(Record, tag="task"):
     early_check_ports: Annotated[tuple[int, ...], since(9)] = ()
     """The ports on which it must be reachable before an early check counts."""
     ready_to_stop_at: Annotated[Instant, since(9)] = Instant(0)
-    """The time since which it runs on only until its dependents have stopped, or 0 (`slots.stops_before`)."""
+    """The time since which it runs on only until its dependents have stopped, or 0 (`slots.ordering.stop_order`)."""
     is_suspended: Annotated[bool, since(9)] = False
     """True while it may not start, because its replica has stopped before a database (`orchestrate.suspension`)."""
     starts_soon: Annotated[bool, since(9)] = False

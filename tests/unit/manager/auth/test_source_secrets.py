@@ -121,7 +121,7 @@ def test_secret_of_a_git_source_stays_protected_while_its_stack_is_being_removed
 
 def test_secret_of_a_removed_stack_stays_protected_after_its_revisions_are_evicted(monkeypatch) -> None:
     monkeypatch.setattr("stackd.engine.outcome.revisions.REVISIONS_KEPT", 5)
-    monkeypatch.setattr("stackd.engine.slots.manifest_retention.REVISIONS_KEPT_WHOLE", 2)
+    monkeypatch.setattr("stackd.engine.slots.releases.manifest_retention.REVISIONS_KEPT_WHOLE", 2)
 
     async def story(live: LiveManager) -> None:
         source = await PlannedSource(live).add()

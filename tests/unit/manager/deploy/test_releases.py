@@ -108,7 +108,7 @@ def test_bad_request_changes_nothing(fields, code):
 
 
 def test_busy_neighbour_neither_outdates_a_preview_nor_evicts_releases_and_images(monkeypatch):
-    monkeypatch.setattr("stackd.engine.slots.manifest_retention.KEPT_BYTES", 0)
+    monkeypatch.setattr("stackd.engine.slots.releases.manifest_retention.KEPT_BYTES", 0)
     monkeypatch.setattr("stackd.engine.outcome.revisions.REVISIONS_KEPT", 1)
 
     async def story(manager):

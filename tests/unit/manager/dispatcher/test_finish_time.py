@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND
-from stackd.engine.slots.finishing import dependent_finishers
+from stackd.engine.slots.routes.request_draining import dependent_finishers
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, settings

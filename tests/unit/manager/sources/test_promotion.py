@@ -23,7 +23,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import ReportTasks, ScaleService, StartRun, SuspendSource, UpdateNode
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.slots.manifest_retention import REVISIONS_KEPT_WHOLE
+from stackd.engine.slots.releases.manifest_retention import REVISIONS_KEPT_WHOLE
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState
 from stackd.ingress.traffic import STATUS_CLASSES, TrafficReport

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stackd.engine.slots import manifest_retention
+from stackd.engine.slots.releases import manifest_retention
 from stackd.engine.state.sources.progress import COMMITS_KEPT
 from stackd.manager.notify.pending import statuses_due
 from tests.support.builders.planned_source import PlannedSource, app

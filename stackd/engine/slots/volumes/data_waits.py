@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
-from stackd.engine.slots.job_attempts import is_protected, running_attempts
+from stackd.engine.slots.jobs.attempts import is_protected, running_attempts
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.data_operations import RollbackPhase
 from stackd.engine.state.view import View

@@ -11,7 +11,7 @@ from typing import assert_never
 
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
-from stackd.engine.slots.job_runs import runs_of, wanted_completions
+from stackd.engine.slots.jobs.runs import runs_of, wanted_completions
 from stackd.engine.slots.readiness import healthy_at, is_loading
 from stackd.engine.slots.slots import accepts_tasks, is_live, slots_of, spec_of
 from stackd.engine.state.draft import Draft

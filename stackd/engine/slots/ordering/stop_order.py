@@ -11,7 +11,7 @@ from functools import partial
 
 from stackd.base.time import SECOND, Duration, Instant, after
 from stackd.engine.slots.canary_state import canary_tasks, unfinished_canary
-from stackd.engine.slots.dependencies import reachable
+from stackd.engine.slots.ordering.start_order import reachable
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from stackd.engine.slots.canary_state import canary_tasks
-from stackd.engine.slots.dependencies import dependencies_of, reachable
+from stackd.engine.slots.ordering.start_order import dependencies_of, reachable
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service

@@ -11,16 +11,16 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from stackd.base.time import Instant
-from stackd.engine.slots.data_waits import find_data_wait
-from stackd.engine.slots.dependencies import desired_task_count, has_started, unmet_dependencies
-from stackd.engine.slots.group_turns import find_group_wait, peers_awaiting
-from stackd.engine.slots.job_attempts import is_finishing, migrations_using, next_review, running_attempts
-from stackd.engine.slots.job_runs import runs_of
-from stackd.engine.slots.port_waits import find_port_wait
+from stackd.engine.slots.jobs.attempts import is_finishing, migrations_using, next_review, running_attempts
+from stackd.engine.slots.jobs.runs import runs_of
+from stackd.engine.slots.ordering.group_turns import find_group_wait, peers_awaiting
+from stackd.engine.slots.ordering.restart_order import restarting_dependencies
+from stackd.engine.slots.ordering.start_order import desired_task_count, has_started, unmet_dependencies
+from stackd.engine.slots.ordering.stop_order import databases_holding_update
 from stackd.engine.slots.readiness import healthy_at
-from stackd.engine.slots.restart_order import restarting_dependencies
+from stackd.engine.slots.releases.port_waits import find_port_wait
 from stackd.engine.slots.slots import DesiredSpec, is_down, slots_of, spec_of
-from stackd.engine.slots.stops_before import databases_holding_update
+from stackd.engine.slots.volumes.data_waits import find_data_wait
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task

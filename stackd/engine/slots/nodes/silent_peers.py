@@ -10,8 +10,8 @@ from collections import Counter
 from collections.abc import Iterator
 
 from stackd.base.ids import NodeId
+from stackd.engine.slots.nodes.stranded import is_tied_to_node
 from stackd.engine.slots.slots import is_live, is_only_silent, is_running, task_eviction_reason
-from stackd.engine.slots.stranded import is_tied_to_node
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.routes.lookups import ingress_ports, routes_of

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from stackd.engine.slots.failed_preparation import was_refused
 from stackd.engine.slots.readiness import is_proven
+from stackd.engine.slots.releases.failed_preparation import was_refused
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_unplaceable

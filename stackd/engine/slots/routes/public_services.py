@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.engine.slots.dependencies import reachable
+from stackd.engine.slots.ordering.start_order import reachable
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.manifest import ServiceManifest

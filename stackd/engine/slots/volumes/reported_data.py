@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.slots.volumes import hold_volumes, release_copy
+from stackd.engine.slots.volumes.locations import hold_volumes, release_copy
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task

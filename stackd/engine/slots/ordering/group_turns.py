@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from stackd.engine.slots.members import Member, describe_override, describe_wait, members_of
+from stackd.engine.slots.ordering.members import Member, describe_override, describe_wait, members_of
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.state.model import Service
 from stackd.engine.state.services.member_groups import group_name, peers_of

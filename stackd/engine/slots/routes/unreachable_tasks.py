@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from stackd.base.ids import NodeId
-from stackd.engine.slots.silent_peers import replaces_working_task
+from stackd.engine.slots.nodes.silent_peers import replaces_working_task
+from stackd.engine.slots.nodes.task_moves import is_move_replacement
 from stackd.engine.slots.slots import is_live, spec_of
-from stackd.engine.slots.task_moves import is_move_replacement
 from stackd.engine.state.model import OVERLAY, Service, Task
 from stackd.engine.state.networks.blocked_paths import is_blocked, network_path, nodes_with_blocked_senders, stays_blocked
 from stackd.engine.state.routes.lookups import ingress_ports, routes_of

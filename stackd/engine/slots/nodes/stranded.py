@@ -13,11 +13,11 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from stackd.base.ids import NodeId, TaskId
-from stackd.engine.slots.orphans import orphaned_at
+from stackd.engine.slots.nodes.orphans import orphaned_at
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, spec_of, task_eviction_reason
-from stackd.engine.slots.volumes import has_own_data
+from stackd.engine.slots.volumes.locations import has_own_data
 from stackd.engine.state.dirty import Dirty, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from stackd.base.time import SECOND
-from stackd.engine.slots.old_version import old_task_to_restart
 from stackd.engine.slots.readiness import has_converged, is_loading, was_stable
+from stackd.engine.slots.releases.old_version import old_task_to_restart
 from stackd.engine.slots.slots import Slot, is_live, is_lost, is_unplaceable, slots_of, still_stopping
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import CauseKind

@@ -9,8 +9,8 @@ from collections.abc import Container, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from stackd.engine.slots.releases.start_ports import is_same_program
 from stackd.engine.slots.slots import DesiredSpec, is_live
-from stackd.engine.slots.start_ports import is_same_program
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import UPDATE_ORDER_LEVEL, Service, Task
 from stackd.engine.state.routes.listening import IMAGE_PORT, format_ports, reachable_ports

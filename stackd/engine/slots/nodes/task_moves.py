@@ -7,13 +7,13 @@ stopped when the new one is running or times out. Unlike in an update, both task
 from __future__ import annotations
 
 from stackd.base.time import Instant, after
-from stackd.engine.slots.restart_order import is_restart_due
+from stackd.engine.slots.ordering.restart_order import is_restart_due
+from stackd.engine.slots.releases.start_ports import is_same_program
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost
-from stackd.engine.slots.start_ports import is_same_program
-from stackd.engine.slots.unless_data import is_silent, order_yields
+from stackd.engine.slots.volumes.conditional_settings import is_silent, order_yields
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import Availability

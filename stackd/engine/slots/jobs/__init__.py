@@ -1,0 +1,1 @@
+"""The runs and attempts of jobs."""

@@ -1,0 +1,1 @@
+"""The tasks of nodes that are drained, silent or down."""

@@ -1,0 +1,1 @@
+"""The tasks that visitors need, and the requests that wait for them."""

@@ -1,0 +1,1 @@
+"""Where each replica's data is, and what waits for it."""
