@@ -17,7 +17,7 @@ from stackd.docker_api.fields import common_fields
 from stackd.docker_api.nodes import LOOPBACK_ADDRESS, MANAGER_PORT, tls_info
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import convert_json
-from stackd.engine.admit.commands.cluster import HISTORY_MAX
+from stackd.engine.admit.commands.cluster.settings import HISTORY_MAX
 from stackd.engine.state.model import DOCKER_API_LEVEL, Cluster
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.view import View

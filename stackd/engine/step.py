@@ -21,16 +21,16 @@ import msgspec
 from stackd.base.ids import Entropy, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.admit import admit
-from stackd.engine.admit.commands.candidates import track_candidates
-from stackd.engine.admit.commands.handover import finish_handovers
-from stackd.engine.admit.commands.holds import free_recovered_groups
-from stackd.engine.admit.commands.legacy_releases import store_implied_releases
-from stackd.engine.admit.commands.one_offs import remove_if_expired, retire_if_finished
-from stackd.engine.admit.commands.previews import delete_discarded_volumes, expire_previews
-from stackd.engine.admit.commands.promotion import track_health
-from stackd.engine.admit.commands.reinstatement import reinstate_displaced, watch_reverts
-from stackd.engine.admit.commands.revert import revert_failed
-from stackd.engine.admit.commands.update_order import apply_pending_version
+from stackd.engine.admit.commands.releases.holds import free_recovered_groups
+from stackd.engine.admit.commands.releases.legacy import store_implied_releases
+from stackd.engine.admit.commands.releases.previews import delete_discarded_volumes, expire_previews
+from stackd.engine.admit.commands.releases.reinstatement import reinstate_displaced, watch_reverts
+from stackd.engine.admit.commands.releases.revert import revert_failed
+from stackd.engine.admit.commands.routes.handover import finish_handovers
+from stackd.engine.admit.commands.services.one_offs import remove_if_expired, retire_if_finished
+from stackd.engine.admit.commands.services.queued_updates import apply_pending_version
+from stackd.engine.admit.commands.sources.candidates import track_candidates
+from stackd.engine.admit.commands.sources.promotion import track_health
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.references import collect_objects
 from stackd.engine.allocate.allocator import allocate, release_unused

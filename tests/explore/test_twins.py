@@ -33,7 +33,7 @@ def test_sampled_twins_are_equal(shape):
 
 
 def test_twins_differ_if_a_rollback_does_not_hold(monkeypatch):
-    monkeypatch.setattr("stackd.engine.admit.commands.holds.is_rejected", lambda *_: False)
+    monkeypatch.setattr("stackd.engine.admit.commands.releases.holds.is_rejected", lambda *_: False)
     assert list(twins.compare(*parse_scenario("twin-revert crash blog-readme"))) == ["10: a neighbour changes what is deployed"]
     search = Search(("blog-readme",), shard=(6, 25))
     ((scenario, violations),) = reports_of(twins.jobs(TWIN_SHAPES["twin-revert"], search))

@@ -156,7 +156,11 @@ BUGS = (
     Bug("a fenced task is replaced without waiting", "stackd.engine.slots.fence:_unreachable_since", _returns_zero),
     Bug("a forward clock jump ends a fence", "stackd.manager.core.writer:is_fencing", _returns_false),
     Bug("an agent restart renews the lease", "stackd.agent.tasks.lease:Lease.__init__", _renews_lease),
-    Bug("late reports move a task's state backwards", "stackd.engine.admit.commands.nodes:is_valid_transition", _returns_true),
+    Bug(
+        "late reports move a task's state backwards",
+        "stackd.engine.admit.commands.nodes.lifecycle:is_valid_transition",
+        _returns_true,
+    ),
     Bug(
         "a revision is marked converged immediately", "stackd.engine.outcome.service_outcomes:service_condition", _returns_none
     ),

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from stackd.engine.admit.commands import runs
+from stackd.engine.admit.commands.services import runs
 from tests.support.simulator.cluster import Violation
 from tests.support.simulator.loop import run
 from tests.support.simulator.schedules import simulate_schedules

@@ -50,7 +50,7 @@ from stackd.docker_api import swarm
 from stackd.docker_api.errors import http_error
 from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import decode_json_object
-from stackd.engine.admit.commands.cluster import with_address_pools
+from stackd.engine.admit.commands.cluster.settings import with_address_pools
 from stackd.engine.admit.inputs import UpdateCluster
 from stackd.engine.admit.refusal import refusals_as_errors
 from stackd.engine.state.model import Cluster

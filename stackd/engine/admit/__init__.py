@@ -11,31 +11,18 @@ from typing import assert_never
 
 from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.admit.audit import audited, record_action
-from stackd.engine.admit.commands.attached_containers import attach_container, detach_container
-from stackd.engine.admit.commands.backups import (
-    move_volumes,
-    record_restore,
-    report_backup,
-    restart_volume_users,
-    resume_backups,
-    set_backup_target,
+from stackd.engine.admit.commands.access.ca import (
+    create_authority,
+    extend_roots,
+    finish_root_rotation,
+    rotate_root,
+    rotate_token,
 )
-from stackd.engine.admit.commands.builds import (
-    record_build,
-    record_build_failure,
-    report_builds,
-    request_builds,
-    request_hotfix_builds,
-    retry_build,
-)
-from stackd.engine.admit.commands.ca import create_authority, extend_roots, finish_root_rotation, rotate_root, rotate_token
-from stackd.engine.admit.commands.canary import judge_canary
-from stackd.engine.admit.commands.candidates import report_definitions, report_stack_problem
-from stackd.engine.admit.commands.certificates import put_certificates
-from stackd.engine.admit.commands.checkpoints import report_checkpoint, skip_checkpoint
-from stackd.engine.admit.commands.clock import report_clock
-from stackd.engine.admit.commands.cluster import add_file_key, raise_level, update_cluster
-from stackd.engine.admit.commands.cluster_file import (
+from stackd.engine.admit.commands.access.environment_keys import change_environment_key
+from stackd.engine.admit.commands.access.sign_ins import create_sign_in, revoke_sign_ins, use_sign_in
+from stackd.engine.admit.commands.access.users import put_user, record_certificate, remove_user
+from stackd.engine.admit.commands.cluster.clock import report_clock
+from stackd.engine.admit.commands.cluster.cluster_file import (
     add_recovery_key,
     admit_declared_node,
     bind_node,
@@ -44,38 +31,53 @@ from stackd.engine.admit.commands.cluster_file import (
     report_agreement,
     undo_drift,
 )
-from stackd.engine.admit.commands.content_updates import update_file
-from stackd.engine.admit.commands.data_reports import admit_data_report
-from stackd.engine.admit.commands.data_rollback import (
+from stackd.engine.admit.commands.cluster.notifications import report_cluster_notifications
+from stackd.engine.admit.commands.cluster.settings import add_file_key, raise_level, update_cluster
+from stackd.engine.admit.commands.images.builds import (
+    record_build,
+    record_build_failure,
+    report_builds,
+    request_builds,
+    request_hotfix_builds,
+    retry_build,
+)
+from stackd.engine.admit.commands.images.registries import report_tag_lookups, set_images, set_login
+from stackd.engine.admit.commands.networks.attached_containers import attach_container, detach_container
+from stackd.engine.admit.commands.networks.network_keys import renew_network_keys
+from stackd.engine.admit.commands.nodes.lifecycle import (
+    register_node,
+    remove_node,
+    report_node,
+    report_tasks,
+    reset_node_states,
+)
+from stackd.engine.admit.commands.nodes.membership import admit_node, leave_cluster, report_managers, update_node
+from stackd.engine.admit.commands.releases.data_rollback import (
     cancel_data_rollback,
     deploy_without_tasks,
     report_data_rollback,
     start_data_rollback,
 )
-from stackd.engine.admit.commands.deploy import apply_stacks, deploy_commit, restore_stacks, stage_content
-from stackd.engine.admit.commands.docker_spelling import record_spelling
-from stackd.engine.admit.commands.environment_keys import change_environment_key
-from stackd.engine.admit.commands.legacy_releases import store_implied_holds
-from stackd.engine.admit.commands.manual_commands import create_service, record_task_action
-from stackd.engine.admit.commands.member_stops import end_holds, hold_copy
-from stackd.engine.admit.commands.membership import admit_node, leave_cluster, report_managers, update_node
-from stackd.engine.admit.commands.network_keys import renew_network_keys
-from stackd.engine.admit.commands.nodes import register_node, remove_node, report_node, report_tasks, reset_node_states
-from stackd.engine.admit.commands.notifications import report_cluster_notifications
-from stackd.engine.admit.commands.objects import create_file, create_network, relabel_file, remove_object
-from stackd.engine.admit.commands.one_offs import release_one_off, start_one_off, stop_attached
-from stackd.engine.admit.commands.promotion import report_candidate
-from stackd.engine.admit.commands.registries import report_tag_lookups, set_images, set_login
-from stackd.engine.admit.commands.rehearsals import report_rehearsal, start_rehearsal, stop_rehearsal
-from stackd.engine.admit.commands.removal import remove_service, remove_stack
-from stackd.engine.admit.commands.repairs import repair_stacks
-from stackd.engine.admit.commands.retries import retry_services
-from stackd.engine.admit.commands.rollout_pause import pause_service
-from stackd.engine.admit.commands.runs import serve_scheduled_time, start_run, stop_run
-from stackd.engine.admit.commands.services import force_update, rollback_service, scale_service, set_spec
-from stackd.engine.admit.commands.sign_ins import create_sign_in, revoke_sign_ins, use_sign_in
-from stackd.engine.admit.commands.source_reports import report_notifications, report_source
-from stackd.engine.admit.commands.sources import (
+from stackd.engine.admit.commands.releases.deploy import apply_stacks, deploy_commit, restore_stacks, stage_content
+from stackd.engine.admit.commands.releases.legacy import store_implied_holds
+from stackd.engine.admit.commands.releases.rehearsals import report_rehearsal, start_rehearsal, stop_rehearsal
+from stackd.engine.admit.commands.releases.removal import remove_service, remove_stack
+from stackd.engine.admit.commands.releases.repairs import repair_stacks
+from stackd.engine.admit.commands.releases.retries import retry_services
+from stackd.engine.admit.commands.routes.certificates import put_certificates
+from stackd.engine.admit.commands.services.canary import judge_canary
+from stackd.engine.admit.commands.services.content_updates import update_file
+from stackd.engine.admit.commands.services.docker_spelling import record_spelling
+from stackd.engine.admit.commands.services.manual_commands import create_service, record_task_action
+from stackd.engine.admit.commands.services.member_stops import end_holds, hold_copy
+from stackd.engine.admit.commands.services.objects import create_file, create_network, relabel_file, remove_object
+from stackd.engine.admit.commands.services.one_offs import release_one_off, start_one_off, stop_attached
+from stackd.engine.admit.commands.services.rollout_pause import pause_service
+from stackd.engine.admit.commands.services.runs import serve_scheduled_time, start_run, stop_run
+from stackd.engine.admit.commands.services.stops import set_stopped
+from stackd.engine.admit.commands.services.updates import force_update, rollback_service, scale_service, set_spec
+from stackd.engine.admit.commands.sources.candidates import report_definitions, report_stack_problem
+from stackd.engine.admit.commands.sources.lifecycle import (
     approve_source,
     free_stacks,
     put_source,
@@ -83,9 +85,19 @@ from stackd.engine.admit.commands.sources import (
     set_webhook,
     suspend_source,
 )
-from stackd.engine.admit.commands.stops import set_stopped
-from stackd.engine.admit.commands.users import put_user, record_certificate, remove_user
-from stackd.engine.admit.commands.volumes import release_volume, remove_volume, report_volumes
+from stackd.engine.admit.commands.sources.promotion import report_candidate
+from stackd.engine.admit.commands.sources.reports import report_notifications, report_source
+from stackd.engine.admit.commands.volumes.backups import (
+    move_volumes,
+    record_restore,
+    report_backup,
+    restart_volume_users,
+    resume_backups,
+    set_backup_target,
+)
+from stackd.engine.admit.commands.volumes.checkpoints import report_checkpoint, skip_checkpoint
+from stackd.engine.admit.commands.volumes.copies import release_volume, remove_volume, report_volumes
+from stackd.engine.admit.commands.volumes.data_reports import admit_data_report
 from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.inputs import (
     OBSERVATIONS,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from stackd.base.ids import Entropy
-from stackd.engine.admit.commands.deploy import stage_content, write_stacks
+from stackd.engine.admit.commands.releases.deploy import stage_content, write_stacks
 from stackd.engine.admit.inputs import DeployCommit, StageContent
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.unchanged_stacks import effective_deployment

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.commands.deploy import write_stacks
-from stackd.engine.admit.commands.holds import returning_stacks, without_held_stacks
-from stackd.engine.admit.commands.previews import check_previews
-from stackd.engine.admit.commands.stack_objects import listed_names, objects_of
+from stackd.engine.admit.commands.releases.deploy import write_stacks
+from stackd.engine.admit.commands.releases.holds import returning_stacks, without_held_stacks
+from stackd.engine.admit.commands.releases.previews import check_previews
+from stackd.engine.admit.commands.services.stack_objects import listed_names, objects_of
 from stackd.engine.admit.default_executor import with_default_executors
 from stackd.engine.admit.inputs import Applied, DeployCommit
 from stackd.engine.admit.policy.effects import with_checked_effects

@@ -1,7 +1,7 @@
 """The orchestrator of jobs that run on a schedule or by hand (triggered jobs): it creates tasks only during a run, enforces the
 timeout, and records the result.
 
-A run ends when it has nothing left to start and all its tasks have stopped. Runs are started in `admit.commands.runs`.
+A run ends when it has nothing left to start and all its tasks have stopped. Runs are started in `admit.commands.services.runs`.
 """
 
 from __future__ import annotations

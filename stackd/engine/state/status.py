@@ -232,7 +232,7 @@ class Rollout(Record, tag="rollout"):
     extended_at: Annotated[Instant, since(7)] = Instant(0)
     """The last time at which the loss of a node restarted the progress deadline (`outcome.deadlines`)."""
     failed_before_start: Annotated[bool, since(8)] = False
-    """True if it has failed only because nodes couldn't prepare its tasks (`admit.commands.retries`)."""
+    """True if it has failed only because nodes couldn't prepare its tasks (`admit.commands.releases.retries`)."""
     awaited: Annotated[tuple[str, ...], since(8)] = ()
     """The names of the missing members that it waits for. It has no deadline meanwhile."""
     lacked_ports: Annotated[bool, since(9)] = False

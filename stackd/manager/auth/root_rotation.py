@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable
 
 from stackd.base.errors import Refused
-from stackd.engine.admit.commands.ca import nodes_with_old_root
+from stackd.engine.admit.commands.access.ca import nodes_with_old_root
 from stackd.engine.admit.inputs import FinishRootRotation, Rejected
 from stackd.engine.state.view import View
 from stackd.manager.auth.issuer import Issuer

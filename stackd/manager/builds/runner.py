@@ -12,7 +12,7 @@ from functools import partial
 from stackd.api.agent.builds import BuildReport, BuildRequest, BuildStep, CheckBuilder, EndBuild
 from stackd.api.agent.messages import BUILD_STEP
 from stackd.base.errors import StackdError, Unavailable
-from stackd.engine.admit.commands.builds import LAST_LINES
+from stackd.engine.admit.commands.images.builds import LAST_LINES
 from stackd.engine.admit.inputs import RecordBuildFailure
 from stackd.engine.state.model import Cluster, Node, Source
 from stackd.engine.state.model.builds import Build, FailureKind

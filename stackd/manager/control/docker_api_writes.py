@@ -36,7 +36,7 @@ from stackd.docker_api.spec_to_json import service_spec
 from stackd.docker_api.spelling import spelling_of
 from stackd.docker_api.swarm import default_log_driver
 from stackd.docker_api.validation import validation_errors
-from stackd.engine.admit.commands.services import existing_spec
+from stackd.engine.admit.commands.services.updates import existing_spec
 from stackd.engine.admit.inputs import (
     CreateNetwork,
     CreateService,

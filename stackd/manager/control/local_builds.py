@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.commands.stops import affected_services
+from stackd.engine.admit.commands.services.stops import affected_services
 from stackd.engine.admit.inputs import ForceUpdate, Input, SetStopped, StartRun
 from stackd.engine.admit.refusal import refusals_as_errors
 from stackd.engine.state.images.local_builds import with_local_build

@@ -16,7 +16,7 @@ from stackd.api.views import ConfigView, NetworkKeysView, NetworkView, SecretVie
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import BlobDigest
 from stackd.base.records import pairs
-from stackd.engine.admit.commands.network_keys import nodes_on_encrypted_networks
+from stackd.engine.admit.commands.networks.network_keys import nodes_on_encrypted_networks
 from stackd.engine.admit.inputs import CreateFile, CreateNetwork, RemoveObject, RenewNetworkKeys, StageContent, UpdateFile
 from stackd.engine.admit.references import names_in
 from stackd.engine.allocate.ip_ranges import address_space

@@ -14,8 +14,8 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import ServiceView
 from stackd.base.errors import NotFound, StackdError
-from stackd.engine.admit.commands.services import version_to_edit
-from stackd.engine.admit.commands.stops import affected_services
+from stackd.engine.admit.commands.services.stops import affected_services
+from stackd.engine.admit.commands.services.updates import version_to_edit
 from stackd.engine.admit.inputs import (
     ForceUpdate,
     Input,

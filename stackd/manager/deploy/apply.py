@@ -16,7 +16,7 @@ from stackd.api.views import PlanView
 from stackd.base.control_characters import escape_line
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Refused
-from stackd.engine.admit.commands.previews import preview_id_of
+from stackd.engine.admit.commands.releases.previews import preview_id_of
 from stackd.engine.admit.inputs import Applied, ApplyStacks, ForceUpdate
 from stackd.engine.state.values import Owner
 from stackd.engine.state.values.environments import DeployEnvironment

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from stackd.api.control.plans import CommandPlan
 from stackd.base.records import encode
-from stackd.engine.admit.commands.stops import affected_services
+from stackd.engine.admit.commands.services.stops import affected_services
 from stackd.engine.admit.inputs import Input, SetStopped, UpdateNode
 from stackd.engine.forecast import RUNNING, STOPPED, forecast
 from stackd.engine.slots.health import service_health

@@ -15,7 +15,7 @@ from stackd.api.control.revisions import RollbackRevisionRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused, StackdError
-from stackd.engine.admit.commands.data_rollback import MIGRATION_RUNS, data_users
+from stackd.engine.admit.commands.releases.data_rollback import MIGRATION_RUNS, data_users
 from stackd.engine.admit.inputs import CancelDataRollback, ReportDataRollback, RestoreStacks, SkipCheckpoint, StartDataRollback
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.slots import is_down

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from stackd.api.rpc.method import Caller
-from stackd.engine.admit.commands.retries import is_retryable
+from stackd.engine.admit.commands.releases.retries import is_retryable
 from stackd.engine.admit.inputs import RetryServices
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.outcomes import OutcomeState

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from random import Random
 from typing import NamedTuple
 
-from stackd.engine.admit.commands.holds import without_held_stacks
+from stackd.engine.admit.commands.releases.holds import without_held_stacks
 from stackd.engine.admit.commit_effects import changed_stacks
 from stackd.engine.admit.inputs import DeployCommit, StageContent
 from stackd.engine.outcome.revisions import latest_revision

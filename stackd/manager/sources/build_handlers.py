@@ -12,8 +12,8 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import Refused
 from stackd.base.levels import required_level
 from stackd.base.records import Pairs
-from stackd.engine.admit.commands.builds import build_for_result, check_may_build, check_not_promoted
-from stackd.engine.admit.commands.sources import check_not_suspended
+from stackd.engine.admit.commands.images.builds import build_for_result, check_may_build, check_not_promoted
+from stackd.engine.admit.commands.sources.lifecycle import check_not_suspended
 from stackd.engine.admit.inputs import RecordBuildFailure, RequestBuilds
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.refusal import Refusal, refusals_as_errors

@@ -10,7 +10,7 @@ from msgspec import structs
 from stackd.base.errors import Position, Problem, SpecErrors
 from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.base.time import Instant
-from stackd.engine.admit.commands.builds import builds_after
+from stackd.engine.admit.commands.images.builds import builds_after
 from stackd.engine.admit.inputs import ReportBuilds
 from stackd.engine.state.images.build_bases import upstream_build
 from stackd.engine.state.images.built_images import available_images, may_run, usable_images

@@ -13,8 +13,8 @@ from functools import cached_property
 from msgspec import structs
 
 from stackd.base.waiting import LOSS_APPROVAL
-from stackd.engine.admit.commands.promotion import is_tracked
-from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING, deferral_code
+from stackd.engine.admit.commands.sources.lifecycle import UNAPPROVED, WAITING, deferral_code
+from stackd.engine.admit.commands.sources.promotion import is_tracked
 from stackd.engine.admit.inputs import DeployCommit, Rejected
 from stackd.engine.state.model.manifest import manifest_of
 from stackd.engine.state.releases.definitions import as_running

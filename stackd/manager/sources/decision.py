@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from stackd.engine.admit.commands.sources import WAITING
+from stackd.engine.admit.commands.sources.lifecycle import WAITING
 from stackd.engine.admit.inputs import DeployCommit, Rejected, Reply
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.values.pending_changes import Consent, SyncProgress

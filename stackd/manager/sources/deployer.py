@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection
 
 from stackd.base.time import Instant
-from stackd.engine.admit.commands.sources import UNAPPROVED, WAITING
+from stackd.engine.admit.commands.sources.lifecycle import UNAPPROVED, WAITING
 from stackd.engine.admit.inputs import Rejected, Reply
 from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.sources.progress import progress_of

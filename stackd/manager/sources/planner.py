@@ -21,9 +21,9 @@ from stackd.api.views import EntryPlanView, PlannedCommitView, PlanView, Warning
 from stackd.base.errors import NotFound, Problem, Refused, SpecErrors, StackdError
 from stackd.base.records import encode
 from stackd.base.waiting import APPROVAL, RESUMPTION, WINDOW
-from stackd.engine.admit.commands.holds import without_held_stacks
-from stackd.engine.admit.commands.sources import HELD, UNAPPROVED, awaited_by_deferred, deferral_code
-from stackd.engine.admit.commands.stack_promotion import required_offer
+from stackd.engine.admit.commands.releases.holds import without_held_stacks
+from stackd.engine.admit.commands.sources.lifecycle import HELD, UNAPPROVED, awaited_by_deferred, deferral_code
+from stackd.engine.admit.commands.sources.stack_promotion import required_offer
 from stackd.engine.admit.inputs import ApproveSource, DeployCommit, Rejected, StageContent
 from stackd.engine.admit.precondition import Precondition, Subject
 from stackd.engine.admit.refusal import refusals_as_errors

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from stackd.base.errors import Problem, Refused, SpecErrors, StackdError
-from stackd.engine.admit.commands.sources import DEFERRAL_CODES, WAITING
+from stackd.engine.admit.commands.sources.lifecycle import DEFERRAL_CODES, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import SkippedCommit

@@ -10,7 +10,7 @@ import logging
 
 from stackd.base.errors import SpecErrors, StackdError, Unavailable
 from stackd.base.time import Clock, Instant
-from stackd.engine.admit.commands.source_reports import is_news
+from stackd.engine.admit.commands.sources.reports import is_news
 from stackd.engine.admit.inputs import ReportSource
 from stackd.engine.admit.precondition import StalePlan
 from stackd.engine.state.sources.progress import progress_of

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from stackd.api.views import ClusterInfoView, ClusterView, NodeView, RootRotationView, UserView, rfc3339
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND
-from stackd.engine.admit.commands.ca import nodes_with_old_root
+from stackd.engine.admit.commands.access.ca import nodes_with_old_root
 from stackd.engine.orchestrate.stop_order import attempts_holding_eviction
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import AUDIT_LEVEL, Cluster, Node, User

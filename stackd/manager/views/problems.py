@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.ids import ServiceId
 from stackd.base.time import MINUTE, Instant
-from stackd.engine.admit.commands.retries import is_retryable
+from stackd.engine.admit.commands.releases.retries import is_retryable
 from stackd.engine.outcome.failure_evidence import find_witness
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import DEGRADED, FAILED, PROGRESSING, ConditionKind, ServiceCondition, crash_loop_condition

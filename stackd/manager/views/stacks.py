@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from stackd.api.views import HoldView, SkippedFileView, SourceView, StackView, SuspensionView, WaitView, rfc3339
 from stackd.base.time import SECOND, Instant
-from stackd.engine.admit.commands.sources import UNAPPROVED, deferral_code
+from stackd.engine.admit.commands.sources.lifecycle import UNAPPROVED, deferral_code
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
 from stackd.engine.state.model import Revision, Source, Stack

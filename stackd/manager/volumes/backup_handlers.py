@@ -22,7 +22,7 @@ from stackd.backup.repository import Repository
 from stackd.backup.snapshots import BEFORE_UPDATE_TAG, MANUAL_TAG, Snapshot
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
-from stackd.engine.admit.commands.volumes import task_using
+from stackd.engine.admit.commands.volumes.copies import task_using
 from stackd.engine.admit.inputs import RecordAction, ResumeBackups, SetBackupTarget
 from stackd.engine.admit.policy.effects import check_volume_change
 from stackd.engine.schedule.fit import why_unfit

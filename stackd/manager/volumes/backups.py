@@ -19,8 +19,8 @@ from stackd.backup.repository import Repository
 from stackd.backup.snapshots import MANUAL_TAG, UNCLEAN_TAG, Snapshot, dump_tag, restorable_snapshots, short_id
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.ids import BlobDigest, NodeId
-from stackd.engine.admit.commands.member_stops import MEMBER_MISSING, members_preventing_stop
-from stackd.engine.admit.commands.volumes import task_using
+from stackd.engine.admit.commands.services.member_stops import MEMBER_MISSING, members_preventing_stop
+from stackd.engine.admit.commands.volumes.copies import task_using
 from stackd.engine.admit.inputs import RecordRestore, ReleaseVolume, ReportBackup, ReportUpkeep, RestartVolumeUsers
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.slots.volumes.data_users import find_data_users

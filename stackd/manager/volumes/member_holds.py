@@ -10,7 +10,7 @@ from itertools import count
 from msgspec.structs import replace
 
 from stackd.base.errors import Refused, StackdError, Unavailable
-from stackd.engine.admit.commands.member_stops import MEMBER_MISSING
+from stackd.engine.admit.commands.services.member_stops import MEMBER_MISSING
 from stackd.engine.admit.inputs import HoldCopy
 from stackd.engine.state.services.member_groups import has_members
 from stackd.engine.state.status import Volume

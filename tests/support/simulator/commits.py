@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 
 from stackd.api.control.revisions import RevisionView
 from stackd.base.errors import SpecErrors, StackdError
-from stackd.engine.admit.commands.source_reports import SKIPPED_COMMITS_MAX
+from stackd.engine.admit.commands.sources.reports import SKIPPED_COMMITS_MAX
 from stackd.engine.admit.inputs import ApproveSource, PutSource, Rejected
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Revision, Source

@@ -9,7 +9,7 @@ import pytest
 
 from stackd.base.ids import NodeId
 from stackd.base.time import HOUR, Duration, Instant
-from stackd.engine.admit.commands.ca import nodes_with_old_root
+from stackd.engine.admit.commands.access.ca import nodes_with_old_root
 from stackd.engine.admit.inputs import (
     Applied,
     CreateAuthority,

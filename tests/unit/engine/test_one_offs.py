@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import HOUR, MINUTE
-from stackd.engine.admit.commands import one_offs
+from stackd.engine.admit.commands.services import one_offs
 from stackd.engine.admit.inputs import (
     ReleaseOneOff,
     RemoveObject,

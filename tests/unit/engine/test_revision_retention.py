@@ -6,7 +6,7 @@ import pytest
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE
-from stackd.engine.admit.commands.changes import CHANGES_KEPT
+from stackd.engine.admit.commands.releases.changed_keys import CHANGES_KEPT
 from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, StageContent
 from stackd.engine.slots.releases import manifest_retention
 from stackd.engine.state.model import Blob, Revision, SpecRow

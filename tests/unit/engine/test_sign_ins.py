@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import MINUTE
-from stackd.engine.admit.commands import sign_ins
+from stackd.engine.admit.commands.access import sign_ins
 from stackd.engine.admit.inputs import (
     CreateAuthority,
     CreateSignIn,

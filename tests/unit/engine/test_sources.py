@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from stackd.base.time import SECOND, Duration, after
-from stackd.engine.admit.commands.deploy import apply_stacks
+from stackd.engine.admit.commands.releases.deploy import apply_stacks
 from stackd.engine.admit.inputs import Applied, ApplyStacks, PutSource, Rejected, RemoveSource, StageContent, SuspendSource
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import drafting

@@ -95,7 +95,8 @@ class Service(Record, tag="service"):
     default_executor: Annotated[str, since(6)] = ""
     """The executor for specs that name none (see `executor_choice`)."""
     keeps_serving: Annotated[bool, since(HANDOVER_LEVEL)] = False
-    """True while a removed service keeps its tasks, addresses and routes for a handover or a job (`commands.handover`)."""
+    """True while a removed service keeps its tasks, addresses and routes for a handover or a job
+    (`commands.routes.handover`)."""
     docker_spelling: Annotated[bytes, since(DOCKER_API_LEVEL)] = b""
     """The spelling of the spec in a Docker client's last request. Only `docker_api.spelling` interprets it."""
     reads_label_rules: Annotated[bool, since(ROUTE_RULES_LEVEL)] = False

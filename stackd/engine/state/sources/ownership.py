@@ -6,7 +6,8 @@ All manually deployed stacks and services count as one source, named "", because
 - A volume belongs to the sources whose services mount it. An unused name `STACK_...` belongs to the source of that stack,
   and the data of a removed service stays with its source (`Volume.left_by`, which is the only stored part).
 - A host name, with all its paths, belongs to the sources whose services route it. A wildcard covers the names right below it.
-- A network is shared: only one stack can define it (`admit.commands.stack_objects`), and others join it with `external: true`.
+- A network is shared: only one stack can define it (`admit.commands.services.stack_objects`), and others join it with
+  `external: true`.
 
 Admission (`admit.policy.isolation`) refuses new claims on what another source owns, so the first claim stays.
 """

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from stackd.base.time import HOUR
-from stackd.engine.admit.commands.sources import UNAPPROVED
+from stackd.engine.admit.commands.sources.lifecycle import UNAPPROVED
 from stackd.engine.admit.inputs import DeployCommit, PutSource, RaiseLevel
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Owner, SourceKind, WaitReason

@@ -145,7 +145,7 @@ def test_another_hotfix_or_a_suspension_ends_the_wait():
 
 
 def test_the_request_of_an_abandoned_hotfix_is_forgotten(monkeypatch):
-    monkeypatch.setattr("stackd.engine.admit.commands.builds.HOTFIX_REQUEST_NS", 100 * 10**9)
+    monkeypatch.setattr("stackd.engine.admit.commands.images.builds.HOTFIX_REQUEST_NS", 100 * 10**9)
 
     async def story(project, approve):
         assert "run the command again" in await project.run(f"{approve} --timeout 5s", 4)

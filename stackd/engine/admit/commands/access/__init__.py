@@ -1,0 +1,1 @@
+"""Commands for users, their sign-ins, the certificate authority and the keys of environments."""

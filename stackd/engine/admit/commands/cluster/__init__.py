@@ -1,0 +1,1 @@
+"""Commands for the cluster's settings, its cluster file and its clock."""

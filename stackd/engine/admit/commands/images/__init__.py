@@ -1,0 +1,1 @@
+"""Commands for builds, pushed images and registry credentials."""

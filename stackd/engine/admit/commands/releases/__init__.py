@@ -1,0 +1,1 @@
+"""Commands that deploy, retry, revert and remove stacks. Start with `deploy`."""

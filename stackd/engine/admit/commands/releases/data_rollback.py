@@ -1,0 +1,163 @@
+"""The phases of a rollback with data. `manager.deploy.data_rollback` does the work between them (design/053)."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from stackd.engine.admit.commands.releases.deploy import restore_stacks
+from stackd.engine.admit.commands.services.runs import end_run
+from stackd.engine.admit.inputs import Applied, CancelDataRollback, ReportDataRollback, RestoreStacks, StartDataRollback
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.orchestrate.deployed_jobs import stop_job
+from stackd.engine.slots.jobs.runs import is_complete
+from stackd.engine.slots.ordering.start_order import has_started
+from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.volumes.data_waits import running_migration
+from stackd.engine.state.dirty import Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.model.data_operations import DataRollback, RollbackPhase
+from stackd.engine.state.model.manifest import manifest_of
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.model.runs import RunResult
+from stackd.engine.state.releases.records import releases_with, settle_revert
+from stackd.engine.state.view import View
+from stackd.engine.state.volumes.copies import copy_on
+from stackd.engine.state.volumes.stack_data import active_rollback, target_of, update_stack_data, uses_data
+
+MIGRATION_RUNS = "rollback.data.migration"
+
+_REASON = "its data is being rolled back"
+
+
+def start_data_rollback(draft: Draft, dirty: Dirty, given: StartDataRollback) -> Applied:
+    if active_rollback(draft) is not None:
+        hint = "wait for it, or run `stackd rollback --cancel`"
+        raise Refusal("rollback.data.busy", "cannot roll back: another rollback with data is in progress", hint)
+    rollback = DataRollback(
+        id=draft.new_id(),
+        target=given.target,
+        stacks=given.stacks,
+        volumes=given.volumes,
+        principal=given.principal,
+        started_at=draft.now,
+        release=given.release,
+    )
+    _store(draft, dirty, rollback)
+    for stack in given.stacks:
+        settle_revert(draft, stack)
+    for one in given.volumes:
+        draft.event("volume.rollback", one.saved.name, f"returning to snapshot {one.saved.snapshot}", principal=given.principal)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def deploy_without_tasks(draft: Draft, dirty: Dirty, given: RestoreStacks) -> Applied:
+    """Deploy the revision of a rollback with data, and stop the data's users in the same decision."""
+    rollback = _rollback_to_deploy(draft, given.data_rollback)
+    _mark_undone(draft, rollback, given)
+    applied = restore_stacks(draft, dirty, given)
+    _stop_data_users(draft, dirty, rollback)
+    return applied
+
+
+def _rollback_to_deploy(view: View, rollback_id: str) -> DataRollback:
+    """Return a rollback whose revision may be deployed now. Raises Refusal otherwise."""
+    rollback = active_rollback(view)
+    if rollback is None or (rollback.id, rollback.phase) != (rollback_id, RollbackPhase.DOWNLOADING):
+        raise Refusal("rollback.data.none", "the rollback was cancelled")
+    if _is_overtaken(view, rollback):
+        raise Refusal("revision.stale", "another revision was deployed during the download")
+    if (job := running_migration(view, {one.saved.name for one in rollback.volumes})) is not None:
+        raise Refusal(MIGRATION_RUNS, f"{job.name} is still running")
+    return rollback
+
+
+def _is_overtaken(view: View, rollback: DataRollback) -> bool:
+    """Return True if a stack of the rollback was given anything but its target since it began."""
+    if (target := target_of(view, rollback)) is None:
+        return True
+    if isinstance(target, Release):
+        last = view.stored_releases(target.stack)[-1]
+        return bool(last.replaced_at) or (last.created_at > rollback.started_at and last.manifest != target.rollback_manifest)
+    newer = (row for row in view.revisions.values() if row.created_at > rollback.started_at)
+    return any(row.label != target.label and set(row.stacks) & set(target.stacks) for row in newer)
+
+
+def _mark_undone(draft: Draft, rollback: DataRollback, given: RestoreStacks) -> None:
+    """Record which releases and revisions lose their migrations, so that no later rollback relies on those."""
+    target = target_of(draft, rollback)
+    assert target is not None
+    for stack in (one for one in given.stacks if one.name in rollback.stacks):
+        history, digest = draft.stored_releases(stack.name), manifest_of(stack).digest
+        same = releases_with(draft, history, stack)
+        since = min(target.created_at, max((one.created_at for one in same if one.replaced_at), default=target.created_at))
+        releases = [one for one in history if one not in same]
+        revisions = [row for row in draft.revisions.values() if stack.name in row.stacks and digest not in row.manifests]
+        undone: list[Release | Revision] = [*releases, *revisions]
+        for row in undone:
+            if row.created_at > since:
+                draft.put(replace(row, is_undone=True))
+
+
+def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None:
+    """Stop everything that uses a rollback's volumes.
+
+    `slots.volumes.data_waits` keeps it from starting until the rollback has ended.
+    """
+    _store(draft, dirty, replace(rollback, phase=RollbackPhase.EXCHANGING, error=""))
+    for stack in rollback.stacks:
+        update_stack_data(draft, stack, changed_at=draft.now)
+    for service in data_users(draft, rollback):
+        if service.is_triggered:
+            end_run(draft, dirty, service, _REASON)
+        elif (skip := service.current_skip) is not None:  # the undone migration must run again if its release returns
+            draft.put(replace(service, skipped_run=replace(skip, completed=service.spec)))
+        elif not service.iteration:
+            slots = SlotSet(draft, service, None)
+            for task in draft.tasks_of_service(service.id):
+                slots.remove(task, _REASON)
+        elif has_started(draft, service) and not is_complete(draft, service):
+            stop_job(draft, dirty, service, RunResult.STOPPED, _REASON)
+
+
+def data_users(view: View, rollback: DataRollback) -> list[Service]:
+    names = {one.saved.name for one in rollback.volumes}
+    return [row for row in view.services.values() if uses_data(view, row, names)]
+
+
+def report_data_rollback(draft: Draft, dirty: Dirty, given: ReportDataRollback) -> Applied:
+    rollback = active_rollback(draft)
+    if rollback is None or rollback.id != given.id:
+        return Applied(changed=False)
+    if given.phase is RollbackPhase.FAILED:
+        return _fail(draft, dirty, rollback, given.error)
+    if (volume := given.volume) is not None:
+        rollback = replace(rollback, volumes=tuple(volume if one.saved == volume.saved else one for one in rollback.volumes))
+        if not volume.is_exchanged:
+            draft.put(replace(copy_on(draft, volume.kept[0], volume.node_id), since=draft.now))
+    _store(draft, dirty, replace(rollback, phase=given.phase or rollback.phase, error=given.error))
+    return Applied(changed=True)
+
+
+def cancel_data_rollback(draft: Draft, dirty: Dirty, given: CancelDataRollback) -> Applied:
+    if (rollback := active_rollback(draft)) is None:
+        raise Refusal("rollback.data.none", "cannot cancel: no rollback with data is in progress")
+    return _fail(draft, dirty, rollback, f"cancelled by {given.principal.name}")
+
+
+def _fail(draft: Draft, dirty: Dirty, rollback: DataRollback, why: str) -> Applied:
+    """End a rollback early. Its downloads stay listed as volumes, because an exchange may have gone unrecorded."""
+    effect = "the rollback has changed nothing"
+    if rollback.phase is RollbackPhase.EXCHANGING:
+        left = ", ".join(one.saved.name for one in rollback.volumes if not one.is_exchanged) or "no volume"
+        effect = f"the earlier revision is deployed, and {left} may still have the newer data"
+    _store(draft, dirty, replace(rollback, phase=RollbackPhase.FAILED, error=f"{why}; {effect}"))
+    for stack in rollback.stacks:
+        draft.event("volume.rollback_failed", stack, f"{why}; {effect}", stack=stack)
+    return Applied(changed=True, version=draft.next_version)
+
+
+def _store(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None:
+    assert draft.cluster is not None
+    draft.put(replace(draft.cluster, data_rollback=rollback))
+    dirty.mark(row.id for row in data_users(draft, rollback))

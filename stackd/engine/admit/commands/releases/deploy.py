@@ -1,0 +1,202 @@
+"""Admission of deployments: one command atomically applies a revision, which is one version of a set of stacks, such as a git
+commit.
+
+The revision's task specs, configs and secrets are uploaded (staged) first. Only records that differ from the state are written.
+Deploying an unchanged stack writes nothing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Set
+
+import msgspec
+
+from stackd.base.time import after
+from stackd.engine.admit.commands.releases.deployment_writer import DeploymentWriter
+from stackd.engine.admit.commands.releases.history import existing_revision, record_revision
+from stackd.engine.admit.commands.releases.holds import end_holds_of_commit, hold_restored_stacks
+from stackd.engine.admit.commands.releases.legacy import rolled_back_before
+from stackd.engine.admit.commands.releases.previews import check_preview_hosts, check_previews
+from stackd.engine.admit.commands.releases.records import read_outgoing
+from stackd.engine.admit.commands.routes.handover import begin_handovers, let_jobs_finish
+from stackd.engine.admit.commands.services.stack_objects import check_externals
+from stackd.engine.admit.commands.services.updates import existing_spec
+from stackd.engine.admit.commands.sources.lifecycle import check_source_may_deploy, record_approval
+from stackd.engine.admit.commands.sources.reports import expect_report
+from stackd.engine.admit.commands.volumes.copies import record_volume_locations
+from stackd.engine.admit.inputs import (
+    Applied,
+    ApplyStacks,
+    DeployCommit,
+    DeployRevision,
+    RestoreStacks,
+    StageContent,
+)
+from stackd.engine.admit.policy.dependency_checks import check_dependencies
+from stackd.engine.admit.policy.environments import check_environment
+from stackd.engine.admit.policy.isolation import checked_isolation
+from stackd.engine.admit.policy.ports import check_ports
+from stackd.engine.admit.refusal import Refusal
+from stackd.engine.outcome.revisions import keep_manifests
+from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
+from stackd.engine.state.dirty import CONTENT, Dirty
+from stackd.engine.state.draft import Draft
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.model.releases import RELEASES_LEVEL
+from stackd.engine.state.releases.base_version import base_version
+from stackd.engine.state.releases.records import settle_revert
+from stackd.engine.state.view import View
+from stackd.spec.digest import blob_digest, spec_digest
+
+
+def stage_content(draft: Draft, given: StageContent) -> Applied:
+    """Store the task specs and config or secret data uploaded for a deployment. Raises Refusal if any does not match its
+    digest.
+    """
+    changed = False
+    for row in given.specs:
+        if spec_digest(row.spec) != row.digest:
+            raise Refusal("deploy.content.digest", f"an uploaded task spec does not match its digest {row.digest}")
+        if row.digest not in draft.specs:
+            draft.put(msgspec.structs.replace(row, staged_at=draft.now))
+            changed = True
+    for blob in given.blobs:
+        if not blob.sealed and blob_digest(blob.data) != blob.digest:
+            raise Refusal("deploy.content.digest", f"an uploaded config does not match its digest {blob.digest}")
+        if blob.digest not in draft.blobs:
+            draft.put(msgspec.structs.replace(blob, staged_at=draft.now))
+            changed = True
+    changed = bool(keep_manifests(draft, given.stacks)) or changed
+    if changed:
+        draft.wake(after(draft.now, STAGED_CONTENT_TTL), CONTENT)
+    return Applied(changed=changed)
+
+
+def apply_stacks(draft: Draft, dirty: Dirty, given: ApplyStacks) -> Applied:
+    """Deploy a user's files, unless the cluster has changed since their plan."""
+    if given.base_version and given.base_version != base_version(draft):
+        raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
+    if given.alone:
+        _check_new(draft, given)
+    applied = _deploy(draft, dirty, given, freed=set())
+    repositories = dict(given.repositories)
+    for name in given.stack_names:
+        stack = draft.stacks.get(name)
+        if stack is not None and name in repositories:
+            draft.put(msgspec.structs.replace(stack, repositories=repositories[name]))
+    return applied
+
+
+def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
+    """Deploy a commit that has passed its source's gates, and end the holds that it makes obsolete."""
+    if draft.level < RELEASES_LEVEL and (held := rolled_back_before(draft, given)) is not None:
+        return Applied(changed=False, revision=held.id)
+    check_source_may_deploy(draft, given)
+    freed = end_holds_of_commit(draft, given)
+    applied = _deploy(draft, dirty, given, freed)
+    record_approval(draft, given)
+    if applied.changed:
+        expect_report(draft, given.source)
+    return applied
+
+
+def restore_stacks(draft: Draft, dirty: Dirty, given: RestoreStacks) -> Applied:
+    """Deploy earlier definitions, and keep their source from undoing that."""
+    if given.reinstates:
+        return _deploy(draft, dirty, given, freed=set())
+    freed = hold_restored_stacks(draft, given)
+    return _deploy(draft, dirty, given, freed)
+
+
+def _deploy(draft: Draft, dirty: Dirty, given: DeployRevision, freed: Set[str]) -> Applied:
+    """Write the stacks of a deployment, and add it to the history. `freed` has the stacks whose holds it has ended."""
+    check_previews(draft, given)
+    check_environment(draft, given)
+    requested = freed if isinstance(given, DeployCommit) else given.stack_names
+    for name in requested:
+        settle_revert(draft, name)  # also if it is given the definition that it has
+    outgoing = read_outgoing(draft, given)
+    deployment = write_stacks(draft, dirty, given)
+    if not deployment.touched and (present := existing_revision(draft, given)) is not None:
+        return Applied(changed=False, revision=present)
+    check_ports(draft, deployment.written)
+    record_revision(draft, given, deployment.revision(), deployment.touched, freed, outgoing)
+    dirty.mark(deployment.services)
+    return Applied(changed=True, version=draft.next_version, revision=deployment.revision_id)
+
+
+def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> DeploymentWriter:
+    """Check and write the stacks of a deployment, and remove those that it prunes."""
+    _check_manifest(draft, given)
+    deployment = DeploymentWriter(draft, dirty, given)
+    with checked_isolation(draft, given):
+        for stack in given.stacks:
+            deployment.put_objects(stack)
+        for stack in given.stacks:
+            check_externals(draft, stack)
+            deployment.put_stack(stack)
+        deployment.rights.check()
+        check_preview_hosts(draft, given)
+        if isinstance(given, ApplyStacks):
+            record_volume_locations(draft, given.homes)
+        for name in given.prune:
+            deployment.prune_stack(name)
+    begin_handovers(draft, deployment.removed)
+    let_jobs_finish(draft, deployment.removed, deployment.protected)
+    deployment.update_content_users()
+    return deployment
+
+
+def _check_new(view: View, given: DeployRevision) -> None:
+    """Raise Refusal if a new standalone service has the name of an existing stack or service."""
+    for stack in given.stacks:
+        if stack.name in view.stacks or view.service_named(stack.name) is not None:
+            kind = "stack" if stack.name in view.stacks else "service"
+            hint = "choose another name, or run `stackd service update` to change an existing service"
+            raise Refusal("service.exists", f'{kind} "{stack.name}" already exists', hint)
+
+
+def _check_manifest(view: View, given: DeployRevision) -> None:
+    """Raise Refusal if a deployment names a stack twice, has invalid dependencies, needs specs or file contents that were not
+    uploaded, or includes a stack that was deployed from another source.
+    """
+    names = Counter([*(stack.name for stack in given.stacks), *given.prune])
+    for name, number in names.items():
+        if number > 1:
+            raise Refusal("deploy.stack.duplicate", f'stack "{name}" appears more than once in this revision')
+    for stack in given.stacks:
+        _check_owner(view, given, stack)
+        check_dependencies(stack)
+        for service in stack.services:
+            if service.spec not in view.specs:
+                raise Refusal(
+                    "deploy.content.missing",
+                    f"the spec of {stack.name}_{service.name} was not uploaded",
+                    "retry the deployment",
+                )
+            _check_blobs(view, stack, service)
+
+
+def _check_owner(view: View, given: DeployRevision, stack: StackManifest) -> None:
+    present = view.stacks.get(stack.name)
+    if present is None or present.owner.source == stack.owner.source or given.adopt:
+        return
+    owner = f'source "{present.owner.source}"' if present.owner.source else "a manual deployment"
+    how = f"`stackd sync {given.source} --adopt`" if given.source else "--adopt"
+    raise Refusal(
+        "deploy.owner",
+        f'stack "{stack.name}" belongs to {owner} ({present.owner.file or "no file"})',
+        f"rename the stack, or take it over with {how}",
+    )
+
+
+def _check_blobs(view: View, stack: StackManifest, service: ServiceManifest) -> None:
+    container = existing_spec(view, service.spec).container
+    for ref in (*container.configs, *container.secrets):
+        if ref.digest and ref.digest not in view.blobs:
+            raise Refusal(
+                "deploy.content.missing",
+                f'the content of "{ref.source}" for {stack.name}_{service.name} was not uploaded',
+                "retry the deployment",
+            )

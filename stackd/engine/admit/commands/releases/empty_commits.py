@@ -1,0 +1,39 @@
+"""Decides what an empty commit retries: the commit before it, if that was rolled back automatically (design/061). No I/O."""
+
+from __future__ import annotations
+
+from stackd.engine.admit.commands.services.job_versions import completed_spec
+from stackd.engine.state.dirty import JOB_MODES
+from stackd.engine.state.model import Source
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.model.releases import StackHold
+from stackd.engine.state.view import View
+
+
+def retried_stacks(view: View, source: Source, commit: str) -> set[str]:
+    """Return the failed stacks of `commit` that an empty commit tries again. The rest of their groups follows them."""
+    holds = [hold for hold in source.held_stacks if hold.commit == commit and hold.is_automatic]
+    if any(_has_failed_migration(view, hold) for hold in holds):
+        return set()
+    return {hold.stack for hold in holds if not hold.returns_with}
+
+
+def _has_failed_migration(view: View, hold: StackHold) -> bool:
+    """Return True if a migration of the rejected release didn't complete. It may have left the data half changed."""
+    release = view.releases.get(f"{hold.stack}/{hold.release}")
+    if release is None or (row := view.manifests.get(release.manifest)) is None:
+        return False
+    for name in _migrations(row.stack):
+        job = view.service_named(name)
+        if job is not None and not completed_spec(view, job):
+            return True
+        if release.cause is not None and release.cause.service == name:  # the revert may have removed the job
+            return True
+    return False
+
+
+def _migrations(stack: StackManifest) -> list[str]:
+    """Return the full names of the jobs that deploying a stack runs, other than smoke tests."""
+    awaited = {dependency.service for service in stack.services for dependency in service.settings.depends_on}
+    jobs = (job for job in stack.services if job.settings.mode in JOB_MODES and job.settings.run is None)
+    return [f"{stack.name}_{job.name}" for job in jobs if job.name in awaited or not job.settings.each_deploy]

@@ -1,0 +1,1 @@
+"""Commands for the ingress proxies, their certificates and their host names."""

@@ -1,0 +1,1 @@
+"""Commands for single services and jobs, and for the networks, configs and secrets that they use."""

@@ -1,0 +1,1 @@
+"""Commands for git sources, the reports of their polls, and promotion between them."""
