@@ -6,7 +6,7 @@ import json
 import re
 from pathlib import Path
 
-from stackd.spec.compose_keys import CONFIRMABLE
+from stackd.spec.compose.keys import CONFIRMABLE
 from stackd.spec.plain.key import Need, PlainKey
 from stackd.spec.plain.table import PLAIN_KEYS
 

@@ -38,7 +38,6 @@ from stackd.manager.deploy.plan import PlanOptions, make_plan
 from stackd.manager.deploy.staging import PreparedStacks, prepare
 from stackd.manager.views import status_view
 from stackd.security.keys import RootKey
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import (
     ContainerSpec,
     NetworkAttachment,
@@ -51,6 +50,7 @@ from stackd.spec.stack import (
     ServiceSettings,
     TaskSpec,
 )
+from stackd.spec.stack.digest import spec_digest
 from tests.support.simulator.stacks import a_service, a_stack
 
 NOW = Instant(1_700_000_000 * SECOND)

@@ -8,7 +8,7 @@ from typing import Any
 
 from stackd.base.records import Pairs
 from stackd.images.reference import has_repository_of, is_pulled
-from stackd.spec.shorthand import tagged_name
+from stackd.spec.syntax.shorthand import tagged_name
 
 _FROM_STEP = re.compile(r"#\d+ (?:\[[^\]]*\] )?FROM (\S+)@(sha256:[0-9a-f]{64})")
 """The title of a step. What a RUN step prints starts with a time instead."""

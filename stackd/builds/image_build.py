@@ -20,8 +20,8 @@ from stackd.builds.docker import DockerCommands, needs_buildx, run_docker
 from stackd.builds.secrets import output_mask, secret_options
 from stackd.images.logins import registry_of
 from stackd.images.reference import is_pulled
-from stackd.spec.build_recipe import SecretValues
-from stackd.spec.dockerfile import base_images, replace_images
+from stackd.spec.builds.dockerfile import base_images, replace_images
+from stackd.spec.builds.recipe import SecretValues
 from stackd.spec.document import BuildDocument
 
 _BUILDKIT_NETWORKS = ("", "default", "none", "host")

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from stackd.base.masking import Mask
-from stackd.spec.build_recipe import SecretValues
+from stackd.spec.builds.recipe import SecretValues
 
 HIDDEN = "***"
 

@@ -8,15 +8,15 @@ import re
 from collections.abc import Mapping
 
 from stackd.base.errors import StackdError
-from stackd.spec import dotenv
-from stackd.spec.build_recipe import BuildSecret, SecretValues
-from stackd.spec.build_secrets import MISSING
-from stackd.spec.digest import blob_digest
-from stackd.spec.encrypted import is_encrypted
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.builds.recipe import BuildSecret, SecretValues
+from stackd.spec.builds.secrets import MISSING
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env import dotenv
+from stackd.spec.env.encrypted import is_encrypted
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.files import Files
 from stackd.spec.load_context import FileText
-from stackd.spec.problems import Problems
+from stackd.spec.stack.digest import blob_digest
 
 
 def as_secret_values(owner: str, values: Mapping[str, bytes]) -> SecretValues | None:

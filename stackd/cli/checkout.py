@@ -18,10 +18,10 @@ from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.discovery import StackFile
 from stackd.gitops.git_tree import GitTree
 from stackd.gitops.worktree import worktree
-from stackd.spec import dotenv
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env import dotenv
 from stackd.spec.files import Packed, PackedFile
 from stackd.spec.load_context import FileText
-from stackd.spec.problems import Problems
 
 
 def checkout_tree(folder: Path) -> GitTree:

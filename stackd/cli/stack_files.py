@@ -24,8 +24,8 @@ from stackd.gitops.environments import OTHER_ENVIRONMENT, as_overlay
 from stackd.gitops.layout import NEEDS_INCLUDE
 from stackd.gitops.settings import load_settings, warn_unknown_names
 from stackd.gitops.shared_objects import share_networks
+from stackd.spec.diagnostics.report import format_summarized, select_for_deployment
 from stackd.spec.load import LoadedDocument, load_document
-from stackd.spec.report import format_summarized, select_for_deployment
 
 
 @dataclass(frozen=True, slots=True)

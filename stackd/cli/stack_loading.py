@@ -21,10 +21,10 @@ from stackd.gitops.discovery import (
 from stackd.gitops.load_options import override_texts, read_hint, with_source_rules
 from stackd.gitops.settings import NO_SETTINGS, SourceSettings
 from stackd.gitops.snapshot import Packer
+from stackd.spec.diagnostics.problems import in_file_order
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import FileText, LoadContext
 from stackd.spec.named_environment import NamedEnvironment
-from stackd.spec.problems import in_file_order
 from stackd.spec.stack import StackSpec
 
 
@@ -167,7 +167,7 @@ def _overrides(candidate: Candidate, selection: StackSelection) -> tuple[FileTex
         for text in (FileText(other.files.text(other.file), other.display_path), *_own_overrides(other, only_overlay=True))
     ]
     if selection.project_name is not None:
-        from stackd.spec.yaml_writer import yaml_text
+        from stackd.spec.yaml.writer import yaml_text
 
         texts.append(FileText(yaml_text({"name": selection.project_name}).encode(), "--project-name"))
     if selection.dialect:

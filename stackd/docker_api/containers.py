@@ -15,8 +15,8 @@ from stackd.engine.state.task_state import TaskState, has_process
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body, omit_empty
-from stackd.spec.redact import redact_values
 from stackd.spec.stack import ContainerSpec, Mount, MountType, Port, TaskSpec
+from stackd.spec.stack.redact import redact_values
 
 _SWARM = "com.docker.swarm"
 TASK_LABEL = f"{_SWARM}.task.id"

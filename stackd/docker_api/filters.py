@@ -18,7 +18,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
 from stackd.docker_api.request import DockerApiRequest
 from stackd.http.messages import HttpError
-from stackd.spec import shorthand
+from stackd.spec.syntax import shorthand
 
 PATTERN_OPERATORS_MAX = 3
 """Maximum number of repetitions, and of groups, in a filter's regular expression. Python's matcher backtracks, so more of them

@@ -17,8 +17,8 @@ from stackd.engine.state.model import Config, Network, Secret
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body, omit_empty
-from stackd.spec.redact import redact_options
 from stackd.spec.stack import ExternalKind
+from stackd.spec.stack.redact import redact_options
 
 VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 

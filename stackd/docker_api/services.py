@@ -28,8 +28,8 @@ from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
 from stackd.spec.docker import swarm
 from stackd.spec.docker.body import Body, omit_empty
-from stackd.spec.redact import redact_values
 from stackd.spec.stack import Port, PublishMode, Resources, ServiceMode, TaskSpec
+from stackd.spec.stack.redact import redact_values
 
 
 def service_named(view: View, reference: str) -> Service:

@@ -26,7 +26,6 @@ from stackd.docker_api.request import find_one
 from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.engine.state.view import View
 from stackd.http.messages import HttpError
-from stackd.spec import constraints, shorthand
 from stackd.spec.docker import swarm
 from stackd.spec.docker.api_object import ApiObject, from_json
 from stackd.spec.docker.body import NAMESPACE_LABEL
@@ -61,6 +60,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
+from stackd.spec.syntax import constraints, shorthand
 from stackd.takeover import swarm_types
 
 T = TypeVar("T", bound=ApiObject)

@@ -12,7 +12,7 @@ from dataclasses import replace
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Problem, StackdError
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
-from stackd.spec.digest import blob_digest
+from stackd.spec.stack.digest import blob_digest
 
 STACKS_SKIPPED = "source.stack.skipped"
 """The error code of a source that deployed a commit except for some stacks."""

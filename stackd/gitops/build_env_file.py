@@ -8,8 +8,8 @@ from stackd.base.errors import StackdError
 from stackd.gitops.docker_ignore import IGNORE_FILE, ignore_patterns, is_ignored
 from stackd.gitops.git import FILES
 from stackd.gitops.git_tree import GitTree
-from stackd.spec.build_recipe import EnvFile
-from stackd.spec.encrypted import is_encrypted
+from stackd.spec.builds.recipe import EnvFile
+from stackd.spec.env.encrypted import is_encrypted
 
 
 def check_place(tree: GitTree, context: str, env_file: EnvFile) -> None:

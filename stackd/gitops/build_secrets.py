@@ -9,12 +9,12 @@ from msgspec.structs import replace
 
 from stackd.base.errors import Problem
 from stackd.gitops.git_tree import GitTree
-from stackd.spec.build_recipe import BuildSecret
-from stackd.spec.build_secrets import MISSING, secrets_of
+from stackd.spec.builds.recipe import BuildSecret
+from stackd.spec.builds.secrets import MISSING, secrets_of
 from stackd.spec.document import BuildDocument
-from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted import split_key
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted import split_key
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.load import LoadedStack
 
 

@@ -19,7 +19,7 @@ from stackd.gitops.discovery import StackFile, is_conventional
 from stackd.gitops.load_options import override_texts
 from stackd.gitops.snapshot import SourceTree
 from stackd.gitops.stack_needs import StackNeeds
-from stackd.spec.changes import changed_fields
+from stackd.spec.diff.changes import changed_fields
 from stackd.spec.files import PathKind
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import COMPOSE_FORMAT, SWARM_DIALECT, LoadContext

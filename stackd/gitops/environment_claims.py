@@ -11,7 +11,7 @@ from typing import NamedTuple
 from stackd.base.errors import Position, Problem
 from stackd.engine.state.volumes.mounted_data import data_of
 from stackd.gitops.snapshot import StacksOf
-from stackd.spec.compose_keys import effective_task
+from stackd.spec.compose.keys import effective_task
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import PublishMode, ServiceSettings, TaskSpec

@@ -16,8 +16,8 @@ from stackd.base.errors import Position, Problem
 from stackd.gitops.discovery import SUFFIXES, is_conventional
 from stackd.gitops.patterns import matches
 from stackd.gitops.settings import SETTINGS_FILE, SourceSettings
-from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.nodes import nearest
 
 OTHER_ENVIRONMENT = "is only for"

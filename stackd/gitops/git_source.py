@@ -34,8 +34,8 @@ from stackd.gitops.remote import validate_path, validate_ref, validate_remote
 from stackd.gitops.signatures import UNSIGNED
 from stackd.gitops.snapshot import ChangedCode, Preview, ReadResult, SourceSnapshot, StacksOf
 from stackd.spec.load import LoadedStack
-from stackd.spec.mounts import contents_of
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
+from stackd.spec.syntax.mounts import contents_of
 
 FAILURES_PER_MIRROR = 3
 """Number of consecutive failures to fetch or read an existing commit before the mirror is recreated. A power failure may have

@@ -15,8 +15,8 @@ from stackd.base.errors import Problem, SpecErrors
 from stackd.gitops.discovery import StackFile, is_conventional
 from stackd.gitops.layout import NEEDS_INCLUDE, is_variant
 from stackd.spec import nodes
+from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.load import parse
-from stackd.spec.problems import Problems
 
 _BASE_NAME = re.compile(r"_.*|(?:.*[._-])?(?:base|common|shared|defaults?|templates?)(?:[._-].*)?")
 _EXAMPLE_FOLDERS = frozenset({"test", "e2e", "example", "examples"})

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from stackd.spec.misplaced_variables import KeyPath, structural_values
+from stackd.spec.env.misplaced_variables import KeyPath, structural_values
+from stackd.spec.env.passwords import is_password_name
 from stackd.spec.nodes import Node
-from stackd.spec.passwords import is_password_name
 
 _REFERENCE = re.compile(r"\$\$|\$\{?([A-Za-z_]\w*)")
 _KEYS = frozenset(

@@ -21,12 +21,12 @@ from stackd.gitops.proposed_builds import with_builds
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings import DeployRules, SourceSettings
 from stackd.gitops.snapshot import SourceTree
-from stackd.spec.compose_dialect import FILE_LIST, PROJECT_NAME, listed_files
-from stackd.spec.dotenv import VARIABLES_FILE
+from stackd.spec.compose.dialect import FILE_LIST, PROJECT_NAME, listed_files
+from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, SWARM_DIALECT
 from stackd.spec.read.defaults import PROPOSED_DEFAULTS
 from stackd.spec.resolve.built_images import NEEDS_BUILD
-from stackd.spec.shorthand import MAX_NAME, parse_or_default, stack_name
+from stackd.spec.syntax.shorthand import MAX_NAME, parse_or_default, stack_name
 
 _PREFERRED = ("stack.yaml", "stack.yml", "compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 """The order in which to choose among several stack files in one directory. After stackd's own names, it is Compose's order."""

@@ -29,14 +29,14 @@ from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, l
 from stackd.gitops.shared_objects import share_networks
 from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
 from stackd.gitops.stack_builds import daemon_variable_problems, unused_key_warnings, with_recipes
-from stackd.spec.digest import blob_digest
-from stackd.spec.encrypted_advice import INHERITED
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.encrypted_advice import INHERITED
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.variables import SHADOWED, UNAVAILABLE
 from stackd.spec.files import Packed, PathKind
 from stackd.spec.load import LoadedStack, inactive_builds_in, load_document, load_stack
 from stackd.spec.load_context import LoadContext, RecordingEnvironment
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
-from stackd.spec.variables import SHADOWED, UNAVAILABLE
+from stackd.spec.stack.digest import blob_digest
 
 _SOURCE_WARNINGS = ("spec.variable.unset", "spec.include.path", "environment.shared", INHERITED, SHADOWED, UNAVAILABLE)
 """The warnings of stack files that a source reports. `stackd validate` shows the others."""

@@ -10,7 +10,7 @@ from dataclasses import replace
 import msgspec
 
 from stackd.base.errors import Position, Problem
-from stackd.spec.compose_keys import effective_task
+from stackd.spec.compose.keys import effective_task
 from stackd.spec.load import LoadedStack
 from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.names import PREDEFINED_NETWORKS

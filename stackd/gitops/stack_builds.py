@@ -24,7 +24,8 @@ from stackd.gitops.git_tree import GitTree
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceTree
 from stackd.spec.build_order import image_names, order_builds
-from stackd.spec.build_recipe import (
+from stackd.spec.builds.dockerfile import default_name
+from stackd.spec.builds.recipe import (
     DIGITS,
     BuildBase,
     BuildRecipe,
@@ -37,10 +38,9 @@ from stackd.spec.build_recipe import (
     unused_keys,
     with_built_image,
 )
-from stackd.spec.dockerfile import default_name
 from stackd.spec.document import BuildDocument
 from stackd.spec.load import LoadedDocument, LoadedStack, build_secrets_in, source_builds_in
-from stackd.spec.shorthand import tagged_name
+from stackd.spec.syntax.shorthand import tagged_name
 
 _OUTSIDE = re.compile(r"[a-z]+://|git@|/|~")
 """Matches the start of a URL, or of a path on a host."""

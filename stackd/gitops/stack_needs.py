@@ -17,18 +17,18 @@ from stackd.gitops.settings import SourceSettings
 from stackd.gitops.shared_objects import conflicts_between, share_networks, undefined_externals
 from stackd.gitops.snapshot import SourceTree
 from stackd.gitops.stack_builds import with_recipes
-from stackd.spec.compose_dialect import FILE_LIST, FILE_SEPARATOR, PROJECT_NAME
-from stackd.spec.compose_keys import effective_task
-from stackd.spec.contents import Contents
+from stackd.spec.compose.dialect import FILE_LIST, FILE_SEPARATOR, PROJECT_NAME
+from stackd.spec.compose.keys import effective_task
+from stackd.spec.diagnostics.path_problems import PathProblems
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import StackDocument
+from stackd.spec.env.variables import UNAVAILABLE
 from stackd.spec.load import LoadedDocument, LoadedStack, build_secrets_in, inactive_builds_in, load_document, source_builds_in
 from stackd.spec.load_context import LoadContext
-from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.built_images import builds_in
+from stackd.spec.resolve.contents import Contents
 from stackd.spec.resolve.stack import resolve
-from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import External, ExternalKind, StackSpec
-from stackd.spec.variables import UNAVAILABLE
 
 _UNSET = ("spec.variable.unset", "spec.variable.required", "spec.mount.home", UNAVAILABLE)
 _NOT_NEEDED = frozenset({PROJECT_NAME, FILE_LIST, FILE_SEPARATOR})

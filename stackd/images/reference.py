@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 from stackd.images.model import Image
-from stackd.spec.shorthand import image_with_tag
+from stackd.spec.syntax.shorthand import image_with_tag
 
 DEFAULT_REGISTRY = "docker.io"
 """Default registry for image names that don't specify one."""

@@ -10,7 +10,7 @@ import sys
 from importlib.util import find_spec
 
 from stackd.ingress.dns_hook import HookFailed, run_command
-from stackd.spec.environment import assignments
+from stackd.spec.env.env_file import assignments
 
 
 def parse_options(provider: str, data: bytes) -> dict[str, str]:

@@ -12,17 +12,17 @@ from stackd.gitops.docker_ignore import IGNORE_FILE, ignore_patterns, is_ignored
 from stackd.gitops.load_options import override_texts
 from stackd.launch.dockerfile import Stage, read_stages, stage_named
 from stackd.launch.repository import Repository, joined, relative
-from stackd.spec.dockerfile import default_name
+from stackd.spec.builds.dockerfile import default_name
 from stackd.spec.document import BuildDocument, MountDocument, ServiceDocument
-from stackd.spec.host_paths import is_relative
 from stackd.spec.load import LoadedDocument, load_document
 from stackd.spec.load_context import COMPOSE_DIALECT, FileText, LoadContext
 from stackd.spec.named_environment import NamedEnvironment
-from stackd.spec.profiles import ALL
+from stackd.spec.overlays.profiles import ALL
 from stackd.spec.resolve.built_images import builds_in
+from stackd.spec.routing.tiers import is_known_store, is_known_worker
 from stackd.spec.stack import MountType
-from stackd.spec.tiers import is_known_store, is_known_worker
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.volumes.host_paths import is_relative
+from stackd.spec.yaml.writer import yaml_text
 
 _PROXIES = frozenset({"caddy", "envoy", "haproxy", "httpd", "nginx", "openresty", "traefik"})
 

@@ -9,7 +9,7 @@ from stackd.launch.application import Application, Service
 from stackd.launch.findings import NONE, Edit, Findings, bad_answer, service_edit
 from stackd.launch.repository import joined, relative
 from stackd.spec.document import BuildDocument
-from stackd.spec.dotenv import VARIABLES_FILE
+from stackd.spec.env.dotenv import VARIABLES_FILE
 
 _FOR_BROWSERS = ("GATSBY_", "NEXT_PUBLIC_", "PUBLIC_", "REACT_APP_", "VITE_", "VUE_APP_")
 _BUNDLES = re.compile(r"\b(npm|yarn|pnpm|bun|vite|next)( run)? build\b|\.env\b")

@@ -10,14 +10,14 @@ from fnmatch import fnmatchcase
 from stackd.gitops.plain_variables import structural_variables
 from stackd.launch.application import Application, Service
 from stackd.launch.repository import Repository, contains, joined, relative
-from stackd.spec import dotenv
-from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted import is_encrypted
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env import dotenv
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted import is_encrypted
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.passwords import is_password_name, passwords_in
 from stackd.spec.load_context import FileText
 from stackd.spec.nodes import plain
-from stackd.spec.passwords import is_password_name, passwords_in
-from stackd.spec.problems import Problems
 
 PRODUCTION = "production"
 PROFILES = "COMPOSE_PROFILES"

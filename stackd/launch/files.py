@@ -20,7 +20,7 @@ from stackd.launch.repository import Repository, contains, joined, relative
 from stackd.spec import nodes
 from stackd.spec.load_context import COMPOSE_DIALECT
 from stackd.spec.read.defaults import PROPOSED_DEFAULTS
-from stackd.spec.yaml_writer import scalar_text, yaml_text
+from stackd.spec.yaml.writer import scalar_text, yaml_text
 
 OVERLAY = "compose.stackd.yaml"
 

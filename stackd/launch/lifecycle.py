@@ -6,7 +6,7 @@ import re
 
 from stackd.launch.application import Application, Service, words
 from stackd.launch.findings import Edit, Findings, Tag, service_edit
-from stackd.spec.depends_on import awaited_to_complete
+from stackd.spec.compose.depends_on import awaited_to_complete
 from stackd.spec.deploy import JOB_MODES, mode_of
 
 _DEVELOPMENT = frozenset({"debug", "dev", "development", "local"})

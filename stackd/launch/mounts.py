@@ -14,7 +14,7 @@ from stackd.launch.findings import NONE, Edit, Finding, Findings, bad_answer, se
 from stackd.launch.repository import contains, joined, relative
 from stackd.launch.written_files import SQLITE_FILE
 from stackd.spec.document import MountDocument
-from stackd.spec.omissions import mount_label
+from stackd.spec.overlays.omissions import mount_label
 from stackd.spec.stack import MountType
 
 _DEPENDENCIES = frozenset({".venv", "bundle", "node_modules", "site-packages", "vendor", "venv"})

@@ -15,9 +15,9 @@ from stackd.gitops.settings import SETTINGS_FILE, load_settings
 from stackd.launch import env_files
 from stackd.launch.application import Application, load_application, words
 from stackd.launch.repository import Repository, joined
-from stackd.spec.decoding import decoded
-from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted import is_encrypted
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted import is_encrypted
+from stackd.spec.yaml.decoding import decoded
 
 
 def configured_stacks(repository: Repository, name: str) -> list[StackFile]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
 from stackd.gitops.git_tree import GitTree
-from stackd.spec.decoding import encoding_of
+from stackd.spec.yaml.decoding import encoding_of
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,11 +11,11 @@ from stackd.launch.findings import NONE, Edit, Findings, bad_answer, service_edi
 from stackd.launch.lifecycle import is_meant_to_finish
 from stackd.launch.proxies import configuration_of
 from stackd.spec.document import ServiceDocument
-from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.routing.labels import routing_in
+from stackd.spec.routing.tiers import services_behind
 from stackd.spec.routing.values import host_name
 from stackd.spec.stack import Route
-from stackd.spec.tiers import services_behind
+from stackd.spec.syntax.ports import LARGEST_PORT
 
 _PROXY_PORTS = frozenset({80, 443})
 _USUAL_PORTS = (80, 8080, 8000, 3000, 5000, 4000)

@@ -12,9 +12,9 @@ from stackd.launch.application import Application
 from stackd.launch.build_variables import supply_build
 from stackd.launch.findings import Findings, service_edit
 from stackd.launch.repository import joined
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
-from stackd.spec.passwords import is_password_name, passwords_in
-from stackd.spec.placeholders import PLACEHOLDER
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.passwords import is_password_name, passwords_in
+from stackd.spec.env.placeholders import PLACEHOLDER
 
 _FOR_DEVELOPMENT = re.compile(r"\w*_ENV=(dev|development|local)$|\w*DEBUG=(1|true|on)$|.*[/@]localhost\b", re.IGNORECASE)
 

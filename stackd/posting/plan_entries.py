@@ -11,8 +11,8 @@ from stackd.api.control.revisions import RevisionChangeView
 from stackd.api.views import ChangeView, ServicePlanView
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Position
-from stackd.spec.changes import file_key, format_change
-from stackd.spec.entry_changes import entry_changes
+from stackd.spec.diff.changes import file_key, format_change
+from stackd.spec.diff.entry_changes import entry_changes
 
 _CONTEXT_WIDTH = 15
 

@@ -9,7 +9,7 @@ import msgspec
 from stackd.api.views import ChangeView, EntryPlanView, ServicePlanView
 from stackd.base.control_characters import escape_line
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
-from stackd.spec.entry_changes import EntryChange, data_changes
+from stackd.spec.diff.entry_changes import EntryChange, data_changes
 
 
 def rollout_notes(service: ServicePlanView) -> list[str]:

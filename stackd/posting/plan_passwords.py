@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from stackd.api.views import ChangeView, FileChangeView, PlanView, ServicePlanView
 from stackd.base.masking import Mask, is_ordinary_word
 from stackd.posting.plan_values import OBJECT_KEYS, without_earlier_values
-from stackd.spec.entry_changes import ABSENT
-from stackd.spec.passwords import URL_PASSWORD, is_password_name, passwords_in
-from stackd.spec.placeholders import PLACEHOLDER
-from stackd.spec.redact import HIDDEN, HIDDEN_NEW
+from stackd.spec.diff.entry_changes import ABSENT
+from stackd.spec.env.passwords import URL_PASSWORD, is_password_name, passwords_in
+from stackd.spec.env.placeholders import PLACEHOLDER
+from stackd.spec.stack.redact import HIDDEN, HIDDEN_NEW
 
 _NAMING_KEY = re.compile(r"(?:host|server|user|name|db|database|driver|engine|connection)$", re.IGNORECASE)
 _NAME = re.compile(r"[\w.-]+(?::\d+)?")

@@ -14,12 +14,12 @@ from msgspec.structs import replace
 
 from stackd.api.views import ChangeView, PlanView, ServicePlanView
 from stackd.base.masking import Mask, is_ordinary_word
-from stackd.spec.changes import as_json, declared_field
-from stackd.spec.entry_changes import ABSENT
-from stackd.spec.passwords import is_password_name
-from stackd.spec.placeholders import PLACEHOLDER
-from stackd.spec.redact import HIDDEN, HIDDEN_NEW
+from stackd.spec.diff.changes import as_json, declared_field
+from stackd.spec.diff.entry_changes import ABSENT
+from stackd.spec.env.passwords import is_password_name
+from stackd.spec.env.placeholders import PLACEHOLDER
 from stackd.spec.stack import StackSpec
+from stackd.spec.stack.redact import HIDDEN, HIDDEN_NEW
 
 OBJECT_KEYS = ("image", "depends_on", "secrets", "configs")
 """Keys that name objects. Masking the password `postgres` there would hide the change, and reveal the password."""
@@ -39,7 +39,7 @@ _IDENTIFIERS = frozenset({"action", "name", "stack", "task", "code", "key", "fil
 def hide_values(plan: PlanView, files: Iterable[StackSpec] = ()) -> PlanView:
     """Hide environment values, driver options, the lines of files, and old text that is neither kept nor in `files`.
 
-    The changes of `plan` must still be as `spec.changes.changed_fields` returns them.
+    The changes of `plan` must still be as `spec.diff.changes.changed_fields` returns them.
     """
     written = {f"{stack.name}_{service.name}": service for stack in files for service in stack.services}
     hidden: list[str] = []

@@ -9,8 +9,8 @@ from stackd.base.masking import Mask, is_ordinary_word
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.view import View
-from stackd.spec.redact import HIDDEN
 from stackd.spec.stack import TaskSpec
+from stackd.spec.stack.redact import HIDDEN
 
 MAX_SECRET_BYTES = 16 * 1024
 """Number of bytes of each secret that are searched for. A private key is smaller."""

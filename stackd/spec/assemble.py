@@ -16,29 +16,30 @@ from typing import TypeVar
 import msgspec
 
 from stackd.base.errors import StackdError
-from stackd.spec import compose_dialect, dotenv, encrypted
-from stackd.spec import environment as variables
-from stackd.spec.commit_id import COMMIT_MARKER
-from stackd.spec.decoding import decoded
+from stackd.spec.compose import dialect as compose_dialect
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
-from stackd.spec.env_overrides import EnvOverrides
-from stackd.spec.interpolate import ENCODING_HINT, Interpolation, interpolate, is_text
+from stackd.spec.env import dotenv, encrypted
+from stackd.spec.env import env_file as variables
+from stackd.spec.env.commit_id import COMMIT_MARKER
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.interpolate import ENCODING_HINT, Interpolation, interpolate, is_text
+from stackd.spec.env.misplaced_variables import report_misplaced, report_misplaced_commit
+from stackd.spec.env.overrides import EnvOverrides
+from stackd.spec.env.variables import Variables
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, LoadContext, RecordingEnvironment, layered
-from stackd.spec.merge import merge_services, merge_stacks, with_defaults
-from stackd.spec.merge_tags import remove_path, tagged_paths
-from stackd.spec.misplaced_variables import report_misplaced, report_misplaced_commit
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node, Scalar
-from stackd.spec.omissions import warn_of_hidden_mounts, without_omitted
-from stackd.spec.problems import Problems
+from stackd.spec.overlays.merge import merge_services, merge_stacks, with_defaults
+from stackd.spec.overlays.merge_tags import remove_path, tagged_paths
+from stackd.spec.overlays.omissions import warn_of_hidden_mounts, without_omitted
+from stackd.spec.overlays.rebase import rebased_service, rebased_stack
 from stackd.spec.read.ports import MAX_PORTS
 from stackd.spec.read.service import Base, WrittenService
 from stackd.spec.read.stack import Include, WrittenStack, read_base_service, read_stack
-from stackd.spec.rebase import rebased_service, rebased_stack
-from stackd.spec.source_map import SourceMap
-from stackd.spec.variables import Variables
+from stackd.spec.yaml.decoding import decoded
 
 T = TypeVar("T")
 

@@ -10,12 +10,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.base.errors import Problem, SpecErrors
-from stackd.spec.build_recipe import ServiceBuild
-from stackd.spec.dockerfile import DEFAULT_NAMES, base_images, stage_names
+from stackd.spec.builds.dockerfile import DEFAULT_NAMES, base_images, stage_names
+from stackd.spec.builds.recipe import ServiceBuild
 from stackd.spec.document import BuildDocument
 from stackd.spec.load import LoadedStack
 from stackd.spec.resolve.built_images import built_image_name
-from stackd.spec.shorthand import tagged_name
+from stackd.spec.syntax.shorthand import tagged_name
 
 ReadDockerfile = Callable[[ServiceBuild], tuple[str, Mapping[str, str]]]
 """Returns the text of a build's Dockerfile, and its arguments."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from stackd.spec.docker_socket import is_usual_socket
 from stackd.spec.nodes import shortened
 from stackd.spec.stack import Mount, MountType, PublishMode, ServiceMode, TaskSpec
+from stackd.spec.volumes.docker_socket import is_usual_socket
 
 
 class CanaryConflict(NamedTuple):

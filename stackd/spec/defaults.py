@@ -14,9 +14,12 @@ from functools import cache, partial
 from msgspec.structs import replace
 
 from stackd.base.time import MILLISECOND, MINUTE, SECOND, Duration
-from stackd.spec.compose_dialect import with_compose_meaning
-from stackd.spec.depends_on import all_dependencies, awaited_to_complete
+from stackd.spec.compose.depends_on import all_dependencies, awaited_to_complete
+from stackd.spec.compose.dialect import with_compose_meaning
 from stackd.spec.deploy import JOB_MODES, mode_of, settings_of
+from stackd.spec.diagnostics.path_problems import PathProblems
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import (
     DeployDocument,
     Extension,
@@ -27,18 +30,15 @@ from stackd.spec.document import (
     UpdateDocument,
 )
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
-from stackd.spec.loose_pins import HOST_FOLDERS, PIN_IMAGE
-from stackd.spec.mount_targets import LOG_AND_CACHE_TARGETS
-from stackd.spec.mounts import is_node_local
-from stackd.spec.path_problems import PathProblems
-from stackd.spec.problems import Problems
 from stackd.spec.read.defaults import includes_defaults
 from stackd.spec.resolve.volumes_from import with_inherited_volumes
-from stackd.spec.shared_mounts import without_shareable_mounts
-from stackd.spec.source_map import SourceMap
+from stackd.spec.routing.tiers import has_route, is_known_store, is_known_worker, services_behind
 from stackd.spec.stack import CONTAINER, FailureAction, MountType, PublishMode, ServiceMode, UpdateOrder, WhenLost
+from stackd.spec.stack.loose_pins import HOST_FOLDERS, PIN_IMAGE
 from stackd.spec.stack.service import ORDER_KEYS, HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
-from stackd.spec.tiers import has_route, is_known_store, is_known_worker, services_behind
+from stackd.spec.syntax.mounts import is_node_local
+from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS
+from stackd.spec.volumes.shared_mounts import without_shareable_mounts
 
 SOURCE_DEFAULTS = {"on_error": "skip-stack", "promote": "stack"}
 """The keys that the line fills in at the top of `.stackd.yaml`."""

@@ -13,8 +13,6 @@ from msgspec.structs import replace
 
 from stackd.base.records import pairs
 from stackd.base.time import Duration
-from stackd.spec import constraints, shorthand
-from stackd.spec.canary import CanarySettings
 from stackd.spec.document import (
     AmountsDocument,
     CanaryDocument,
@@ -27,7 +25,6 @@ from stackd.spec.document import (
 )
 from stackd.spec.plain.table import stored_fields
 from stackd.spec.ready import ReadyDocument
-from stackd.spec.run import deployed_job_timeout, runs_on_each_deploy
 from stackd.spec.stack import (
     Dependency,
     DependencyCondition,
@@ -44,7 +41,10 @@ from stackd.spec.stack import (
     UpdateOrder,
     WhenLost,
 )
+from stackd.spec.stack.canary import CanarySettings
+from stackd.spec.stack.run import deployed_job_timeout, runs_on_each_deploy
 from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
+from stackd.spec.syntax import constraints, shorthand
 
 E = TypeVar("E", bound=StrEnum)
 

@@ -13,12 +13,12 @@ import msgspec
 from msgspec import field
 
 from stackd.base.time import Duration
-from stackd.spec.block_io import BlockIo
 from stackd.spec.nodes import Node
 from stackd.spec.ready import ReadyDocument
-from stackd.spec.rehearsal import RehearsalSettings
-from stackd.spec.run import RunDocument, RunSettings, run_settings
 from stackd.spec.stack import BackupSettings, Route
+from stackd.spec.stack.block_io import BlockIo
+from stackd.spec.stack.rehearsal import RehearsalSettings
+from stackd.spec.stack.run import RunDocument, RunSettings, run_settings
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -20,28 +20,28 @@ from typing import TypeVar
 import msgspec
 
 from stackd.base.errors import Position, Problem, StackdError
-from stackd.spec import shorthand
-from stackd.spec.build_recipe import BuildRecipe, ServiceBuild
-from stackd.spec.build_secrets import SecretOrigin, find_origins
-from stackd.spec.commit_id import COMMIT_MARKER, COMMIT_VARIABLE
-from stackd.spec.compose_dialect import written_text
-from stackd.spec.compose_keys import UNSUPPORTED, key_path
-from stackd.spec.decoding import decoded
+from stackd.spec.builds.recipe import BuildRecipe, ServiceBuild
+from stackd.spec.builds.secrets import SecretOrigin, find_origins
+from stackd.spec.compose.dialect import written_text
+from stackd.spec.compose.keys import UNSUPPORTED, key_path
+from stackd.spec.diagnostics.path_problems import PathProblems
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import BuildDocument, StackDocument
-from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted import reject_encrypted, secret_of, split_key
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX, EncryptedVariable, is_made_for_variables
+from stackd.spec.env.commit_id import COMMIT_MARKER, COMMIT_VARIABLE
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted import reject_encrypted, secret_of, split_key
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX, EncryptedVariable, is_made_for_variables
+from stackd.spec.env.variables import OWN_VALUES_DEFAULTS, Variables, with_variable_files
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
-from stackd.spec.path_problems import PathProblems
-from stackd.spec.problems import Problems
-from stackd.spec.profiles import with_profiles
+from stackd.spec.overlays.profiles import with_profiles
 from stackd.spec.read.defaults import includes_defaults, written_defaults
 from stackd.spec.resolve.built_images import builds_in, built_image_name, with_bare_builds, with_env_text, with_own_arguments
-from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import KeyEffect, StackSpec
-from stackd.spec.tree import Event, build
-from stackd.spec.variables import OWN_VALUES_DEFAULTS, Variables, with_variable_files
+from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.decoding import decoded
+from stackd.spec.yaml.tree import Event, build
 
 T = TypeVar("T")
 
@@ -127,7 +127,7 @@ class LoadedStack:
 
 def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedStack:
     """Load the stack file `text` and apply `overrides` in order. Raises SpecErrors with all errors."""
-    from stackd.spec.encrypted_advice import advise_on_missing_variables, warn_of_inherited_values
+    from stackd.spec.env.encrypted_advice import advise_on_missing_variables, warn_of_inherited_values
     from stackd.spec.resolve.stack import resolve
 
     loaded = load_document(text, around, overrides)
@@ -329,7 +329,7 @@ def _check_named_variables(document: StackDocument, variables: Variables, source
 
 def _check_named_commit(document: StackDocument, variables: Variables, sources: SourceMap, problems: Problems) -> None:
     """Report the configs and secrets whose variable has the commit's ID."""
-    from stackd.spec.misplaced_variables import refuse_commit
+    from stackd.spec.env.misplaced_variables import refuse_commit
 
     for section, items in (("configs", document.configs), ("secrets", document.secrets)):
         for key, item in items.items():
@@ -362,7 +362,7 @@ def _warn_of_base_values(document: StackDocument, around: LoadContext, sources: 
 
 def parse(text: bytes, file: str, problems: Problems) -> Node:
     """Parse a file into a YAML tree. For invalid YAML, raises SpecErrors, including the problems collected earlier."""
-    from stackd.spec.yaml_events import ColonInFlowError, events_of, paste_error
+    from stackd.spec.yaml.events import ColonInFlowError, events_of, paste_error
 
     try:
         source = SourceText(file, _text(text, file))
@@ -387,7 +387,7 @@ def scan(source: SourceText, read: Callable[[Iterator[Event]], T]) -> T:
 
     `read` should stop on deep nesting, which makes the scanner very slow. Raises StackdError for invalid YAML.
     """
-    from stackd.spec.yaml_events import ColonInFlowError, events_of
+    from stackd.spec.yaml.events import ColonInFlowError, events_of
 
     try:
         return read(events_of(source, pure=False))

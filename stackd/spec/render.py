@@ -26,12 +26,12 @@ from stackd.spec.document import (
     StackDocument,
     UlimitDocument,
 )
-from stackd.spec.host_paths import host_path
-from stackd.spec.interpolate import SECTIONS, escaped
+from stackd.spec.env.interpolate import SECTIONS, escaped
 from stackd.spec.plain.table import PLAIN_KEYS
-from stackd.spec.rehearsal import RehearsalSettings
 from stackd.spec.stack import BackupSettings, MountType, Route
-from stackd.spec.value import EXTENSION
+from stackd.spec.stack.rehearsal import RehearsalSettings
+from stackd.spec.volumes.host_paths import host_path
+from stackd.spec.yaml.value import EXTENSION
 
 _DURATIONS = frozenset(
     {"interval", "timeout", "start_period", "start_interval", "delay", "monitor", "window", "stop_grace_period"}

@@ -11,10 +11,10 @@ from typing import Any
 
 from stackd.base.errors import Position, Problem
 from stackd.spec import nodes
+from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.load import LoadedStack, parse
 from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.nodes import Node, describe, nearest, plain
-from stackd.spec.problems import Problems
 from stackd.spec.schema import schema_text
 
 _TYPES = {"object": "a mapping", "array": "a list", "integer": "an integer", "boolean": "true or false", "null": "empty"}

@@ -13,19 +13,13 @@ from typing import NamedTuple
 from stackd.base.errors import StackdError
 from stackd.base.numbers import INT64_MAX, whole_number
 from stackd.base.records import Record
-from stackd.spec import constraints
-from stackd.spec.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MIN, CanarySettings
 from stackd.spec.canary_conflicts import canary_conflicts
-from stackd.spec.compose_keys import MAC_ADDRESS
-from stackd.spec.cron import parse_schedule
+from stackd.spec.compose.keys import MAC_ADDRESS
 from stackd.spec.deploy import JOB_MODES
 from stackd.spec.nodes import shortened
 from stackd.spec.plain.table import PLAIN_KEYS
-from stackd.spec.ports import LARGEST_PORT, PROTOCOLS
 from stackd.spec.ready import ready_path
-from stackd.spec.rehearsal import DEFAULT_TIMEOUT, TIMEOUT_RULE, is_valid_timeout
 from stackd.spec.routing.validation import route_errors
-from stackd.spec.shorthand import TMPFS_OPTION
 from stackd.spec.stack import (
     ALL_DEVICES,
     HOST_NAMESPACES,
@@ -43,6 +37,12 @@ from stackd.spec.stack import (
     Ulimit,
     UpdateConfig,
 )
+from stackd.spec.stack.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MIN, CanarySettings
+from stackd.spec.stack.rehearsal import DEFAULT_TIMEOUT, TIMEOUT_RULE, is_valid_timeout
+from stackd.spec.syntax import constraints
+from stackd.spec.syntax.cron import parse_schedule
+from stackd.spec.syntax.ports import LARGEST_PORT, PROTOCOLS
+from stackd.spec.syntax.shorthand import TMPFS_OPTION
 
 VXLAN_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 VXLAN_LAST = (1 << 24) - 1
@@ -172,7 +172,7 @@ def invalid_labels(labels: Mapping[str, str]) -> Iterator[InvalidValue]:
     """Yield the Traefik and Caddy labels that would define a route to a port above 65535."""
     if not labels:
         return
-    from stackd.spec.proxy_labels import routes_in  # imported lazily: most services have no labels
+    from stackd.spec.routing.basic_labels import routes_in  # imported lazily: most services have no labels
 
     for name in routes_in(labels).bad_ports:
         message = f'the port in the label {name} must be between 1 and {LARGEST_PORT}: "{shortened(labels[name])}"'

@@ -9,11 +9,11 @@ from collections.abc import Iterator
 
 from stackd.base.errors import Position, StackdError
 from stackd.spec.document import Extension, Located, MountDocument
-from stackd.spec.host_paths import host_path
 from stackd.spec.load import LoadedDocument
 from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.stack import MountType
-from stackd.spec.value import EXTENSION
+from stackd.spec.volumes.host_paths import host_path
+from stackd.spec.yaml.value import EXTENSION
 from stackd.takeover.result import Note
 
 _PLAIN = re.compile(r"[\w./@+-]+")

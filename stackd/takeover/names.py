@@ -7,7 +7,7 @@ from itertools import chain
 
 from stackd.base.errors import StackdError
 from stackd.spec.names import scoped
-from stackd.spec.shorthand import stack_name
+from stackd.spec.syntax.shorthand import stack_name
 
 _NOT_IN_NAMES = re.compile(r"[^a-z0-9_-]+")
 _NOT_IN_KEYS = re.compile(r"[^A-Za-z0-9_.-]+")

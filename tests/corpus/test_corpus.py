@@ -12,10 +12,10 @@ from pathlib import Path
 from jsonschema import Draft7Validator
 
 from stackd.base.errors import SpecErrors
-from stackd.spec.interpolate import interpolate
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env.interpolate import interpolate
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
-from stackd.spec.problems import Problems
 from stackd.spec.read.stack import read_stack
 from stackd.spec.schema import schema_text
 from tests.corpus.corpus_support import folders, show

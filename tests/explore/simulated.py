@@ -40,7 +40,7 @@ from stackd.manager.notify.pending import statuses_due, with_statuses
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.notify.commit_status import Outcome
-from stackd.spec.build_recipe import built_name, is_built_name
+from stackd.spec.builds.recipe import built_name, is_built_name
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.files import DictFiles
 from stackd.spec.named_environment import NamedEnvironment

@@ -29,18 +29,18 @@ from typing import Any
 from msgspec import structs
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
-from stackd.spec.digest import spec_digest
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.diagnostics.report import format_problem
 from stackd.spec.docker.bodies import docker_bodies
-from stackd.spec.dotenv import VARIABLES_FILE
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.interpolate import SECTIONS
 from stackd.spec.files import DictFiles
-from stackd.spec.interpolate import SECTIONS
 from stackd.spec.load import LoadedDocument, load_document, load_stack
 from stackd.spec.load_context import FileText, LoadContext
-from stackd.spec.problems import Problems
 from stackd.spec.render import render
-from stackd.spec.report import format_problem
 from stackd.spec.stack import StackSpec
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.stack.digest import spec_digest
+from stackd.spec.yaml.writer import yaml_text
 from tests.support.builders.spec import ENVIRONMENT
 from tests.support.stack_files.mutated_stacks import STACK, Case, case, kept_case, seeds
 

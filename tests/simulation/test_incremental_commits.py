@@ -34,8 +34,8 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.options import POLL, SyncOptions
 from stackd.manager.sources.runner import SourceRunner
-from stackd.spec.digest import blob_digest
 from stackd.spec.stack import ExternalKind
+from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, NODE, at_once, play
 from tests.support.builders.planned_source import PlannedSource, text_tree

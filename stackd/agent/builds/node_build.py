@@ -25,7 +25,7 @@ from stackd.base.records import Pairs, decoder
 from stackd.builds.client import check_client, client_environment, with_node_logins
 from stackd.builds.folder import BuildFolder, ContextFile
 from stackd.builds.image_build import BuildPlan, ImageBuild
-from stackd.spec.dockerfile import fetched_images
+from stackd.spec.builds.dockerfile import fetched_images
 from stackd.util.retry import first_of, wait_event
 from stackd.util.threads import run_detached
 

@@ -15,7 +15,7 @@ from stackd.agent.executor.base import TaskContext
 from stackd.api.transport.paths import task_socket_path
 from stackd.base.errors import TaskFault
 from stackd.engine.state.host_policy import HOST, HostAccess, denied_access, host_access_of, is_within
-from stackd.spec.docker_socket import USUAL_PATHS
+from stackd.spec.volumes.docker_socket import USUAL_PATHS
 
 
 async def check_host_access(context: TaskContext, hidden: Path) -> None:

@@ -10,7 +10,7 @@ from stackd.agent.executor.shell_scripts import fill_script, script_index
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.base.masking import Mask
-from stackd.spec.placeholders import fill
+from stackd.spec.env.placeholders import fill
 from stackd.spec.stack import ContainerSpec
 
 

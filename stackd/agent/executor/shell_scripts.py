@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
-from stackd.spec.placeholders import PLACEHOLDER, fill
+from stackd.spec.env.placeholders import PLACEHOLDER, fill
 
 _SHELLS = frozenset({"sh", "bash", "ash", "dash", "ksh", "zsh"})
 _SHORT_OPTIONS = re.compile(r"[-+][A-Za-z]+")

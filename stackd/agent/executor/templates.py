@@ -19,10 +19,10 @@ from stackd.base.errors import Retry, TaskFault
 from stackd.base.records import Pairs
 from stackd.engine.state.services.template_values import TaskIdentity, template_values
 from stackd.engine.state.values import NodeDescription
-from stackd.spec import dotenv
-from stackd.spec.environment import assignments
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env import dotenv
+from stackd.spec.env.env_file import assignments
 from stackd.spec.load_context import COMPOSE_FORMAT, FileText
-from stackd.spec.problems import Problems
 from stackd.spec.stack import SECRETS_FOLDER, FileRef, GenericResource, Mount
 from stackd.spec.template import FUNCTIONS, Function, TemplateError, parse, render
 from stackd.spec.template.functions import Value

@@ -25,8 +25,8 @@ from stackd.agent.tasks.mounted_files import MountedFiles
 from stackd.api.transport.paths import docker_socket_path, task_socket_path
 from stackd.base.errors import Retry, TaskFault
 from stackd.net.control_socket import CONTROL, control_address
-from stackd.spec.docker_socket import CLUSTER, USUAL_PATHS, is_usual_socket
 from stackd.spec.stack import Mount, MountType, TaskSpec
+from stackd.spec.volumes.docker_socket import CLUSTER, USUAL_PATHS, is_usual_socket
 
 log = logging.getLogger(__name__)
 

@@ -20,8 +20,8 @@ from stackd.agent.tasks.volume_seeds import seed_volume
 from stackd.base.errors import StackdError, TaskFault
 from stackd.content.archive import ROOT, unpack
 from stackd.content.fetcher import ContentFetcher
-from stackd.spec.mounts import contents_of
 from stackd.spec.stack import Mount, TaskSpec
+from stackd.spec.syntax.mounts import contents_of
 
 log = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from stackd.api.agent.query import QueryRequest, QueryResponse
 from stackd.base.records import Pairs, Record
 from stackd.engine.state.values import PushedImage
 from stackd.images.logins import RegistryLogin
-from stackd.spec.build_recipe import BuildRecipe, SecretValues
+from stackd.spec.builds.recipe import BuildRecipe, SecretValues
 
 PIECE_BYTES = 1024 * 1024
 """Size of the data in one step. Heartbeats share the stream, and wait behind it."""

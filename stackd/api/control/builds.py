@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import CHECKED_ON_ADMISSION, Scope, Targets
 from stackd.engine.state.values import BUILDS_LEVEL, UserRole
-from stackd.spec.build_recipe import BuildSecret, EnvFile
+from stackd.spec.builds.recipe import BuildSecret, EnvFile
 
 
 class BuildsRequest(Message, frozen=True, kw_only=True):

@@ -65,7 +65,7 @@ from stackd.api.views import (
     WarningView,
 )
 from stackd.engine.state.values import UserRole, VolumeLocation
-from stackd.spec.key_positions import KeyPosition
+from stackd.spec.diff.key_positions import KeyPosition
 from stackd.spec.stack import ExternalKind, NetworkSpec, StackSpec
 
 

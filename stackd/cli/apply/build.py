@@ -25,9 +25,9 @@ from stackd.cli.stack_loading import StackFile
 from stackd.gitops.directory import DirectoryFiles
 from stackd.images.reference import normalize_image_name
 from stackd.spec.build_order import OrderedBuild, order_builds
-from stackd.spec.build_recipe import SecretValues, ServiceBuild, unsupported_keys
-from stackd.spec.build_secrets import secrets_of
-from stackd.spec.dockerfile import default_name
+from stackd.spec.builds.dockerfile import default_name
+from stackd.spec.builds.recipe import SecretValues, ServiceBuild, unsupported_keys
+from stackd.spec.builds.secrets import secrets_of
 from stackd.spec.resolve.built_images import built_image_name
 from stackd.spec.stack import CONTAINER, ServiceSpec
 

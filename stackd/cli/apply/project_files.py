@@ -29,11 +29,11 @@ from stackd.content.uploads import pack_upload
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.volumes.persistent_volumes import host_folders
 from stackd.spec.files import Packed
-from stackd.spec.host_paths import is_relative
 from stackd.spec.load import load_document
 from stackd.spec.load_context import COMPOSE_DIALECT
 from stackd.spec.resolve.git_mounts import with_packed_content
 from stackd.spec.stack import Mount, MountType, ServiceSpec
+from stackd.spec.volumes.host_paths import is_relative
 
 
 class ProjectFiles:

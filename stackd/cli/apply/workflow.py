@@ -21,7 +21,7 @@ from stackd.cli.render.humanize import count
 from stackd.cli.render.plan import refusal_error, summary
 from stackd.cli.stack_loading import StackFile
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
-from stackd.spec.key_positions import key_positions
+from stackd.spec.diff.key_positions import key_positions
 
 _RETRY_LEVEL = 9
 

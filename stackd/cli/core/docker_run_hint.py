@@ -10,7 +10,7 @@ import textwrap
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.yaml.writer import yaml_text
 
 _FALLBACK_HINT = "run `stackd new NAME` to create a starter stack file, then `stackd apply -f NAME` to deploy it"
 

@@ -110,7 +110,7 @@ def _error_text(error: StackdError) -> str:
 
 
 def _spec_text(error: SpecErrors) -> str:
-    from stackd.spec.report import format_problems
+    from stackd.spec.diagnostics.report import format_problems
 
     return format_problems(error.problems)
 
@@ -143,7 +143,7 @@ def _error_document(error: StackdError) -> dict[str, object]:
 
 
 def _spec_document(error: SpecErrors) -> dict[str, object]:
-    from stackd.spec.report import problem_record
+    from stackd.spec.diagnostics.report import problem_record
 
     return _error_document(error) | {"items": [problem_record(problem) for problem in error.problems]}
 

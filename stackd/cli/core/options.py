@@ -56,7 +56,7 @@ class SizeType(click.ParamType):  # type: ignore[type-arg]  # generic only since
     name = "size"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        from stackd.spec.shorthand import byte_size  # on demand: most commands start without the stack file parser
+        from stackd.spec.syntax.shorthand import byte_size  # on demand: most commands start without the stack file parser
 
         try:
             return byte_size(str(value))

@@ -22,11 +22,11 @@ from stackd.cli.image_edit.spans import Replacement, find_replacement, replaced
 from stackd.cli.image_edit.stacks import LocalStack, load_stacks
 from stackd.gitops.directory import DirectoryFiles
 from stackd.images.reference import parse_reference, split_version
-from stackd.spec.decoding import decoded
-from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.nodes import nearest
 from stackd.spec.resolve.built_images import builds_in
+from stackd.spec.yaml.decoding import decoded
 from stackd.util.files import write_atomic
 
 _VARIABLE_WITHOUT_DEFAULT = re.compile(r"\$\{?(\w+)\b(?!:?[-+])")

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from stackd.base.errors import StackdError
 from stackd.images.reference import split_version
-from stackd.spec.decoding import encoding_of
 from stackd.spec.nodes import Scalar
+from stackd.spec.yaml.decoding import encoding_of
 
 _LAST_VARIABLE = re.compile(r"\$(?:(?P<bare>\w+)|\{(?P<name>\w+)(?::?-(?P<default>[^${}]*)|:?\?[^${}]*)?\})(?P<tail>[^${}]*)$")
 _ASSIGNMENT = r"""(?:^|(?<=[\r\n]))[ \t]*(?:export[ \t]+)?{name}[ \t]*[=:][ \t]*["']?(?P<value>[^\s"']*)"""

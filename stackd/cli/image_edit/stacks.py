@@ -17,10 +17,10 @@ from stackd.cli.stack_search import find_stacks, listed_environments
 from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.environments import as_overlay
-from stackd.spec.dotenv import VARIABLES_FILE
+from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.load import LoadedDocument, load_document
 from stackd.spec.named_environment import is_environment_name
-from stackd.spec.profiles import ALL
+from stackd.spec.overlays.profiles import ALL
 from stackd.spec.stack import StackSpec
 
 _TEMPLATES = ("example", "sample", "template", "dist")

@@ -24,7 +24,7 @@ from stackd.posting.plan_entries import as_written, format_values, located
 from stackd.posting.plan_facts import entry_lines, rollout_notes, task_effect
 from stackd.posting.plan_values import hide_values, mask_variables
 from stackd.posting.render import code_block
-from stackd.spec.problems import in_file_order
+from stackd.spec.diagnostics.problems import in_file_order
 
 STEPS_SHOWN = 12
 """Maximum number of predicted rollout steps, such as a task starting or stopping, that `stackd plan` shows per service. `-o

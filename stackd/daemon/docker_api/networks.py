@@ -29,7 +29,7 @@ from stackd.docker_api.request import DockerApiRequest
 from stackd.docker_api.spec_from_json import decode_json_object
 from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.http.messages import Hijack, HttpError, Request, Response
-from stackd.spec.redact import HIDDEN
+from stackd.spec.stack.redact import HIDDEN
 
 if TYPE_CHECKING:
     from stackd.agent.executor.docker.attached_containers import AttachedContainers

@@ -15,7 +15,7 @@ from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
-from stackd.spec.compose_keys import effective_task
+from stackd.spec.compose.keys import effective_task
 from stackd.spec.stack import ServiceMode, StackSpec
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ from stackd.engine.state.releases.history import served_before
 from stackd.engine.state.values import PreviousSpec, RevisionState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import has_worked
-from stackd.spec.digest import spec_digest
+from stackd.spec.stack.digest import spec_digest
 
 
 class Judgement(NamedTuple):

@@ -12,7 +12,7 @@ from stackd.engine.state.nodes.constraints import parsed
 from stackd.engine.state.services.task_waits import NODE_AWAITED
 from stackd.engine.state.sources.cluster_file_entries import declaration
 from stackd.engine.state.view import View
-from stackd.spec.constraints import Attribute
+from stackd.spec.syntax.constraints import Attribute
 
 
 def with_awaited_nodes(view: View, service: Service, failure: PlacementFailure) -> PlacementFailure:

@@ -19,11 +19,11 @@ from stackd.engine.state.model import Node, Service
 from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.services.executor_choice import chosen_executor
 from stackd.engine.state.status import NodeStatus
-from stackd.spec.commit_id import without_commit
-from stackd.spec.image_pin import ImagePin, with_pin
-from stackd.spec.mounts import LOCAL_DRIVER, contents_of
+from stackd.spec.env.commit_id import without_commit
 from stackd.spec.stack import AUTO, CONTAINER, MountType, PublishMode, Resources, TaskSpec
-from stackd.spec.templating import uses_task_port
+from stackd.spec.stack.image_pin import ImagePin, with_pin
+from stackd.spec.syntax.mounts import LOCAL_DRIVER, contents_of
+from stackd.spec.template.templating import uses_task_port
 
 
 @dataclass(frozen=True, slots=True)

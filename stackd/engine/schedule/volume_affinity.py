@@ -31,8 +31,8 @@ from stackd.engine.state.volumes.restore_history import (
 )
 from stackd.engine.state.volumes.slot_volumes import task_volumes
 from stackd.engine.state.volumes.task_data import describe_data, users_of
-from stackd.spec.mount_targets import holds_database
 from stackd.spec.stack import WhenLost
+from stackd.spec.volumes.mount_targets import holds_database
 
 VOLUME_ELSEWHERE = "schedule.volume_elsewhere"
 

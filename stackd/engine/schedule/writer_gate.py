@@ -13,8 +13,8 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.task_data import holder_of
 from stackd.engine.state.volumes.written_directories import SHARING_HINT, Directory, written_directories
-from stackd.spec.mount_targets import is_database_directory
 from stackd.spec.stack import ServiceMode, TaskSpec
+from stackd.spec.volumes.mount_targets import is_database_directory
 
 VOLUME_SHARED = "schedule.volume_shared"
 

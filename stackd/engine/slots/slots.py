@@ -21,8 +21,8 @@ from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import HOST_SHUTDOWN, Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.spec.digest import without_placement
 from stackd.spec.stack import TaskSpec, UpdateOrder
+from stackd.spec.stack.digest import without_placement
 
 
 class Slot:

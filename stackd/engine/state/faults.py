@@ -12,7 +12,7 @@ from stackd.base.records import Pairs, encode
 from stackd.base.truncation import truncate_middle
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.status import NetworkStatus
-from stackd.spec.proxy_labels import LabelRoutes
+from stackd.spec.routing.basic_labels import LabelRoutes
 
 FAULT = "engine.fault"
 """Error code and event kind of an internal error."""

@@ -20,7 +20,7 @@ from stackd.engine.state.model import Revision, Service, Stack
 from stackd.engine.state.values import PAUSED, ROLLBACK_STATES
 from stackd.engine.state.values.ready_checks import CheckPhase, Rejection, ReleaseCheck
 from stackd.engine.state.view import View
-from stackd.spec.image_pin import NO_PIN, with_pin
+from stackd.spec.stack.image_pin import NO_PIN, with_pin
 
 
 class _Change(enum.Enum):

@@ -26,8 +26,8 @@ from stackd.engine.update.replicas import read_replicas
 from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import awaited_members
 from stackd.engine.update.versions import version_with_spec
-from stackd.spec.shared_mounts import is_shareable
 from stackd.spec.stack import ServiceSettings, TaskSpec
+from stackd.spec.volumes.shared_mounts import is_shareable
 
 _NEVER_LOCKED = ("/etc/localtime", "/etc/timezone", "/proc", "/sys")
 """Paths that files often mount without `:ro`, and that hold no lock."""

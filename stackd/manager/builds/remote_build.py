@@ -34,7 +34,7 @@ from stackd.images.logins import RegistryLogin
 from stackd.manager.builds.progress import BuildLog
 from stackd.manager.builds.retries import FailedOnNode
 from stackd.manager.builds.room import Reserve
-from stackd.spec.build_recipe import SecretValues
+from stackd.spec.builds.recipe import SecretValues
 
 MAX_LISTING_BYTES = MAX_MESSAGE_BYTES // 2
 """Size of the list of a context's files, which is one message. It holds about 100,000 of them."""

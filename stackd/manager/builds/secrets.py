@@ -9,8 +9,8 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.builds.builders import runnable_builds
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
-from stackd.spec.build_recipe import DIGITS, SecretValues
-from stackd.spec.build_secrets import MISSING
+from stackd.spec.builds.recipe import DIGITS, SecretValues
+from stackd.spec.builds.secrets import MISSING
 from stackd.spec.stack import StackSpec
 
 MAX_TOTAL_BYTES = 1024 * 1024

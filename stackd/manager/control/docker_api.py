@@ -40,8 +40,8 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.views.contained import AREA
-from stackd.spec import shorthand
 from stackd.spec.docker.body import Body
+from stackd.spec.syntax import shorthand
 
 if TYPE_CHECKING:
     from stackd.docker_api.service_cache import ServiceListCache

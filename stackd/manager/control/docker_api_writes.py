@@ -65,11 +65,11 @@ from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.views.newer_images import kept_build_warnings
-from stackd.spec.digest import spec_digest
 from stackd.spec.docker.body import NAMESPACE_LABEL, omit_empty
-from stackd.spec.docker_socket import SOCKET_LABEL
-from stackd.spec.image_pin import pin_of, with_pin
 from stackd.spec.stack import ExternalKind, NetworkSpec, ServiceSettings, TaskSpec
+from stackd.spec.stack.digest import spec_digest
+from stackd.spec.stack.image_pin import pin_of, with_pin
+from stackd.spec.volumes.docker_socket import SOCKET_LABEL
 from stackd.takeover import swarm_types
 
 NO_LOGIN = "this client's registry credentials are not stored: run `stackd registry login` to set credentials for all nodes"

@@ -31,10 +31,10 @@ from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.networks.attached_containers import attachments_to
 from stackd.manager.views import ContainedViews
-from stackd.spec.digest import blob_digest
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
-from stackd.spec.redact import redact_options
 from stackd.spec.stack import ExternalKind
+from stackd.spec.stack.digest import blob_digest
+from stackd.spec.stack.redact import redact_options
 
 T = TypeVar("T", Network, Config, Secret)
 V = TypeVar("V", NetworkView, ConfigView, SecretView)

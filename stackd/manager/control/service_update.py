@@ -6,8 +6,8 @@ import msgspec
 
 from stackd.api.control.service import UpdateRequest
 from stackd.base.errors import Refused
-from stackd.spec.image_pin import NO_PIN, with_pin
 from stackd.spec.stack import ServiceSettings, TaskSpec, UpdateOrder
+from stackd.spec.stack.image_pin import NO_PIN, with_pin
 
 
 def changed_spec(spec: TaskSpec, request: UpdateRequest) -> TaskSpec:

@@ -40,7 +40,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.views.results import deployment_result
 from stackd.manager.views.urls import url_views
-from stackd.spec.digest import spec_digest
+from stackd.spec.stack.digest import spec_digest
 
 CANARY_REFRESH_SECONDS = 1.0
 """Interval at which a service watch stream is refreshed during a canary deployment, whose elapsed time and request counts

@@ -36,8 +36,8 @@ from stackd.manager.views.contained import placeholder
 from stackd.manager.views.newer_images import newer_base_views, newer_image_views
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cluster_file.keys import SETTINGS
-from stackd.spec.cron import parse_schedule
 from stackd.spec.stack import BackupSettings
+from stackd.spec.syntax.cron import parse_schedule
 
 CLUSTER_SCHEDULE = SETTINGS["backup"]["schedule"].default
 """Default schedule and retention of cluster state backups."""

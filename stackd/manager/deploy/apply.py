@@ -45,7 +45,7 @@ from stackd.manager.views.image_lookups import lookup_warnings
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import MountType, StackSpec
-from stackd.spec.time_zones import check_time_zones
+from stackd.spec.syntax.time_zones import check_time_zones
 
 MAX_SUBJECT_LENGTH = 400
 

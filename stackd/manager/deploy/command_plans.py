@@ -17,8 +17,8 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.store import Store, View
 from stackd.engine.state.values import Availability
 from stackd.manager.core.reply import accepted
-from stackd.spec.changes import changed_fields, summarize_change
-from stackd.spec.entry_changes import summarize_entries
+from stackd.spec.diff.changes import changed_fields, summarize_change
+from stackd.spec.diff.entry_changes import summarize_entries
 
 
 def plan_commands(copy: Store, commands: Sequence[Input], abandoned: Callable[[], bool]) -> CommandPlan:

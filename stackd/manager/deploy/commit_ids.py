@@ -14,9 +14,9 @@ from stackd.engine.state.releases.history import current_manifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.spec.commit_id import uses_commit, with_commit
-from stackd.spec.digest import spec_digest, without_placement
+from stackd.spec.env.commit_id import uses_commit, with_commit
 from stackd.spec.stack import TaskSpec
+from stackd.spec.stack.digest import spec_digest, without_placement
 
 
 def with_commit_ids(view: View, prepared: PreparedStacks, new_ids: Mapping[str, str]) -> PreparedStacks:

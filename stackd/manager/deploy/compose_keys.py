@@ -27,12 +27,12 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.task_data import TASK_DATA_LEVEL
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.deploy.volume_seeds import keep_seeds
-from stackd.spec.compose_keys import UNSUPPORTED, key_path, with_keys
-from stackd.spec.digest import spec_digest
-from stackd.spec.implied_jobs import with_single_run
-from stackd.spec.lifecycle import LIFECYCLE_LEVEL, with_lifecycle
-from stackd.spec.loose_pins import LOOSE_PINS_LEVEL, loose_pins_of
+from stackd.spec.compose.implied_jobs import with_single_run
+from stackd.spec.compose.keys import UNSUPPORTED, key_path, with_keys
+from stackd.spec.compose.lifecycle import LIFECYCLE_LEVEL, with_lifecycle
 from stackd.spec.stack import DRAIN_ORDER_LEVEL, ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
+from stackd.spec.stack.digest import spec_digest
+from stackd.spec.stack.loose_pins import LOOSE_PINS_LEVEL, loose_pins_of
 
 _AFTER_UPGRADE = ("domainname", "expose", "mac_address")
 """The Compose keys that stay ignored while a manager is too old to store them, so that their stacks can still be deployed."""

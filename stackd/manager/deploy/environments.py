@@ -13,8 +13,8 @@ from stackd.engine.state.routes.host_certificates import served_certificate
 from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.values.environments import DeployEnvironment
 from stackd.engine.state.view import View
-from stackd.spec.compose_keys import effective_task
-from stackd.spec.encrypted_advice import encrypted_names, inheritance_message
+from stackd.spec.compose.keys import effective_task
+from stackd.spec.env.encrypted_advice import encrypted_names, inheritance_message
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import TLS_AUTO, ExternalKind, Mount, MountType, ServiceSpec, StackSpec, WhenLost
 

@@ -36,10 +36,10 @@ from stackd.manager.deploy.tag_builds import LOCAL_IDS_LEVEL, TagBuilds, is_neve
 from stackd.manager.dispatcher.local_images import LocalCopies
 from stackd.manager.views.image_lookups import submitted_specs
 from stackd.manager.views.newer_images import kept_build_view
-from stackd.spec.build_recipe import is_built_name
-from stackd.spec.digest import spec_digest
-from stackd.spec.image_pin import NO_PIN, ImagePin, pin_of, with_pin
+from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.stack import CONTAINER, TaskSpec
+from stackd.spec.stack.digest import spec_digest
+from stackd.spec.stack.image_pin import NO_PIN, ImagePin, pin_of, with_pin
 
 log = logging.getLogger(__name__)
 

@@ -15,9 +15,9 @@ from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.engine.state.volumes.slot_volumes import service_volumes
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.spec.image_pin import NO_PIN, ImagePin, pin_of
-from stackd.spec.loose_pins import PIN_IMAGE
 from stackd.spec.stack import MountType, TaskSpec
+from stackd.spec.stack.image_pin import NO_PIN, ImagePin, pin_of
+from stackd.spec.stack.loose_pins import PIN_IMAGE
 
 _SHORT_DIGEST = len("sha256:") + 12
 

@@ -50,9 +50,9 @@ from stackd.manager.views.rejected_values import rejected_value_warnings
 from stackd.manager.views.runs import planned_times
 from stackd.manager.views.volume_options import changed_option_warnings
 from stackd.manager.views.warnings import warnings_of
-from stackd.spec.changes import changed_fields
-from stackd.spec.redact import redact_values
+from stackd.spec.diff.changes import changed_fields
 from stackd.spec.stack import CONTAINER, Mount
+from stackd.spec.stack.redact import redact_values
 
 MAX_STEPS_SHOWN = 500
 """Maximum number of task events (such as starts and stops) that `stackd plan` lists per service. A longer list adds no useful

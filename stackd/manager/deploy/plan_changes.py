@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from stackd.api.views import FileChangeView
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
-from stackd.spec.changes import changed_fields
-from stackd.spec.redact import HIDDEN, HIDDEN_NEW, redact_values
+from stackd.spec.diff.changes import changed_fields
 from stackd.spec.stack import TaskSpec
+from stackd.spec.stack.redact import HIDDEN, HIDDEN_NEW, redact_values
 
 MAX_FILES_SHOWN = 20
 MAX_LINES_SHOWN = 40
@@ -24,7 +24,7 @@ MAX_COMPARED_LINES = 3000
 """Maximum number of lines of a file whose changes are shown. difflib takes quadratic time."""
 
 Change = tuple[str, str, str]
-"""A field of a service with its old and new value, as `spec.changes.changed_fields` returns it."""
+"""A field of a service with its old and new value, as `spec.diff.changes.changed_fields` returns it."""
 
 ReadArchive = Callable[[str], Mapping[str, bytes] | None]
 """Returns the files, by path, of the mounted archive with a digest, or None if this manager doesn't have it."""

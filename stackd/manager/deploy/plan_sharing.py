@@ -7,7 +7,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.view import View
 from stackd.manager.views.failure_advice import sharing_setting
-from stackd.spec.tiers import is_known_worker
+from stackd.spec.routing.tiers import is_known_worker
 
 
 def suggest_shared_mounts(view: View, service: Service) -> str:

@@ -53,9 +53,9 @@ from stackd.manager.deploy.removals import reason_to_hold
 from stackd.manager.deploy.source_diff import source_differences, without_suffix
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.revisions import revision_view
-from stackd.spec.changes import changed_fields, summarize_change
-from stackd.spec.entry_changes import summarize_entries
-from stackd.spec.mounts import contents_of
+from stackd.spec.diff.changes import changed_fields, summarize_change
+from stackd.spec.diff.entry_changes import summarize_entries
+from stackd.spec.syntax.mounts import contents_of
 
 _LIST_HINT = "run `stackd history` to list recent revisions"
 

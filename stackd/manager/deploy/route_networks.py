@@ -16,10 +16,10 @@ from stackd.engine.state.nodes.features import MIXED_NETWORKS
 from stackd.engine.state.routes.lookups import has_label_routes
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.spec.compose_keys import effective_task
-from stackd.spec.digest import spec_digest
+from stackd.spec.compose.keys import effective_task
 from stackd.spec.names import scoped
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, ServiceSpec, StackSpec
+from stackd.spec.stack.digest import spec_digest
 
 _PREFIX_LENGTH = 47
 """Length to which a service's name is cut, so that the name of its network has at most 63 characters."""

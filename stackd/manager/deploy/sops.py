@@ -24,7 +24,7 @@ from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.variable_values import VariableValues
 from stackd.security.keys import Purpose
-from stackd.spec.encrypted import VARIABLE_TEMPLATE, split_key
+from stackd.spec.env.encrypted import VARIABLE_TEMPLATE, split_key
 from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.stack import ContainerSpec, SecretSpec, StackSpec
 

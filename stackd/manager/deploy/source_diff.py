@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from stackd.api.control.revisions import RevisionChangeView
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.view import View
-from stackd.spec.changes import changed_fields, file_key, format_change, summarize_change
+from stackd.spec.diff.changes import changed_fields, file_key, format_change, summarize_change
 
 T = TypeVar("T")
 

@@ -24,9 +24,9 @@ from stackd.engine.state.values import Owner
 from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.manager.core.input_size import encoded_size
 from stackd.manager.core.interfaces import SecretSealer
-from stackd.spec.digest import blob_digest, spec_digest
-from stackd.spec.loose_pins import loose_pins_of
 from stackd.spec.stack import ConfigSpec, ExternalKind, FileRef, SecretSpec, ServiceSpec, StackSpec
+from stackd.spec.stack.digest import blob_digest, spec_digest
+from stackd.spec.stack.loose_pins import loose_pins_of
 
 STAGE_BYTES = 256 * 1024
 """Maximum total size of the task specs, configs and secrets that a deployment stores in one Raft log entry. A larger item gets

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.manager.dispatcher.local_images import LocalCopies
-from stackd.spec.image_pin import ImagePin
 from stackd.spec.stack import TaskSpec
+from stackd.spec.stack.image_pin import ImagePin
 
 LOCAL_IDS_LEVEL = 9
 """Minimum feature level for recording the IDs of local images."""

@@ -7,11 +7,11 @@ import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from stackd.base.errors import Position, StackdError
-from stackd.spec import dotenv
-from stackd.spec.contents import MAX_TOTAL_BYTES
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env import dotenv
+from stackd.spec.env.placeholders import fill
 from stackd.spec.load_context import FileText
-from stackd.spec.placeholders import fill
-from stackd.spec.problems import Problems
+from stackd.spec.resolve.contents import MAX_TOTAL_BYTES
 from stackd.spec.stack.objects import VariableFile
 
 MAX_DEPTH = 16

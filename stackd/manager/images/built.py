@@ -16,7 +16,7 @@ from stackd.engine.state.values import Principal, PushedImage, UserRole
 from stackd.images.model import ImageConfig, parse_json
 from stackd.manager.core.reply import accepted
 from stackd.manager.images.push import ArchiveNames, read_upload
-from stackd.spec.build_recipe import built_name
+from stackd.spec.builds.recipe import built_name
 
 if TYPE_CHECKING:
     from stackd.manager.core.writer import Writer

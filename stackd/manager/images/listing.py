@@ -13,7 +13,7 @@ from stackd.engine.state.values import LAYOUTS_LEVEL, PushedImage
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.restore_history import is_image_lost
 from stackd.manager.images.retention import retained_images
-from stackd.spec.build_recipe import is_built_name
+from stackd.spec.builds.recipe import is_built_name
 
 
 def list_images(view: View, images: Iterable[PushedImage]) -> PushedImages:

@@ -7,7 +7,7 @@ from itertools import chain
 
 from stackd.engine.state.model import Cluster, Row, SpecRow
 from stackd.engine.state.view import View
-from stackd.spec.mounts import contents_of as mounted_contents
+from stackd.spec.syntax.mounts import contents_of as mounted_contents
 
 
 def contents_of(row: Row) -> Iterator[str]:

@@ -24,7 +24,7 @@ from stackd.engine.state.view import View
 from stackd.images.reference import kept_name, normalize_image_name
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
-from stackd.spec.build_recipe import is_built_name
+from stackd.spec.builds.recipe import is_built_name
 
 DEBOUNCE_SECONDS = 5.0
 INTERVAL_SECONDS = 60.0

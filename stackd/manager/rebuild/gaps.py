@@ -23,11 +23,11 @@ from stackd.manager.rebuild.export import exported_entries
 from stackd.manager.rebuild.trial import RebuildTrial, Snapshots
 from stackd.manager.sources.cluster_file.draft import own_differences
 from stackd.manager.sources.cluster_file.losses import shortfalls
-from stackd.spec.build_recipe import is_built_name
+from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.cluster_file.keys import Entries
 from stackd.spec.cluster_file.write import HIDDEN, differences
-from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import MountType
+from stackd.spec.syntax.shorthand import image_with_tag
 
 _SYSTEM_PATHS = ("/dev/", "/proc/", "/sys/", "/run/", "/var/run/", "/tmp/", "/etc/localtime/")
 _LOGIN_OPTIONS = {"ssh key": "--ssh-key FILE --known-hosts FILE", "token": "--token-file FILE", "CA certificate": "--ca FILE"}

@@ -19,10 +19,7 @@ from stackd.engine.state.model.data_operations import Rehearsal
 from stackd.engine.state.model.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.values import Owner
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.spec.digest import spec_digest
-from stackd.spec.mounts import LOCAL_DRIVER
 from stackd.spec.names import file_object_name
-from stackd.spec.rehearsal import SEALED_LABEL, RehearsalSettings
 from stackd.spec.stack import (
     CONTAINER,
     DOCKER,
@@ -40,6 +37,9 @@ from stackd.spec.stack import (
     TaskSpec,
     UpdateConfig,
 )
+from stackd.spec.stack.digest import spec_digest
+from stackd.spec.stack.rehearsal import SEALED_LABEL, RehearsalSettings
+from stackd.spec.syntax.mounts import LOCAL_DRIVER
 
 RESTARTS_MAX = 3
 """Number of restarts after which a task fails the rehearsal, if its own policy allows as many."""

@@ -8,8 +8,8 @@ from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Blob
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import rehearsal_settings
-from stackd.spec.rehearsal import DEFAULT_TIMEOUT, RehearsalSettings
 from stackd.spec.stack import ServiceSpec
+from stackd.spec.stack.rehearsal import DEFAULT_TIMEOUT, RehearsalSettings
 
 
 class Definition(NamedTuple):

@@ -14,7 +14,7 @@ from stackd.engine.state.values import UserRole
 from stackd.engine.state.volumes.stack_data import latest_rehearsal, stack_data
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.restores import rehearsal_view
-from stackd.spec.rehearsal import RehearsalSettings
+from stackd.spec.stack.rehearsal import RehearsalSettings
 
 
 class RehearsalHandlers:

@@ -28,8 +28,8 @@ from stackd.engine.state.values import Principal, UserRole, WaitReason
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.commit_results import LastSnapshot, find_source
 from stackd.manager.sources.earlier_builds import with_earlier_builds
-from stackd.spec.build_recipe import dependent_inputs, unbuilt_inputs
-from stackd.spec.compose_keys import effective_task
+from stackd.spec.builds.recipe import dependent_inputs, unbuilt_inputs
+from stackd.spec.compose.keys import effective_task
 
 
 class RecordImage(Protocol):

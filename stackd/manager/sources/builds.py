@@ -25,7 +25,7 @@ from stackd.manager.sources.build_platforms import with_platforms
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.earlier_builds import with_earlier_builds
 from stackd.manager.sources.promotion import promoted_images
-from stackd.spec.build_recipe import unbuilt_inputs, unbuilt_name, with_built_image
+from stackd.spec.builds.recipe import unbuilt_inputs, unbuilt_name, with_built_image
 from stackd.spec.load import LoadedStack
 from stackd.spec.stack import StackSpec
 

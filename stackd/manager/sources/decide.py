@@ -52,7 +52,7 @@ from stackd.manager.sources.global_losses import global_losses
 from stackd.manager.sources.image_waits import image_waits
 from stackd.manager.sources.options import POLL, SyncOptions
 from stackd.manager.sources.selection import Selection, basis_of, is_carried_out, select_stacks
-from stackd.spec.key_positions import KeyPosition, key_positions
+from stackd.spec.diff.key_positions import KeyPosition, key_positions
 
 WAITS_LEVEL = 4
 """Minimum feature level for recording in a revision which stacks wait. Waiting itself works at every level."""

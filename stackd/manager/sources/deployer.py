@@ -24,7 +24,7 @@ from stackd.manager.sources.gates import Moment
 from stackd.manager.sources.lookups import Lookups
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.repairs import repair_command
-from stackd.spec.mounts import contents_of
+from stackd.spec.syntax.mounts import contents_of
 
 CONTENT_LEVEL = 4
 """Minimum feature level for storing the repository files that services mount."""

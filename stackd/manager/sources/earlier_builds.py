@@ -10,7 +10,7 @@ from stackd.base.levels import field_level
 from stackd.engine.state.model.builds import build_key
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.spec.build_recipe import BuildRecipe, own_inputs, unbuilt_inputs, unbuilt_name, with_built_image
+from stackd.spec.builds.recipe import BuildRecipe, own_inputs, unbuilt_inputs, unbuilt_name, with_built_image
 from stackd.spec.load import LoadedStack
 
 

@@ -28,11 +28,11 @@ from stackd.manager.deploy.route_networks import with_route_networks
 from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.spec.cluster_file.read import ClusterFile
-from stackd.spec.digest import blob_digest
-from stackd.spec.encrypted import split_key
+from stackd.spec.env.encrypted import split_key
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.stack import External, ExternalKind, NetworkSpec, StackSpec
+from stackd.spec.stack.digest import blob_digest
 
 _SOURCE, _COMMIT = "(checkout)", "HEAD"
 """The source that deploys, with a name that no cluster file can declare, and its commit."""

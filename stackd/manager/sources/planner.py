@@ -64,13 +64,13 @@ from stackd.manager.views.hints import retry_command
 from stackd.manager.views.promotion import promotion_view
 from stackd.posting.plan_passwords import hide_passwords
 from stackd.posting.plan_values import has_unexplained_values, hide_values, mask_variables
-from stackd.spec.build_recipe import BuildRecipe, unbuilt_inputs
+from stackd.spec.builds.recipe import BuildRecipe, unbuilt_inputs
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.cluster_file.write import HIDDEN
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
-from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import StackSpec
 
 DIGEST_LENGTH = 12

@@ -21,7 +21,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import FixedDigest, no_fixed_digest
-from stackd.spec.image_pin import NO_PIN, ImagePin, pin_of
+from stackd.spec.stack.image_pin import NO_PIN, ImagePin, pin_of
 
 CHECK_SECONDS = 1.0
 """Interval between checks of the cluster state for a newly promoted commit."""

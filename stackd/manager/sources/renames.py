@@ -11,7 +11,7 @@ from stackd.engine.admit.inputs import Rejected
 from stackd.engine.state.view import View
 from stackd.gitops.settings import SETTINGS_FILE
 from stackd.manager.sources.commit import SourceCommit
-from stackd.spec.yaml_writer import scalar_text
+from stackd.spec.yaml.writer import scalar_text
 
 
 def rename_warnings(view: View, commit: SourceCommit, missing: Set[str]) -> Iterator[Problem]:

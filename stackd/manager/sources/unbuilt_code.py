@@ -13,8 +13,8 @@ from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import ChangedCode, SourceSnapshot
 from stackd.images.reference import normalize_image_name
-from stackd.spec.image_pin import pin_of
 from stackd.spec.stack import TaskSpec
+from stackd.spec.stack.image_pin import pin_of
 
 
 async def unbuilt_code_warnings(view: View, source: str, snapshot: SourceSnapshot, stacks: Container[str]) -> list[WarningView]:

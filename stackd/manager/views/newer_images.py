@@ -11,7 +11,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.model.builds import Build
 from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.view import View
-from stackd.spec.build_recipe import dependent_inputs
+from stackd.spec.builds.recipe import dependent_inputs
 
 
 def update_command(view: View, image: str, service: str) -> str:

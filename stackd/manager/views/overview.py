@@ -20,7 +20,7 @@ from stackd.manager.views.ports import unserved_ports
 from stackd.manager.views.problems import Troubles, service_problem
 from stackd.manager.views.sharing import sharing_warnings
 from stackd.manager.views.stacks import stack_view
-from stackd.spec.proxy_labels import LabelRoutes
+from stackd.spec.routing.basic_labels import LabelRoutes
 from stackd.spec.routing.router import Routing
 
 

@@ -24,7 +24,7 @@ from stackd.engine.state.volumes.copies import node_argument
 from stackd.engine.state.volumes.task_data import describe_data
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.tasks import task_name
-from stackd.spec.constraints import Attribute
+from stackd.spec.syntax.constraints import Attribute
 
 NODES_COMPARED = 20
 """Largest cluster for which `stackd status` checks every node against a pending task to suggest a fix. Status is requested

@@ -14,7 +14,7 @@ from stackd.api.views import WarningView
 from stackd.engine.state.model.releases import Release
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
-from stackd.spec.changes import as_json, file_key
+from stackd.spec.diff.changes import as_json, file_key
 
 KEYS_SHOWN = 5
 

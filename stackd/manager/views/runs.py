@@ -21,8 +21,8 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import scale_command
 from stackd.manager.views.placement import advice_on_placement
-from stackd.spec.cron import load_time_zone, next_after, next_times, parse_schedule
 from stackd.spec.stack import ServiceMode
+from stackd.spec.syntax.cron import load_time_zone, next_after, next_times, parse_schedule
 
 SKIPS_TOLERATED = 1
 """Number of scheduled runs that may be skipped, because an earlier run is still in progress, before a problem is reported."""

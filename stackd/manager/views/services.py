@@ -30,9 +30,9 @@ from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.runs import runs_view
 from stackd.manager.views.service_health import is_converged, reported_health
 from stackd.manager.views.tasks import port_view
-from stackd.spec.changes import as_json
-from stackd.spec.redact import redact_values
+from stackd.spec.diff.changes import as_json
 from stackd.spec.stack import TaskSpec
+from stackd.spec.stack.redact import redact_values
 
 
 def service_view(

@@ -21,9 +21,9 @@ from stackd.engine.state.volumes.exclusive_data import mounts_exclusive_volume
 from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_mounts
 from stackd.engine.state.volumes.written_directories import SHARING_HINT, Directory, written_directories
 from stackd.manager.core.lookup import node_name
-from stackd.spec.mount_targets import holds_database, is_database_directory
-from stackd.spec.shared_mounts import is_shareable
 from stackd.spec.stack import TaskSpec, UpdateOrder
+from stackd.spec.volumes.mount_targets import holds_database, is_database_directory
+from stackd.spec.volumes.shared_mounts import is_shareable
 
 WRITERS_SHOWN = 4
 

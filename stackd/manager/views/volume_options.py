@@ -8,8 +8,8 @@ from stackd.api.views import ACT, ProblemView, WarningView
 from stackd.base.records import Pairs
 from stackd.engine.state.task_state import has_process
 from stackd.engine.state.view import View
-from stackd.spec.mounts import LOCAL_DRIVER
 from stackd.spec.stack import MountType
+from stackd.spec.syntax.mounts import LOCAL_DRIVER
 
 _HINT = "give the volume a new `name:` and copy its data if necessary, or restore its earlier options"
 

@@ -43,8 +43,8 @@ from stackd.engine.state.volumes.restore_history import (
 from stackd.engine.state.volumes.task_data import data_of_slot, kept_volumes
 from stackd.manager.core.lookup import node_name
 from stackd.manager.volumes.folders import folder_warnings
-from stackd.spec.cron import load_time_zone, next_after, parse_schedule
 from stackd.spec.stack import BackupSettings, TaskSpec, WhenLost
+from stackd.spec.syntax.cron import load_time_zone, next_after, parse_schedule
 
 RETRY_NS = (MINUTE, HOUR)
 """Minimum and maximum retry delay after a failed backup. The next scheduled time is used if it is earlier."""

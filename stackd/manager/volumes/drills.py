@@ -7,7 +7,7 @@ from stackd.engine.state.model import Stack
 from stackd.engine.state.model.data_operations import RehearsalState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import rehearsal_settings
-from stackd.spec.cron import load_time_zone, next_after, parse_schedule
+from stackd.spec.syntax.cron import load_time_zone, next_after, parse_schedule
 
 RETRY = HOUR
 """Time after which a drill that could not run is tried again, unless the schedule comes first."""

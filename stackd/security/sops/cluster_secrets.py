@@ -9,7 +9,7 @@ from stackd.security.sops.file import EncryptedFile
 from stackd.security.sops.secret_value import secret_value
 from stackd.spec.cluster_file.keys import CLUSTER_FILE, Entries
 from stackd.spec.cluster_file.read import ClusterFile, Encrypted
-from stackd.spec.encrypted import is_encrypted
+from stackd.spec.env.encrypted import is_encrypted
 
 
 def open_cluster_file(file: ClusterFile, identities: Sequence[str]) -> Entries:

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.security.sops.file import needs_single_lines
 from stackd.security.sops.single_lines import inexact_variables, names_with_several_lines
-from stackd.spec import dotenv, environment
-from stackd.spec.decoding import decoded
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env import dotenv, env_file
 from stackd.spec.load_context import FileText
 from stackd.spec.nodes import SourceText, shortened
-from stackd.spec.problems import Problems
+from stackd.spec.yaml.decoding import decoded
 
 _CODE = "spec.env_file.literal"
 
@@ -23,8 +23,8 @@ def env_file_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]:
     """
     problems = Problems()
     try:
-        environment.parse(FileText(plaintext, name), {}, problems)
-        lines = environment.assignments(decoded(plaintext, name))
+        env_file.parse(FileText(plaintext, name), {}, problems)
+        lines = env_file.assignments(decoded(plaintext, name))
     except StackdError as error:
         problems.warning(error.code, f"as an env_file, the file {error.message}", Position(name), error.hint)
         return problems.warnings()
@@ -44,7 +44,7 @@ def escaped_newline_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]
         Problem(
             _CODE, f"\\n becomes a line break in the value of {shortened(variable)}", Position(name, number, 1), hint, "warning"
         )
-        for number, variable, value in environment.assignments(decoded(plaintext, name))
+        for number, variable, value in env_file.assignments(decoded(plaintext, name))
         if value and "\\n" in value
     )
 

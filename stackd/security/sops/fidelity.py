@@ -17,7 +17,7 @@ from stackd.security.sops.dotenv_format import DOTENV
 from stackd.security.sops.ini_format import INI
 from stackd.security.sops.json_format import JSON
 from stackd.security.sops.metadata import EncryptionRules
-from stackd.spec.problems import MAX_SHOWN
+from stackd.spec.diagnostics.problems import MAX_SHOWN
 
 WrittenValue = tuple[tuple[str, ...], str]
 """The key path of a value, and its text in the file."""

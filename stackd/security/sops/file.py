@@ -38,10 +38,10 @@ from stackd.security.sops.json_format import JSON
 from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, VERSION, EncryptionRules, SopsMetadata, parse_metadata
 from stackd.security.sops.single_lines import on_single_lines, with_line_breaks
 from stackd.security.sops.yaml_format import YAML
-from stackd.spec.decoding import decoded
-from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.nodes import SourceText
+from stackd.spec.yaml.decoding import decoded
 
 _FORMATS = {".yaml": YAML, ".yml": YAML, ".json": JSON, ".env": DOTENV, ".ini": INI}
 _BINARY_KEY = "data"

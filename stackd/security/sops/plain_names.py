@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 
 from stackd.security.sops.metadata import EncryptionRules
-from stackd.spec.encrypted_variables import PLAIN_NAMES_PREFIX
+from stackd.spec.env.encrypted_variables import PLAIN_NAMES_PREFIX
 
 _RULE = re.compile(re.escape(PLAIN_NAMES_PREFIX) + r"(?P<names>[\w|]*)\)\$")
 

@@ -9,9 +9,9 @@ from typing import Any
 
 from stackd.base.errors import Position, StackdError
 from stackd.security.sops.metadata import RULE_NAMES, UNENCRYPTED_SUFFIX, EncryptionRules
+from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
-from stackd.spec.problems import Problems
 
 FILE = ".sops.yaml"
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from stackd.spec.decoding import lines_of
+from stackd.spec.yaml.decoding import lines_of
 
 _MARK = "# stackd: the next value has several lines, quoted with "
 _MARKED = re.compile(

@@ -21,12 +21,12 @@ from stackd.security.sops.document import (
     SopsDocument,
     damaged_error,
 )
-from stackd.spec import lookalikes
+from stackd.spec.diagnostics import lookalikes
 from stackd.spec.load import scan
 from stackd.spec.nodes import SourceText
-from stackd.spec.scalars import resolve
-from stackd.spec.tree import Event, Kind
-from stackd.spec.yaml_writer import quoted_text, scalar_text
+from stackd.spec.yaml.scalars import resolve
+from stackd.spec.yaml.tree import Event, Kind
+from stackd.spec.yaml.writer import quoted_text, scalar_text
 
 INDENT = 4
 """Indentation width that SOPS uses for YAML."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from stackd.spec.canary_conflicts import canary_conflicts
-from stackd.spec.compose_keys import effective_task
-from stackd.spec.path_problems import PathProblems
+from stackd.spec.compose.keys import effective_task
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.stack import FailureAction, StackSpec
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from stackd.spec.depends_on import all_dependencies
+from stackd.spec.compose.depends_on import all_dependencies
 from stackd.spec.deploy import JOB_MODES, mode_of
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import ServiceDocument, StackDocument
 from stackd.spec.nodes import nearest
-from stackd.spec.path_problems import PathProblems
 
 
 def check_dependencies(document: StackDocument, problems: PathProblems) -> None:

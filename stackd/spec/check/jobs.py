@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from stackd.base.errors import StackdError
-from stackd.spec.cron import parse_schedule
 from stackd.spec.deploy import JOB_MODES, mode_of, settings_of
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import ServiceDocument, StackDocument
-from stackd.spec.path_problems import PathProblems
 from stackd.spec.stack import ServiceMode
+from stackd.spec.syntax.cron import parse_schedule
 
 _CRONJOB_SCHEDULE = "swarm.cronjob.schedule"
 _CRONJOB_WORDS = {"@midnight": "@daily", "@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *"}

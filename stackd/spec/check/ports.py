@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from stackd.spec.deploy import mode_of, settings_of
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import Located, PortDocument, ServiceDocument
-from stackd.spec.path_problems import PathProblems
 from stackd.spec.stack import EVERY_IPV4, EndpointMode, PublishMode, ServiceMode, UpdateConfig, UpdateOrder
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from stackd.spec.deploy import JOB_MODES, mode_of
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import ServiceDocument
-from stackd.spec.path_problems import PathProblems
-from stackd.spec.tiers import has_route
+from stackd.spec.routing.tiers import has_route
 
 
 def check_ready(service: ServiceDocument, problems: PathProblems) -> None:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from stackd.spec.deploy import JOB_MODES, mode_of
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import StackDocument
-from stackd.spec.path_problems import PathProblems
 
 _PATH = "x-stackd.rehearse"
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from stackd.spec.deploy import JOB_MODES, mode_of
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import Located, ServiceDocument
-from stackd.spec.path_problems import PathProblems
 from stackd.spec.routing.rules import rules_of
 from stackd.spec.stack import Route
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable, Mapping
 
-from stackd.spec import shorthand, templating
 from stackd.spec.check.dependencies import check_dependencies
 from stackd.spec.check.jobs import check_jobs
 from stackd.spec.check.ports import check_ports
@@ -16,9 +15,11 @@ from stackd.spec.check.service import check_service
 from stackd.spec.check.template import check_template
 from stackd.spec.check.text_numbers import check_text_numbers
 from stackd.spec.check.volumes import check_volumes
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import FileObjectDocument, PoolDocument, StackDocument, VolumeDocument
 from stackd.spec.names import Named, file_object_name, network_name, scoped
-from stackd.spec.path_problems import PathProblems
+from stackd.spec.syntax import shorthand
+from stackd.spec.template import templating
 
 
 def check(document: StackDocument, stack: str, problems: PathProblems, suffix: str = "") -> None:

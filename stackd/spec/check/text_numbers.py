@@ -12,8 +12,8 @@ from collections.abc import Iterable, Mapping
 
 from stackd.base.numbers import UINT64_MAX, whole_number
 from stackd.base.records import pairs
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import StackDocument
-from stackd.spec.path_problems import PathProblems
 from stackd.spec.stack import NetworkSpec
 from stackd.spec.validation import InvalidValue, invalid_in_network, invalid_labels
 

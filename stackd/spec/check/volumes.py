@@ -5,12 +5,12 @@ from __future__ import annotations
 import posixpath
 
 from stackd.spec.deploy import GLOBAL_MODES, mode_of, settings_of, shared_paths
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import ServiceDocument, StackDocument
-from stackd.spec.mount_targets import is_database_directory
-from stackd.spec.mounts import is_node_local
-from stackd.spec.path_problems import PathProblems
-from stackd.spec.shared_mounts import outline_container, without_shareable_mounts
 from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
+from stackd.spec.syntax.mounts import is_node_local
+from stackd.spec.volumes.mount_targets import is_database_directory
+from stackd.spec.volumes.shared_mounts import outline_container, without_shareable_mounts
 
 
 def check_volumes(document: StackDocument, problems: PathProblems) -> None:

@@ -9,13 +9,13 @@ from typing import Any, assert_never
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.records import pairs
-from stackd.spec import shorthand
 from stackd.spec.cluster_file.keys import CLUSTER_FILE, SECTIONS, SETTINGS, Entries, Key, Kind, key_of
-from stackd.spec.encrypted import is_encrypted, split_key
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env.encrypted import is_encrypted, split_key
 from stackd.spec.files import Files, path_inside
 from stackd.spec.load import parse
-from stackd.spec.problems import Problems
-from stackd.spec.value import Keys, Value
+from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.value import Keys, Value
 
 ENTRY_NAME = re.compile(r"[A-Za-z0-9\[][A-Za-z0-9_.:@\[\]-]{0,252}")
 _DAYS = re.compile(r"([0-9]{1,5})d")

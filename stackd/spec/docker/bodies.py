@@ -5,17 +5,17 @@ from __future__ import annotations
 import base64
 from collections.abc import Mapping
 
-from stackd.spec.contents import Contents
+from stackd.spec.diagnostics.path_problems import PathProblems
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.docker.body import Body, labels, omit_empty
 from stackd.spec.docker.service import ServiceBodies
 from stackd.spec.document import FileObjectDocument, NetworkDocument, StackDocument
 from stackd.spec.load_context import LoadContext
 from stackd.spec.names import name_of, network_name
-from stackd.spec.path_problems import PathProblems
-from stackd.spec.problems import Problems
+from stackd.spec.resolve.contents import Contents
 from stackd.spec.resolve.references import DEFAULT_NETWORK, networks_of
 from stackd.spec.resolve.stack import stack_name
-from stackd.spec.source_map import SourceMap
 
 
 def docker_bodies(

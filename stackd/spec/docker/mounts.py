@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.docker import swarm
 from stackd.spec.docker.api_object import absent
 from stackd.spec.docker.body import Body, labels
 from stackd.spec.document import Located, MountDocument, StackDocument, VolumeOptionsDocument
 from stackd.spec.names import name_of
-from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.references import ReferenceResolver
 from stackd.spec.stack import MountType
 

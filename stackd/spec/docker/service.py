@@ -8,8 +8,8 @@ from typing import TypeVar
 from msgspec import UNSET
 
 from stackd.base.errors import StackdError
-from stackd.spec import shorthand
 from stackd.spec.deploy import service_nano_cpus
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.docker import swarm
 from stackd.spec.docker.api_object import ApiObject, absent
 from stackd.spec.docker.body import IMAGE_LABEL, Body, labels
@@ -27,10 +27,10 @@ from stackd.spec.document import (
 )
 from stackd.spec.load_context import LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, name_of, scoped
-from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.container import effective_capabilities, environment_of, hosts_of
 from stackd.spec.resolve.references import ReferenceResolver, networks_of
 from stackd.spec.stack import ServiceMode
+from stackd.spec.syntax import shorthand
 
 A = TypeVar("A", bound=swarm.Amounts)
 U = TypeVar("U", swarm.SecretUse, swarm.ConfigUse)

@@ -8,8 +8,8 @@ from typing import Any
 
 from stackd.base.formatting import format_exact_size
 from stackd.base.records import pairs
-from stackd.spec import shorthand
-from stackd.spec.value import Value
+from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.value import Value
 
 MAX_MICROSECONDS = 2**31 - 1
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from stackd.spec import shorthand
 from stackd.spec.plain import kinds
 from stackd.spec.plain.key import DockerField, Need, PlainKey, ProcessSupport, Section
 from stackd.spec.stack import MAX_CPU_SHARES, ContainerSpec, Resources
+from stackd.spec.syntax import shorthand
 
 if TYPE_CHECKING:  # every command imports this table, and most read no stack file
     from stackd.spec.document import ServiceDocument

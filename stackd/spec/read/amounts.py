@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from stackd.base.time import Duration
-from stackd.spec import shorthand
 from stackd.spec.nodes import Scalar
-from stackd.spec.value import Value
+from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.value import Value
 
 
 def duration(value: Value) -> Duration:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import posixpath
 
-from stackd.spec.cron import load_time_zone, parse_schedule
 from stackd.spec.read import keys
 from stackd.spec.stack import BackupSettings, Keep
-from stackd.spec.value import Value
+from stackd.spec.syntax.cron import load_time_zone, parse_schedule
+from stackd.spec.yaml.value import Value
 
 _HOLDS = ("pause", "stop")
 KEPT_MAX = 10_000

@@ -8,10 +8,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.document import BuildDocument, ReferenceDocument
-from stackd.spec.problems import Problems
 from stackd.spec.read.mounts import read_references
-from stackd.spec.value import Value
+from stackd.spec.yaml.value import Value
 
 _SERVICE = "service:"
 _PLATFORM = re.compile(r"\w+(/\w+){1,2}")

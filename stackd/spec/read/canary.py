@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from stackd.base.time import Duration
-from stackd.spec.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MIN
 from stackd.spec.document import CanaryDocument
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
-from stackd.spec.value import Value
+from stackd.spec.stack.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MIN
+from stackd.spec.yaml.value import Value
 
 
 def read_canary(value: Value) -> CanaryDocument:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 
-from stackd.spec import shorthand
 from stackd.spec.document import CredentialDocument, HealthcheckDocument, LoggingDocument, UlimitDocument
 from stackd.spec.nodes import shortened
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
-from stackd.spec.value import Value
+from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.value import Value
 
 CDI_DEVICE = re.compile(r"[a-zA-Z][\w.-]{0,252}/[a-zA-Z][\w.-]{0,62}=[a-zA-Z0-9][\w.:-]{0,252}", re.ASCII)
 """Matches the name of a device in the Container Device Interface, such as `nvidia.com/gpu=all`."""

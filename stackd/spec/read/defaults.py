@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from stackd.spec.nodes import Mapping, Node, Scalar, shortened
-from stackd.spec.value import EXTENSION, Value
+from stackd.spec.yaml.value import EXTENSION, Value
 
 KNOWN_DEFAULTS = ("1.2", "1.3")
 """The values of `defaults`, oldest first. Each means all that the earlier ones do."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from stackd.spec import constraints, shorthand
 from stackd.spec.document import (
     AmountsDocument,
     DeployDocument,
@@ -18,7 +17,8 @@ from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.resources import read_cpus, read_device_requests, read_memory
 from stackd.spec.stack import REPLICAS_MAX, EndpointMode, FailureAction, RestartCondition, ServiceMode, UpdateOrder
-from stackd.spec.value import Value
+from stackd.spec.syntax import constraints, shorthand
+from stackd.spec.yaml.value import Value
 
 
 def read_deploy(value: Value) -> DeployDocument:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
-from stackd.spec.environment import literal_value_warning
+from stackd.spec.env.env_file import literal_value_warning
 from stackd.spec.nodes import Scalar, shortened
-from stackd.spec.value import Value
+from stackd.spec.yaml.value import Value
 
 _SECRET_NAME = re.compile(
     r"(?:^|_)(?:password|passwd|passphrase|pw|secret|token|apikey|api_key|private_key|secret_key|access_key)$", re.IGNORECASE

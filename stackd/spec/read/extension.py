@@ -9,12 +9,10 @@ import posixpath
 
 from msgspec.structs import replace
 
-from stackd.spec.build_env import env_file_path
-from stackd.spec.compose_keys import CONFIRMABLE
-from stackd.spec.docker_socket import DOCKER_SOCKETS
+from stackd.spec.compose.keys import CONFIRMABLE
 from stackd.spec.document import Extension, Located, OmitDocument
+from stackd.spec.env.build_env import env_file_path
 from stackd.spec.load_context import COMPOSE_FORMAT, DIALECTS, DOCKER_FORMAT
-from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.read.backup import read_backup
@@ -26,7 +24,9 @@ from stackd.spec.read.run import read_run
 from stackd.spec.ready import ReadyDocument, ready_path
 from stackd.spec.stack import EXECUTORS, Route, WhenLost
 from stackd.spec.stack.service import ORDER_KEYS, HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
-from stackd.spec.value import Fields, Value
+from stackd.spec.syntax.ports import LARGEST_PORT
+from stackd.spec.volumes.docker_socket import DOCKER_SOCKETS
+from stackd.spec.yaml.value import Fields, Value
 
 _DRAIN_ORDERS = ("stop-first", "start-first")
 

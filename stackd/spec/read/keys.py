@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stackd.spec.plain.table import PLAIN_KEYS
-from stackd.spec.value import EXTENSION, Keys
+from stackd.spec.yaml.value import EXTENSION, Keys
 
 
 def _keys(

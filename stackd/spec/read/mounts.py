@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import re
 
-from stackd.spec import mounts, shorthand
 from stackd.spec.document import BindDocument, Located, MountDocument, ReferenceDocument, TmpfsDocument, VolumeOptionsDocument
 from stackd.spec.nodes import Scalar, shortened
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import number_or_text
-from stackd.spec.scalars import resolve
 from stackd.spec.stack import MountType
-from stackd.spec.value import Fields, Value
+from stackd.spec.syntax import mounts, shorthand
+from stackd.spec.yaml.scalars import resolve
+from stackd.spec.yaml.value import Fields, Value
 
 _LARGEST_MODE = 0o7777
 _LOOKS_OCTAL = re.compile(r"[1-7][0-7]{2,3}")

@@ -6,12 +6,12 @@ import ipaddress
 from collections.abc import Callable, Iterable
 
 from stackd.base.errors import StackdError
-from stackd.spec import shorthand
 from stackd.spec.document import FileObjectDocument, IpamDocument, NetworkDocument, PoolDocument, VolumeDocument
 from stackd.spec.read import keys
 from stackd.spec.read.extension import check_object_extension
-from stackd.spec.shorthand import address
-from stackd.spec.value import EXTENSION, Fields, Keys, Value
+from stackd.spec.syntax import shorthand
+from stackd.spec.syntax.shorthand import address
+from stackd.spec.yaml.value import EXTENSION, Fields, Keys, Value
 
 Check = Callable[[str], str]
 

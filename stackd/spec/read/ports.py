@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 
-from stackd.spec import ports
 from stackd.spec.document import Located, PortDocument
 from stackd.spec.nodes import shortened
 from stackd.spec.read import keys
 from stackd.spec.stack import PublishMode
-from stackd.spec.value import Value
+from stackd.spec.syntax import ports
+from stackd.spec.yaml.value import Value
 
 MAX_PORTS = 20_000
 """Maximum number of ports in one stack, with ranges expanded. A short range can name 65,535 ports."""

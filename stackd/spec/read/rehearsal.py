@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from stackd.base.time import Duration
-from stackd.spec.cron import load_time_zone, parse_schedule
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
-from stackd.spec.rehearsal import TIMEOUT_RULE, RehearsalSettings, is_valid_timeout
-from stackd.spec.value import Value
+from stackd.spec.stack.rehearsal import TIMEOUT_RULE, RehearsalSettings, is_valid_timeout
+from stackd.spec.syntax.cron import load_time_zone, parse_schedule
+from stackd.spec.yaml.value import Value
 
 
 def read_rehearsal(value: Value) -> RehearsalSettings:

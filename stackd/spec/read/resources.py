@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from stackd.spec import shorthand
 from stackd.spec.document import DeviceRequestDocument
 from stackd.spec.nodes import Scalar
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import number_or_text, written
 from stackd.spec.stack import ALL_DEVICES
-from stackd.spec.value import Value
+from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.value import Value
 
 _MIN_NANO_CPUS = 1_000_000
 _MIN_MEMORY_BYTES = 4 * 1024 * 1024

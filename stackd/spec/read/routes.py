@@ -18,7 +18,7 @@ from stackd.spec.routing import values
 from stackd.spec.routing.validation import contradictions
 from stackd.spec.routing.values import host_name, path_prefix
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, ForwardAuth, Route
-from stackd.spec.value import Value
+from stackd.spec.yaml.value import Value
 
 _SHORT = re.compile(r"(?P<host>[^/:]+)(?P<path>/[^:]*)?:(?P<port>\d{1,5})")
 _SECRET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")

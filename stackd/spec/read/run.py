@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from stackd.spec.cron import load_time_zone, parse_schedule
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
-from stackd.spec.run import BY_HAND, ON_DEPLOYMENT, RunDocument
-from stackd.spec.value import Value
+from stackd.spec.stack.run import BY_HAND, ON_DEPLOYMENT, RunDocument
+from stackd.spec.syntax.cron import load_time_zone, parse_schedule
+from stackd.spec.yaml.value import Value
 
 _WORDS = (*ON_DEPLOYMENT, BY_HAND)
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from stackd.spec import shorthand
-from stackd.spec.block_io import MAX_WEIGHT, MIN_WEIGHT, BlockIo, DeviceRate, DeviceWeight
 from stackd.spec.read import keys
 from stackd.spec.read.amounts import number_or_text
-from stackd.spec.value import Keys, Value
+from stackd.spec.stack.block_io import MAX_WEIGHT, MIN_WEIGHT, BlockIo, DeviceRate, DeviceWeight
+from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.value import Keys, Value
 
 
 def read_block_io(value: Value) -> BlockIo:

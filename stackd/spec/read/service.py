@@ -6,8 +6,6 @@ import re
 from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
-from stackd.spec import shorthand
-from stackd.spec.block_io import BlockIo
 from stackd.spec.document import (
     AttachmentDocument,
     BuildDocument,
@@ -40,7 +38,9 @@ from stackd.spec.read.ports import read_ports
 from stackd.spec.read.resources import read_cpus, read_gpus, read_memory, read_swap_limit
 from stackd.spec.read.runtime_options import read_block_io
 from stackd.spec.stack import REPLICAS_MAX, DependencyCondition
-from stackd.spec.value import EXTENSION, Fields, Value
+from stackd.spec.stack.block_io import BlockIo
+from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.value import EXTENSION, Fields, Value
 
 _PULL_POLICIES = ("always", "missing", "never", "if_not_present", "build", "daily", "weekly")
 _PULL_INTERVAL = re.compile(r"every_([0-9]{1,9}[wdhms]){1,5}")
@@ -154,7 +154,7 @@ def _warn_of_lookalike(value: Value) -> None:
     text = value.node.written if isinstance(value.node, Scalar) else ""
     if text.isascii() or "\n" in text:
         return
-    from stackd.spec import lookalikes  # imported lazily: most files are ASCII
+    from stackd.spec.diagnostics import lookalikes  # imported lazily: most files are ASCII
 
     at = lookalikes.find_in_syntax(text)
     if at is not None:

@@ -7,16 +7,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from stackd.spec import shorthand
+from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.document import Extension, FileObjectDocument, Located, NetworkDocument, VolumeDocument
 from stackd.spec.nodes import Mapping, Node, shortened
-from stackd.spec.problems import Problems
 from stackd.spec.read import keys
 from stackd.spec.read.extension import read_stack_extension
 from stackd.spec.read.objects import check_name, read_configs, read_networks, read_secrets, read_volumes
 from stackd.spec.read.ports import MAX_PORTS
 from stackd.spec.read.service import WrittenService, read_service
-from stackd.spec.value import EXTENSION, Fields, Value
+from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.value import EXTENSION, Fields, Value
 
 DEFAULT_VERSION = "3.13"
 _VERSION = re.compile(r"2(\.[0-4])?|3(\.([0-9]|1[0-3]))?")

@@ -8,11 +8,11 @@ import shlex
 from msgspec.structs import replace
 
 from stackd.base.errors import StackdError
-from stackd.spec.build_env import plain_variables_text
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import BuildDocument, ServiceDocument, StackDocument
-from stackd.spec.encrypted_variables import MISPLACED
-from stackd.spec.path_problems import PathProblems
-from stackd.spec.variables import Variables
+from stackd.spec.env.build_env import plain_variables_text
+from stackd.spec.env.encrypted_variables import MISPLACED
+from stackd.spec.env.variables import Variables
 
 NEEDS_BUILD = "spec.image.unbuilt"
 

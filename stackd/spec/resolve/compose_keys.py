@@ -1,4 +1,4 @@
-"""Collects a stack's formerly ignored Compose keys (see `spec.compose_keys`), and decides which of them stackd can honor.
+"""Collects a stack's formerly ignored Compose keys (see `spec.compose.keys`), and decides which of them stackd can honor.
 
 Nothing here is a load error, because files with any value for these keys have been deployed before. A key that can't be honored
 is marked as unsupported, and the cluster refuses it unless the service already runs without it.
@@ -12,15 +12,15 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from stackd.spec.compose_keys import MAC_ADDRESS, NAMESPACE_KEYS, SERVICE_PREFIX
+from stackd.spec.compose.keys import MAC_ADDRESS, NAMESPACE_KEYS, SERVICE_PREFIX
 from stackd.spec.deploy import GLOBAL_MODES, settings_of
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import NetworkDocument, ServiceDocument, StackDocument
 from stackd.spec.names import network_name
 from stackd.spec.nodes import shortened
-from stackd.spec.path_problems import PathProblems
-from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.resolve.references import networks_of
 from stackd.spec.stack import ComposeKey, KeyEffect, UpdateOrder
+from stackd.spec.syntax.ports import LARGEST_PORT
 
 MAX_EXPOSED_PORTS = 100
 """Maximum number of `expose` ports that are stored. They only help to choose the port of a route."""

@@ -10,12 +10,9 @@ from collections.abc import Iterable
 
 from stackd.base.records import pairs
 from stackd.base.time import Duration
-from stackd.spec import shorthand
-from stackd.spec.block_io import BlockIo
 from stackd.spec.document import HealthcheckDocument, ServiceDocument, UlimitDocument
 from stackd.spec.plain.table import stored_fields
 from stackd.spec.read.container import CDI_DEVICE
-from stackd.spec.shorthand import parse_or_default
 from stackd.spec.stack import (
     CDI_DRIVER,
     ContainerSpec,
@@ -28,6 +25,9 @@ from stackd.spec.stack import (
     MountType,
     Ulimit,
 )
+from stackd.spec.stack.block_io import BlockIo
+from stackd.spec.syntax import shorthand
+from stackd.spec.syntax.shorthand import parse_or_default
 
 _DEFAULT = ContainerSpec(image="")
 

@@ -14,13 +14,13 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from stackd.base.errors import StackdError
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import Located, MountDocument, StackDocument
 from stackd.spec.files import Packed, PathKind
-from stackd.spec.host_paths import is_relative
 from stackd.spec.names import name_of, scoped
-from stackd.spec.path_problems import PathProblems
-from stackd.spec.shorthand import MAX_OBJECT_NAME
 from stackd.spec.stack import Mount, MountType
+from stackd.spec.syntax.shorthand import MAX_OBJECT_NAME
+from stackd.spec.volumes.host_paths import is_relative
 
 _FILE_NAME = re.compile(r".*\.(?:cfg|cnf|conf|crt|db|env|ini|json|key|log|pem|php|py|sh|sock|sqlite3?|toml|txt|xml|ya?ml)")
 """Matches a bind mount source that looks like a file name.

@@ -10,8 +10,8 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.records import pairs
-from stackd.spec import mounts
 from stackd.spec.deploy import enum_or_default
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import (
     AttachmentDocument,
     BindDocument,
@@ -26,13 +26,13 @@ from stackd.spec.document import (
     VolumeOptionsDocument,
 )
 from stackd.spec.files import Packed, PathKind
-from stackd.spec.host_paths import host_path, is_relative
 from stackd.spec.names import PREDEFINED_NETWORKS, file_object_name, name_of, network_name
 from stackd.spec.nodes import nearest
-from stackd.spec.path_problems import PathProblems
 from stackd.spec.resolve.git_mounts import GitMounts
 from stackd.spec.resolve.git_mounts import with_packed_content as with_packed_content
 from stackd.spec.stack import SECRETS_FOLDER, CredentialSpec, FileRef, Mount, MountType, NetworkAttachment, Route
+from stackd.spec.syntax import mounts
+from stackd.spec.volumes.host_paths import host_path, is_relative
 
 DEFAULT_NETWORK = "default"
 """The network for services that do not list any."""

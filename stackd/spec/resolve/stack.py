@@ -15,29 +15,27 @@ import msgspec
 from stackd.base.errors import Position, StackdError
 from stackd.base.ids import BlobDigest
 from stackd.base.records import pairs
-from stackd.spec import shorthand
 from stackd.spec.check.canary import check_canaries
 from stackd.spec.check.stack import check
-from stackd.spec.compose_dialect import with_compose_meaning
-from stackd.spec.contents import Contents
+from stackd.spec.compose.dialect import with_compose_meaning
+from stackd.spec.compose.implied_jobs import mode_of_single_run
 from stackd.spec.deploy import enum_or_default, limits_of, placement_of, reservations_of, restart_of, settings_of
-from stackd.spec.digest import blob_digest
-from stackd.spec.docker_socket import mounts_usual_socket
+from stackd.spec.diagnostics.path_problems import PathProblems
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import FileObjectDocument, NetworkDocument, PortDocument, ServiceDocument, StackDocument
-from stackd.spec.encrypted import split_key
-from stackd.spec.implied_jobs import mode_of_single_run
+from stackd.spec.env.encrypted import split_key
+from stackd.spec.env.variables import Variables
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, file_object_name, name_of, network_name
-from stackd.spec.path_problems import PathProblems
-from stackd.spec.problems import Problems
 from stackd.spec.resolve.built_images import keys_used_by_builds, warn_of_unused_env_files, with_prebuilt_images
 from stackd.spec.resolve.compose_keys import compose_keys_of
 from stackd.spec.resolve.container import container_of, log_driver_of
+from stackd.spec.resolve.contents import Contents
 from stackd.spec.resolve.dialect import warn_of_dialect, with_dialect
 from stackd.spec.resolve.references import DEFAULT_NETWORK, ReferenceResolver
 from stackd.spec.resolve.variable_secrets import with_variable_secrets
 from stackd.spec.resolve.volumes_from import with_inherited_volumes
-from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import (
     DEFAULT_DRAIN_TIME,
     ConfigSpec,
@@ -53,7 +51,9 @@ from stackd.spec.stack import (
     TaskSpec,
     WhenUnhealthy,
 )
-from stackd.spec.variables import Variables
+from stackd.spec.stack.digest import blob_digest
+from stackd.spec.syntax import shorthand
+from stackd.spec.volumes.docker_socket import mounts_usual_socket
 
 _GENERIC_NAMES = frozenset({"stack", "compose", "docker-compose"})
 """Generic stack file names, such as `compose`. A stack with such a file name is named after its directory instead."""

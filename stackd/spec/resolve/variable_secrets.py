@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.spec.digest import blob_digest
-from stackd.spec.encrypted_variables import EncryptedVariable, EncryptedVariables
+from stackd.spec.env.encrypted_variables import EncryptedVariable, EncryptedVariables
 from stackd.spec.names import file_object_name
 from stackd.spec.stack import SECRETS_FOLDER, ContainerSpec, FileRef, SecretSpec, StackSpec
+from stackd.spec.stack.digest import blob_digest
 
 _NAME_LENGTH = 40
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import Located, MountDocument, ServiceDocument, StackDocument
 from stackd.spec.nodes import shortened
-from stackd.spec.path_problems import PathProblems
 from stackd.spec.stack import MountType
 
 MAX_DEPTH = 16

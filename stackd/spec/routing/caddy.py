@@ -16,12 +16,12 @@ import msgspec
 
 from stackd.base.errors import StackdError
 from stackd.base.numbers import whole_number
-from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.routing import values
 from stackd.spec.routing.logins import HASH_HINT, is_password_hash
 from stackd.spec.routing.router import Middleware, PathMatch, Router, Routing, Unsupported
 from stackd.spec.routing.rules import BasicAuth, Redirect, Rules, combine
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, ForwardAuth, Route
+from stackd.spec.syntax.ports import LARGEST_PORT
 
 _SITE = re.compile(r"caddy(_\d+)?")
 _ORDER = re.compile(r"^\d+_|_\d+$")

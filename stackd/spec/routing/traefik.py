@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from stackd.base.errors import StackdError
 from stackd.base.numbers import INT64_MAX, whole_number
-from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.routing import values
 from stackd.spec.routing.router import Middleware, PathMatch, Router, Routing, Unsupported, is_secure_entry_point
 from stackd.spec.routing.rules import Rules
@@ -16,6 +15,7 @@ from stackd.spec.routing.traefik_middlewares import PREFIX, middlewares_in
 from stackd.spec.routing.traefik_rule import Alternative, parse_rule
 from stackd.spec.routing.traefik_v1 import frontends_in, is_v1_label
 from stackd.spec.stack import Route
+from stackd.spec.syntax.ports import LARGEST_PORT
 
 ROUTER_LABEL = re.compile(r"traefik\.http\.routers\.([^.]+)\.(.+)", re.IGNORECASE)
 _SERVICE = re.compile(r"traefik\.http\.services\.([^.]+)\.(.+)", re.IGNORECASE)

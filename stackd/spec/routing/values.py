@@ -9,7 +9,7 @@ from typing import NamedTuple
 from stackd.base.errors import StackdError
 from stackd.base.numbers import whole_number
 from stackd.spec.nodes import shortened
-from stackd.spec.ports import LARGEST_PORT
+from stackd.spec.syntax.ports import LARGEST_PORT
 
 MAX_HOST = 253
 """Maximum length of a host name (RFC 1035)."""

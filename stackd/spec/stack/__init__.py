@@ -2,9 +2,9 @@
 
 A `TaskSpec` holds exactly the settings whose change replaces tasks. `ServiceSpec` adds those that change in place (replicas,
 update settings, service labels). SwarmKit makes the same split (semantics 8.2). Specs are compared by digest
-(`spec/digest.py`), never field by field.
+(`spec/stack/digest.py`), never field by field.
 
-Import the records from this package, which exports those of all its modules.
+Import the records from this package, which exports those of the five modules below.
 """
 
 # ruff: noqa: F403

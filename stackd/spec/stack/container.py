@@ -9,7 +9,7 @@ from stackd.base.ids import BlobDigest
 from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import SECOND, Duration
-from stackd.spec.block_io import BlockIo
+from stackd.spec.stack.block_io import BlockIo
 
 
 class MountType(enum.StrEnum):

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from stackd.base.levels import field_level, members_since, since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import MINUTE, SECOND, Duration
-from stackd.spec.canary import CanarySettings
-from stackd.spec.rehearsal import RehearsalSettings
-from stackd.spec.run import RunSettings
+from stackd.spec.stack.canary import CanarySettings
+from stackd.spec.stack.rehearsal import RehearsalSettings
 from stackd.spec.stack.routes import ROUTES_LEVEL, Route
+from stackd.spec.stack.run import RunSettings
 from stackd.spec.stack.task import (
     Lifecycle,
     TaskSpec,
@@ -279,7 +279,7 @@ class KeyEffect(enum.StrEnum):
 
 
 class ComposeKey(Record):
-    """One use of a Compose key that earlier releases ignored (`spec.compose_keys`).
+    """One use of a Compose key that earlier releases ignored (`spec.compose.keys`).
 
     - `network`: the cluster-wide name of the network that the key applies to, or "" for all.
     - `path`: where the key is written, if not directly under its service.
@@ -338,9 +338,10 @@ class ServiceSpec(Record):
     corrections: Annotated[tuple[str, ...], since(9)] = ()
     """The fields of `settings` that the `defaults` line has filled in, and that stackd 1.2 didn't have."""
     runs_once_as: Annotated[ServiceMode | None, since(9)] = None
-    """The mode that the cluster gives it, without restarts, because others await its completion (`spec.implied_jobs`)."""
+    """The mode that the cluster gives it, without restarts, because others await its completion
+    (`spec.compose.implied_jobs`)."""
     loose_pins: Annotated[tuple[str, ...], since(10)] = ()
-    """The keys that only the `defaults` line has set, and that bind less than written ones (`spec.loose_pins`)."""
+    """The keys that only the `defaults` line has set, and that bind less than written ones (`spec.stack.loose_pins`)."""
 
     def without_corrections(self, settings: ServiceSettings, level: int = 0) -> ServiceSettings:
         """Return the service's `settings` as a release with the feature level `level` would have read them from the same file.

@@ -131,7 +131,8 @@ DEFAULT_DRAIN_TIME = Duration(SECOND)
 
 
 class Lifecycle(enum.StrEnum):
-    """The rules that a task follows (`spec.lifecycle`). RECOVERING is COMPOSE, but failed and unhealthy tasks are replaced."""
+    """The rules that a task follows (`spec.compose.lifecycle`). RECOVERING is COMPOSE, but failed and unhealthy tasks are
+    replaced."""
 
     SWARM = ""
     RECOVERING = "recovering"
@@ -167,13 +168,14 @@ class TaskSpec(Record):
     fence: bool = False
     drain_time_ns: Annotated[Duration, since(4)] = DEFAULT_DRAIN_TIME
     docker_socket: Annotated[str, since(6)] = ""
-    """The target of a mount of `/var/run/docker.sock` (`spec.docker_socket`). In a stored spec, "" is the Docker Engine."""
+    """The target of a mount of `/var/run/docker.sock` (`spec.volumes.docker_socket`). In a stored spec, "" is the Docker
+    Engine."""
     network_of: Annotated[str, since(6)] = ""
     """The short name of the service in whose network namespace the task runs (`network_mode: service:NAME`), or ""."""
     lifecycle: Annotated[Lifecycle, since(7)] = Lifecycle.SWARM
     unhealthy: Annotated[WhenUnhealthy, since(8)] = WhenUnhealthy.UNSET
     commit: Annotated[str, since(10)] = ""
-    """The ID that was filled in for `${STACKD_COMMIT}`, so that comparisons can leave it out (`spec.commit_id`)."""
+    """The ID that was filled in for `${STACKD_COMMIT}`, so that comparisons can leave it out (`spec.env.commit_id`)."""
 
     @property
     def keeps_unhealthy(self) -> bool:

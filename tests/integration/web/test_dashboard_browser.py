@@ -17,8 +17,8 @@ from stackd.http.messages import HttpError
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.ingress_activity import Series
 from stackd.manager.views.status import status_view
-from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import ContainerSpec, FailureAction, Mount, MountType, Placement, Route, TaskSpec, UpdateConfig
+from stackd.spec.stack.canary import CanarySettings
 from stackd.web.server import DashboardApp
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.jobs import scheduled

@@ -20,9 +20,9 @@ from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, Skipped
 from stackd.engine.state.values.environments import DeployEnvironment
 from stackd.engine.state.values.pending_changes import progress_from_waits
 from stackd.manager.core.reply import accepted
-from stackd.spec.build_recipe import BuildRecipe
-from stackd.spec.canary import CanarySettings
+from stackd.spec.builds.recipe import BuildRecipe
 from stackd.spec.stack import ContainerSpec, Dependency, Mount, MountType, Route, TaskSpec
+from stackd.spec.stack.canary import CanarySettings
 from tests.support.builders.engine import BAD, a_spec, settings
 from tests.support.builders.jobs import scheduled
 from tests.support.builders.network import FRONT, a_spec_on

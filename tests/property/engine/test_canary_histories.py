@@ -11,8 +11,8 @@ from stackd.engine.admit.inputs import JudgeCanary, PauseService, Rejected, Roll
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.values.canary import CanaryVerdict
-from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import FailureAction, Placement, ServiceMode, UpdateConfig, UpdateOrder
+from stackd.spec.stack.canary import CanarySettings
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 
 pytestmark = pytest.mark.slow

@@ -19,8 +19,8 @@ from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.task_state import TaskState
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ContainerSpec, RestartCondition, RestartPolicy, ServiceMode, ServiceSettings, TaskSpec
+from stackd.spec.stack.digest import spec_digest
 
 NOW = Instant(1_000 * SECOND)
 SPECS = (

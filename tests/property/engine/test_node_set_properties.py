@@ -31,7 +31,6 @@ from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeDescription, NodeState, StartGate
 from stackd.engine.state.view import View
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import (
     GenericResource,
     Placement,
@@ -43,6 +42,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import a_spec
 
 pytestmark = pytest.mark.slow

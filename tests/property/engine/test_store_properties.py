@@ -12,7 +12,7 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
-from stackd.spec.digest import spec_digest
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import START, a_spec
 
 DIGEST = spec_digest(a_spec())

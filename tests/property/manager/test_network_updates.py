@@ -20,8 +20,8 @@ from stackd.engine.state.values import Attachment, NodeDescription, NodeState
 from stackd.engine.state.view import TABLE_OF
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.net.desired_state import merge_update
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool, ServiceSettings, TaskSpec
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.manager import NODE, NOW, a_spec, a_spec_row
 
 pytestmark = pytest.mark.slow

@@ -4,9 +4,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stackd.security.sops.single_lines import inexact_variables, on_single_lines, with_line_breaks
-from stackd.spec import dotenv
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env import dotenv
 from stackd.spec.load_context import FileText
-from stackd.spec.problems import Problems
 
 PIECES = st.lists(st.sampled_from(["n", "\n", "\\n", "\\\\", "\\\n", "\\'", '\\"', "$B", " #", "="]), min_size=1, max_size=6)
 

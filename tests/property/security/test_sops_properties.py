@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from stackd.base.errors import StackdError
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile, encrypt
+from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
-from stackd.spec.problems import Problems
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.yaml.writer import yaml_text
 
 ME = age.new_identity()
 RECIPIENTS = [age.recipient_of(ME)]

@@ -14,9 +14,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from jsonschema import Draft7Validator
 
-from stackd.spec.interpolate import interpolate
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env.interpolate import interpolate
 from stackd.spec.load import parse
-from stackd.spec.problems import Problems
 from stackd.spec.read.stack import read_stack
 from stackd.spec.schema import schema_text
 from tests.support.builders.spec import ENVIRONMENT, EVERY_KEY, FILE, FURTHER_KEYS, as_yaml, plain

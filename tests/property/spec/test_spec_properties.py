@@ -9,14 +9,14 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from stackd.base.errors import SpecErrors
-from stackd.spec.digest import spec_digest
+from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.document import StackDocument
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_document, load_stack, parse
 from stackd.spec.load_context import LoadContext
-from stackd.spec.problems import Problems
 from stackd.spec.render import render
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.stack.digest import spec_digest
+from stackd.spec.yaml.writer import yaml_text
 from tests.support.builders.spec import (
     ENVIRONMENT,
     EVERY_KEY,

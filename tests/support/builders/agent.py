@@ -28,8 +28,8 @@ from stackd.base.ids import BlobDigest, NodeId, ServiceId, TaskId
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
-from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ContainerSpec, FileRef, TaskSpec
+from stackd.spec.stack.digest import blob_digest, spec_digest
 from tests.support.simulator.executor import FakeExecutor
 from tests.support.simulator.host import FakeHost
 from tests.support.simulator.loop import VirtualClock

@@ -18,8 +18,8 @@ from stackd.gitops.settings import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.runner import SourceRunner
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.load import LoadedStack
-from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import ServiceSpec
 from tests.support.builders.live_manager import NODE, LiveManager, at_once
 from tests.support.simulator.loop import VirtualClock

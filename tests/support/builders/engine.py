@@ -41,7 +41,6 @@ from stackd.engine.state.task_state import Step, TaskState, fault_state, next_st
 from stackd.engine.state.values import Availability, NodeCondition, NodeDescription, NodeState, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View
 from stackd.engine.step import Decision, step
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import (
     ContainerSpec,
     Placement,
@@ -53,6 +52,7 @@ from stackd.spec.stack import (
     TaskSpec,
     UpdateConfig,
 )
+from stackd.spec.stack.digest import spec_digest
 from tests.support.state_checks import check_state, check_transition
 
 TEST_USER = Principal(kind=PrincipalKind.LOCAL_USER, name="somebody")

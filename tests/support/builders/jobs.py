@@ -7,8 +7,8 @@ from typing import Any
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import Rejected, Reply, ScheduledTime
 from stackd.engine.state.model.runs import Run, Runs
-from stackd.spec.run import RunSettings
 from stackd.spec.stack import ServiceMode, ServiceSettings
+from stackd.spec.stack.run import RunSettings
 from tests.support.builders.engine import ENDING, ToyCluster, a_spec, once, settings
 
 

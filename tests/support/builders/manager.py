@@ -19,8 +19,8 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.engine.state.view import TABLE_OF
 from stackd.manager.dispatcher.dispatcher import Dispatcher
-from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ContainerSpec, FileRef, ServiceSettings, TaskSpec
+from stackd.spec.stack.digest import blob_digest, spec_digest
 
 NODE = NodeId("n1")
 NOW = Instant(1)

@@ -14,8 +14,8 @@ from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeDescription, NodeState, Role
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ContainerSpec, Placement, Port, Resources, ServiceSettings, TaskSpec
+from stackd.spec.stack.digest import spec_digest
 
 NOW = Instant(0)
 

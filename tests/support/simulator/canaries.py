@@ -20,8 +20,8 @@ from stackd.engine.state.values import SYSTEM, NodeState, RolloutState
 from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import TrafficReport
-from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import FailureAction, ServiceSpec, UpdateOrder
+from stackd.spec.stack.canary import CanarySettings
 from tests.support.simulator.cluster import SimulatedCluster, Violation
 from tests.support.simulator.faults import FaultInjector
 from tests.support.simulator.scenario_driver import ScenarioDriver

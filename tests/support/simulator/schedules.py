@@ -23,8 +23,8 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
-from stackd.spec.run import RunSettings
 from stackd.spec.stack import RestartCondition, ServiceMode, ServiceSpec
+from stackd.spec.stack.run import RunSettings
 from tests.support.simulator.cluster import SimulatedCluster, Violation
 from tests.support.simulator.faults import FaultInjector
 from tests.support.simulator.stacks import a_service, a_stack

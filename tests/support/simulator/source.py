@@ -20,8 +20,8 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.runner import SourceRunner
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.load import LoadedStack
-from stackd.spec.source_map import SourceMap
 from tests.support.simulator.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster
 from tests.support.simulator.loop import VirtualClock
 from tests.support.simulator.spec_generator import GOOD_IMAGES, LAST_IMAGE

@@ -12,7 +12,6 @@ from typing import Any
 import msgspec
 
 from stackd.base.time import seconds
-from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import (
     Dependency,
     DependencyCondition,
@@ -34,6 +33,7 @@ from stackd.spec.stack import (
     UpdateOrder,
     WhenLost,
 )
+from stackd.spec.stack.canary import CanarySettings
 from tests.support.simulator.host import CAPACITY
 from tests.support.simulator.node import SimulatedNode
 from tests.support.simulator.stacks import a_service, a_stack

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from stackd.base.time import seconds
-from stackd.spec.digest import blob_digest
 from stackd.spec.stack import (
     ConfigSpec,
     ContainerSpec,
@@ -25,6 +24,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
+from stackd.spec.stack.digest import blob_digest
 
 DEFAULT_PLACEMENT = Placement()
 NO_RESERVATIONS = Resources()

@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import Any
 
 from stackd.gitops.directory import DirectoryFiles
-from stackd.spec import shorthand
-from stackd.spec.interpolate import escaped
+from stackd.spec.env.interpolate import escaped
 from stackd.spec.load import load_document
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.read.container import CDI_DEVICE
 from stackd.spec.render import render
+from stackd.spec.syntax import shorthand
 from tests.support.stack_files.official_client import differences
 
 HOME = "/home/ann"

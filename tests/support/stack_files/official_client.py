@@ -14,13 +14,13 @@ from typing import Any
 
 from stackd.base.errors import SpecErrors
 from stackd.gitops.directory import DirectoryFiles
+from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.docker.bodies import docker_bodies
 from stackd.spec.load import LoadedDocument, load_document, parse
 from stackd.spec.load_context import LoadContext
 from stackd.spec.nodes import plain
-from stackd.spec.problems import Problems
 from stackd.spec.render import render
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.yaml.writer import yaml_text
 
 DIRECTORY = "/srv/stack"
 ENVIRONMENT = {"PATH": "/usr/bin:/bin", "HOME": "/srv/stack/home"}

@@ -13,7 +13,7 @@ from stackd.cli.build_secrets import own_value
 from stackd.cli.stack_loading import Candidate, load_candidate
 from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.directory import DirectoryFiles
-from stackd.spec.build_recipe import BuildSecret
+from stackd.spec.builds.recipe import BuildSecret
 from tests.support.builders.variables import encrypted
 
 DOCKER = """#!/bin/sh

@@ -7,7 +7,7 @@ from stackd.builds.image_build import ImageBuild
 from stackd.cli.apply.build import _plan
 from stackd.cli.commands.objects.sops_files import run_editor
 from stackd.cli.docker_cli import export_from_docker
-from stackd.spec.build_recipe import ServiceBuild
+from stackd.spec.builds.recipe import ServiceBuild
 from stackd.spec.document import BuildDocument
 
 OPTION = "--help"

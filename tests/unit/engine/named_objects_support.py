@@ -10,8 +10,8 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.model import Blob
 from stackd.engine.state.model.manifest import FileManifest
-from stackd.spec.digest import blob_digest
 from stackd.spec.stack import ContainerSpec, FileRef, TaskSpec
+from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.engine import NO_WAIT, ToyCluster, settings
 
 SITE = "shop_site"

@@ -32,10 +32,10 @@ from stackd.engine.state.values import (
     UserRole,
     Webhook,
 )
-from stackd.spec.build_recipe import BuildRecipe, built_name
-from stackd.spec.digest import spec_digest
-from stackd.spec.run import RunSettings
+from stackd.spec.builds.recipe import BuildRecipe, built_name
 from stackd.spec.stack import BackupSettings, ExternalKind, ServiceMode, ServiceSettings
+from stackd.spec.stack.digest import spec_digest
+from stackd.spec.stack.run import RunSettings
 from tests.support.builders.engine import BAD, START, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network
 from tests.unit.engine.backup_records_support import a_database

@@ -22,9 +22,9 @@ from stackd.engine.state.model import ENTRY_LABEL, Source, SpecRow
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState, SourceKind
 from stackd.engine.state.values.canary import CanaryPhase, CanaryVerdict
-from stackd.spec.canary import CanarySettings
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Dependency, DependencyCondition, FailureAction, Placement, ServiceMode, UpdateConfig
+from stackd.spec.stack.canary import CanarySettings
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import BAD, CRASHING, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.state_checks import check_transition
 

@@ -30,7 +30,6 @@ from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, RevisionState, SourceKind
 from stackd.manager.views import shown_stacks
-from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import (
     REPLICAS_MAX,
     ContainerSpec,
@@ -42,6 +41,7 @@ from stackd.spec.stack import (
     TaskSpec,
     UpdateConfig,
 )
+from stackd.spec.stack.digest import blob_digest, spec_digest
 from tests.support.builders.engine import BAD, CRASHING, TEST_USER, ToyCluster, a_spec, once, settings
 
 SOURCE = Principal(kind=PrincipalKind.SOURCE, name="infra")

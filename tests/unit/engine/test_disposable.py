@@ -15,9 +15,9 @@ from stackd.engine.state.volumes.copies import expected_copies
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.data_problems import data_problems
 from stackd.manager.views.members import member_problems
-from stackd.spec.mount_targets import LOG_AND_CACHE_TARGETS
 from stackd.spec.stack import BackupSettings, WhenLost
 from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership
+from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS
 from tests.support.builders.engine import TEST_USER, settings
 from tests.unit.engine.disposable_support import CACHE, LOGS, NAMED_CACHE, SOCKET, ImageVolumeCluster
 from tests.unit.engine.task_data_support import ANONYMOUS, COMPOSE, FOLDER, NAMED, DataCluster, of_postgres

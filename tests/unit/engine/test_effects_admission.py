@@ -28,7 +28,6 @@ from stackd.engine.state.model import Blob, Source
 from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, SourceKind, UserRole
 from stackd.manager.views.warnings import warnings_of
-from stackd.spec.digest import blob_digest
 from stackd.spec.stack import (
     BackupSettings,
     ContainerSpec,
@@ -42,6 +41,7 @@ from stackd.spec.stack import (
     ServiceSettings,
     TaskSpec,
 )
+from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.engine import NO_WAIT, TEST_USER, ToyCluster, settings
 
 ANN = Principal(kind=PrincipalKind.CERTIFICATE, name="ann")

@@ -16,7 +16,6 @@ from stackd.engine.state.model import SpecRow
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Owner
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import (
     Dependency,
     DependencyCondition,
@@ -27,6 +26,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
 
 

@@ -18,8 +18,8 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import SpecRow, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState, RevisionState
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import RestartCondition, RestartPolicy, ServiceMode, ServiceSettings
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 
 

@@ -23,8 +23,8 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import ENTRY_LABEL, Blob
 from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.task_state import TaskState
-from stackd.spec.digest import blob_digest
 from stackd.spec.stack import External, ExternalKind, Route
+from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network, a_spec_on, run_on
 from tests.unit.engine.named_objects_support import SITE, a_file, content, reading, ref, with_config

@@ -25,8 +25,8 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SourceKind
 from stackd.manager.control.log_targets import present_target
 from stackd.manager.jobs.results import Outcome, outcome_of
-from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import CONTAINER, ExternalKind, Mount, MountType, NetworkAttachment, NetworkSpec, Port, TaskSpec
+from stackd.spec.stack.canary import CanarySettings
 from tests.support.builders.engine import ENDING, TEST_USER, ToyCluster, a_spec, on, settings
 from tests.support.builders.jobs import code_of
 from tests.unit.engine.one_offs_support import NAME, start, with_service

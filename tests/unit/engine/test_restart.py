@@ -12,8 +12,8 @@ from stackd.engine.state.model import SpecRow
 from stackd.engine.state.services.restart_rules import counted_restarts
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState, RolloutState
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 
 pytestmark = pytest.mark.slow

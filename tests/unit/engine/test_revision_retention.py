@@ -12,9 +12,9 @@ from stackd.engine.slots.releases import manifest_retention
 from stackd.engine.state.model import Blob, Revision, SpecRow
 from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.values import Change, ChangeAction
-from stackd.spec.digest import blob_digest, spec_digest
-from stackd.spec.key_positions import KeyPosition
+from stackd.spec.diff.key_positions import KeyPosition
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
+from stackd.spec.stack.digest import blob_digest, spec_digest
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 
 TEXT = b"hello"

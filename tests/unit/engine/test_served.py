@@ -19,8 +19,8 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.deploy.releases import _target_warnings, plan_stack_rollback
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import UpdateConfig
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import BAD, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 
 pytestmark = pytest.mark.slow

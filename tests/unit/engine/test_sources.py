@@ -12,7 +12,7 @@ from stackd.engine.state.draft import drafting
 from stackd.engine.state.model import Source, SpecRow
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.values import Owner, SealedCredentials, SourceKind
-from stackd.spec.digest import spec_digest
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.unit.engine.moved_sources_support import INFRA
 

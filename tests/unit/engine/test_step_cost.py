@@ -17,8 +17,8 @@ from stackd.engine.state.model import SpecRow
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.step import Decision, step
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Dependency, DependencyCondition, RestartPolicy, ServiceMode
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network, run_on
 from tests.unit.engine.step_cost_support import Lookups

@@ -8,8 +8,8 @@ from stackd.engine.admit.inputs import ForceUpdate, SetStopped, UpdateNode
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.views import node_view
-from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import Dependency, ServiceMode, UpdateConfig
+from stackd.spec.stack.canary import CanarySettings
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, on, settings
 

@@ -13,7 +13,7 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.store import SNAPSHOT_MAGIC, UNINDEXED_MAX, Store, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import TABLE_OF, View
-from stackd.spec.digest import spec_digest
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import START, ToyCluster, a_spec, settings
 
 

@@ -25,8 +25,8 @@ from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.step import step
-from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import ExternalKind, FailureAction, FileRef, Mount, MountType, Port, ServiceMode, UpdateConfig
+from stackd.spec.stack.digest import blob_digest, spec_digest
 from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_spec, after, deploy_with_migration
 from tests.support.builders.engine import BAD, ENDING, TEST_USER, ToyCluster, a_spec, settings
 

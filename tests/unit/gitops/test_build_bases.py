@@ -3,7 +3,7 @@
 import pytest
 
 from stackd.gitops.reader import StackReader
-from stackd.spec.build_recipe import unbuilt_inputs
+from stackd.spec.builds.recipe import unbuilt_inputs
 from tests.support.builders.planned_source import text_tree
 
 FILES = {".stackd.yaml": "build: true", "shop/base/Dockerfile": "FROM scratch", "shop/web/Dockerfile": "FROM shop-base"}

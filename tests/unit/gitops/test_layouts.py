@@ -11,7 +11,7 @@ from stackd.gitops.proposed_settings import propose_settings, settings_document
 from stackd.gitops.reader import StackReader
 from stackd.gitops.worktree import worktree
 from stackd.manager.deploy.removals import choose_removals, hidden_stacks
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.yaml.writer import yaml_text
 from tests.support.builders.sources import write
 from tests.support.stack_files.repositories import LAYOUTS, STACK, stack
 

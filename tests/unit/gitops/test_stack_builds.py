@@ -8,8 +8,8 @@ from stackd.base.digest_encoding import encode_for_digest
 from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.docker_ignore import is_ignored
 from stackd.gitops.reader import StackReader
-from stackd.spec.build_recipe import is_built_name
-from stackd.spec.digest import blob_digest
+from stackd.spec.builds.recipe import is_built_name
+from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.planned_source import text_tree
 
 FILES = {

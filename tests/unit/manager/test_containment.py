@@ -41,7 +41,7 @@ from stackd.manager.dispatcher.dispatcher import Dispatcher
 from stackd.manager.dispatcher.feeds import IngressFeed
 from stackd.manager.ingress.host_plan import resolve_all
 from stackd.manager.leader import LeaderRole
-from stackd.spec.proxy_labels import LabelRoutes
+from stackd.spec.routing.basic_labels import LabelRoutes
 from stackd.spec.stack import NetworkSpec, Route
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, first, play

@@ -21,8 +21,8 @@ from stackd.manager.jobs import scheduler
 from stackd.manager.notify import sender
 from stackd.manager.volumes import backup_scheduler
 from stackd.manager.volumes.backups import VolumeBackups
-from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec, WhenLost
+from stackd.spec.stack.canary import CanarySettings
 from tests.support.builders.engine import settings
 from tests.support.builders.jobs import scheduled
 from tests.support.builders.live_manager import ANN, at_once, play

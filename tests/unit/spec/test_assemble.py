@@ -66,7 +66,7 @@ def test_override_file_is_merged_like_the_docker_cli_does() -> None:
 
 
 def render_text(document: object) -> bytes:
-    from stackd.spec.yaml_writer import yaml_text
+    from stackd.spec.yaml.writer import yaml_text
 
     return yaml_text(document).encode()
 

@@ -6,7 +6,7 @@ import pytest
 
 from stackd.base.errors import SpecErrors
 from stackd.base.time import MINUTE, SECOND
-from stackd.spec.canary import CanarySettings
+from stackd.spec.stack.canary import CanarySettings
 from tests.support.builders.spec import load
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.spec.changes import file_key, format_change
+from stackd.spec.diff.changes import file_key, format_change
 
 
 @pytest.mark.parametrize(

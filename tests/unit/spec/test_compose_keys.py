@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.engine.state.host_policy import denied_access, host_access_of
-from stackd.spec.compose_keys import effective_task, with_keys
+from stackd.spec.compose.keys import effective_task, with_keys
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import FileText, LoadContext

@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.spec.constraints import Attribute, Constraint, parse
+from stackd.spec.syntax.constraints import Attribute, Constraint, parse
 
 
 @pytest.mark.parametrize(

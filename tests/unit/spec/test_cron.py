@@ -8,7 +8,7 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
-from stackd.spec.cron import load_time_zone, next_after, parse_schedule
+from stackd.spec.syntax.cron import load_time_zone, next_after, parse_schedule
 
 
 def following(text: str, after: str, zone: str = "UTC") -> str:

@@ -7,7 +7,7 @@ import codecs
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.spec.decoding import decoded, lines_of
+from stackd.spec.yaml.decoding import decoded, lines_of
 from tests.support.builders.spec import a_service, load, problem_of, service_file
 
 TEXT = service_file("environment: {GREETING: Grüße}")

@@ -1,6 +1,6 @@
 """A deployment repeats only the warnings that need action, each once."""
 
-from stackd.spec.report import select_for_deployment
+from stackd.spec.diagnostics.report import select_for_deployment
 from tests.support.builders.spec import load
 
 

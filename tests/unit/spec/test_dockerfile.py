@@ -1,6 +1,6 @@
 import pytest
 
-from stackd.spec.dockerfile import base_images, fetched_images, replace_images
+from stackd.spec.builds.dockerfile import base_images, fetched_images, replace_images
 
 DOCKERFILE = """
 # FROM commented:1

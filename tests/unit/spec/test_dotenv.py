@@ -7,11 +7,11 @@ from collections.abc import Mapping
 import pytest
 
 from stackd.base.errors import SpecErrors
-from stackd.spec.dotenv import parse
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env.dotenv import parse
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import FileText, LoadContext
-from stackd.spec.problems import Problems
 
 OUTSIDE = {"HOME": "/home/ann", "SET": "outside"}
 

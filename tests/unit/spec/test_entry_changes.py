@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.spec.changes import changed_fields, file_key
-from stackd.spec.entry_changes import entry_changes, summarize_entries
+from stackd.spec.diff.changes import changed_fields, file_key
+from stackd.spec.diff.entry_changes import entry_changes, summarize_entries
 from tests.support.builders.spec import load, service_file
 
 

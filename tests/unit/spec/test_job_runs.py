@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.time import HOUR
-from stackd.spec.run import RunSettings
 from stackd.spec.stack import RestartCondition
+from stackd.spec.stack.run import RunSettings
 from tests.support.builders.spec import a_service, load, problem_of, service_file
 
 JOB = "deploy: {mode: replicated-job}\n"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.spec.key_positions import key_positions
+from stackd.spec.diff.key_positions import key_positions
 from tests.support.builders.spec import load
 
 TEXT = """\

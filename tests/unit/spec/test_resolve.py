@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.time import MINUTE, SECOND
-from stackd.spec.digest import blob_digest, spec_digest
 from stackd.spec.stack import (
     ConfigSpec,
     ContainerSpec,
@@ -42,6 +41,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
+from stackd.spec.stack.digest import blob_digest, spec_digest
 from tests.support.builders.spec import EVERY_KEY, FURTHER_KEYS, a_service, load, service_file
 
 SITE = blob_digest(b"listen 80;\n")

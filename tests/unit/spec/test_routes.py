@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.spec.proxy_labels import routes_in
+from stackd.spec.routing.basic_labels import routes_in
 from stackd.spec.stack import Route
 from tests.support.builders.spec import a_service, problem_of, service_file
 

@@ -9,13 +9,13 @@ from typing import Any
 import pytest
 from jsonschema import Draft7Validator
 
-from stackd.spec.interpolate import interpolate
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env.interpolate import interpolate
 from stackd.spec.load import parse
-from stackd.spec.problems import Problems
 from stackd.spec.read import keys
 from stackd.spec.schema import schema_text
 from stackd.spec.stack import REPLICAS_MAX
-from stackd.spec.value import Keys
+from stackd.spec.yaml.value import Keys
 from tests.support.builders.spec import EVERY_KEY, FURTHER_KEYS, plain, service_file
 
 SCHEMA: dict[str, Any] = json.loads(schema_text())

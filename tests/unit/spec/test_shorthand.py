@@ -8,9 +8,9 @@ from collections.abc import Callable
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.spec import ports, shorthand
 from stackd.spec.document import PortDocument
-from stackd.spec.mounts import mount_target, short_mount
+from stackd.spec.syntax import ports, shorthand
+from stackd.spec.syntax.mounts import mount_target, short_mount
 
 
 @pytest.mark.parametrize(

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import Position, Problem
-from stackd.spec.report import format_problem, format_problems, problem_record
-from stackd.spec.source_map import SourceMap
+from stackd.spec.diagnostics.report import format_problem, format_problems, problem_record
+from stackd.spec.diagnostics.source_map import SourceMap
 from tests.support.builders.spec import EVERY_KEY, load, problem_of, problems_of
 
 TEXT = """\

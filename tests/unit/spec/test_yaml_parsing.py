@@ -7,9 +7,9 @@ import time
 import pytest
 
 from stackd.base.errors import Problem
+from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.load import MAX_BYTES, parse
-from stackd.spec.problems import Problems
-from stackd.spec.scalars import resolve
+from stackd.spec.yaml.scalars import resolve
 from tests.support.builders.spec import EVERY_KEY, a_service, load, plain, problem_of, problems_of, service_file
 
 pytestmark = pytest.mark.slow

@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from ruamel.yaml import YAML
 
-from stackd.spec.encrypted import is_encrypted
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env.encrypted import is_encrypted
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
-from stackd.spec.problems import Problems
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.yaml.writer import yaml_text
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0"), max_size=20).filter(
     lambda text: not is_encrypted(text.encode())  # the parser refuses files with the marker of SOPS

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from stackd.agent.executor.docker.engine.records import ContainerInfo
-from stackd.spec.block_io import BlockIo
 from stackd.spec.stack import TaskSpec
+from stackd.spec.stack.block_io import BlockIo
 
 
 def dropped_limits(spec: TaskSpec, container: ContainerInfo) -> tuple[str, ...]:

@@ -25,7 +25,7 @@ from stackd.agent.executor.image_cache import CollectedImages, UnavailableImages
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.base.errors import StackdError
 from stackd.images.reference import KEPT_REPOSITORY, normalize_image_name
-from stackd.spec.build_recipe import is_built_name
+from stackd.spec.builds.recipe import is_built_name
 from stackd.util.files import write_atomic
 
 T = TypeVar("T")

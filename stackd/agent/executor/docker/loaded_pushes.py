@@ -13,7 +13,7 @@ import msgspec
 
 from stackd.engine.state.images.pushed_images import IMAGES_MAX
 from stackd.engine.state.values import PushedImage
-from stackd.spec.build_recipe import is_built_name
+from stackd.spec.builds.recipe import is_built_name
 from stackd.util.files import write_atomic
 
 log = logging.getLogger(__name__)

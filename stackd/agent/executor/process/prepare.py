@@ -31,8 +31,8 @@ from stackd.net.bridge.host_network import open_loopback
 from stackd.net.bridge.ipam import BridgeEndpoint
 from stackd.net.kernel.nftables import NftFailed
 from stackd.net.ports.backend import PortBackend
-from stackd.spec.rehearsal import SEALED_LABEL
 from stackd.spec.stack import NetworkAttachment, PublishMode, Resources, TaskSpec
+from stackd.spec.stack.rehearsal import SEALED_LABEL
 
 T = TypeVar("T")
 

@@ -12,12 +12,12 @@ import click
 from stackd.api.control.service import IngressRequest
 from stackd.base.errors import StackdError
 from stackd.cli.commands.key_options import key_option
-from stackd.spec import shorthand
 from stackd.spec.cluster_file.keys import SETTINGS
+from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
-from stackd.spec.problems import Problems
 from stackd.spec.routing.traefik_middlewares import labels_of_configuration, middlewares_in
+from stackd.spec.syntax import shorthand
 from stackd.util.input_files import read_path
 
 _OPTIONS = (

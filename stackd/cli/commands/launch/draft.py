@@ -23,11 +23,11 @@ from stackd.launch.application import Application, load_application
 from stackd.launch.findings import Finding, Findings
 from stackd.launch.repository import Repository, joined
 from stackd.launch.variables import review_values
-from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted import is_encrypted
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
-from stackd.spec.passwords import passwords_in
-from stackd.spec.shorthand import stack_name
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted import is_encrypted
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.passwords import passwords_in
+from stackd.spec.syntax.shorthand import stack_name
 
 _GIT_IGNORE = ".gitignore"
 

@@ -23,7 +23,7 @@ from stackd.manager.sources.empty_cluster import EmptyCluster, without_secrets
 from stackd.security import age
 from stackd.security.sops.file import encrypt
 from stackd.security.sops.plain_names import rules_with_plain
-from stackd.spec.encrypted import is_encrypted
+from stackd.spec.env.encrypted import is_encrypted
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import MountType, Route

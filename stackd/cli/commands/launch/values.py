@@ -15,12 +15,12 @@ from stackd.cli.commands.objects.sops_files import run_editor
 from stackd.launch import env_files
 from stackd.launch.application import Application
 from stackd.launch.repository import joined
-from stackd.spec import dotenv
-from stackd.spec.decoding import decoded
-from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env import dotenv
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.load_context import FileText
-from stackd.spec.problems import Problems
+from stackd.spec.yaml.decoding import decoded
 
 _SAMPLE_VALUE = "sample.test"
 """The value that a dry run gives a required variable. It is valid as a host name too."""

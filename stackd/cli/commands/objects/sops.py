@@ -135,7 +135,7 @@ def encrypt(
     """
     from stackd.cli.commands.objects.sops_files import EncryptOptions, encrypt_for_recipients, print_env_warnings, replace_file
     from stackd.cli.commands.objects.sops_notices import confirm_replacement, print_notices, warn_of_plain_file
-    from stackd.spec.encrypted import is_encrypted
+    from stackd.spec.env.encrypted import is_encrypted
 
     if path == "-" and to is None:
         raise click.UsageError("--to is required when reading from stdin")

@@ -34,8 +34,8 @@ from stackd.security.sops.file import EncryptedFile, encrypt, is_variable_file
 from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, EncryptionRules
 from stackd.security.sops.plain_names import plain_names, rules_with_plain
 from stackd.security.sops.policy import FILE, CreationRule, find_creation_rule
-from stackd.spec.encrypted import is_encrypted
-from stackd.spec.encrypted_variables import is_encrypted_dotenv, is_made_for_variables, names_in
+from stackd.spec.env.encrypted import is_encrypted
+from stackd.spec.env.encrypted_variables import is_encrypted_dotenv, is_made_for_variables, names_in
 from stackd.spec.nodes import nearest
 from stackd.util.files import write_atomic
 from stackd.util.input_files import read_path

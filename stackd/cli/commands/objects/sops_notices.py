@@ -19,9 +19,9 @@ from stackd.cli.local_repository import git_lines, repository_root
 from stackd.security.sops.env_warnings import rewriting_warnings
 from stackd.security.sops.file import EncryptedFile
 from stackd.security.sops.single_lines import names_with_several_lines
-from stackd.spec.decoding import decoded
-from stackd.spec.encrypted import is_encrypted
-from stackd.spec.encrypted_variables import is_encrypted_dotenv
+from stackd.spec.env.encrypted import is_encrypted
+from stackd.spec.env.encrypted_variables import is_encrypted_dotenv
+from stackd.spec.yaml.decoding import decoded
 from stackd.util.input_files import read_path
 
 

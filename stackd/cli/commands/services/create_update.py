@@ -276,7 +276,7 @@ def _apply_extra_options(
     """Apply the `--image`, `--args`, `--replicas` and `--force` options of `service update` to `spec`, a service spec in
     Docker's JSON format, and return it.
     """
-    from stackd.spec.shorthand import command
+    from stackd.spec.syntax.shorthand import command
 
     task, mode = spec["TaskTemplate"], spec["Mode"]
     if image is not None:

@@ -8,10 +8,10 @@ from pathlib import Path
 import click
 
 from stackd.base.errors import StackdError
-from stackd.spec.environment import parse
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.diagnostics.report import format_problems
+from stackd.spec.env.env_file import parse
 from stackd.spec.load_context import FileText
-from stackd.spec.problems import Problems
-from stackd.spec.report import format_problems
 from stackd.util.input_files import read_path
 
 

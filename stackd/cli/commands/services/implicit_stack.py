@@ -10,9 +10,9 @@ from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import LoadContext
 from stackd.spec.render import as_stack_file
-from stackd.spec.shorthand import image_with_tag, stack_name
 from stackd.spec.stack import CONTAINER, StackSpec
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.syntax.shorthand import image_with_tag, stack_name
+from stackd.spec.yaml.writer import yaml_text
 from stackd.takeover.swarm import import_stacks
 from stackd.takeover.swarm_types import Network, Service, Swarm, decode_response
 

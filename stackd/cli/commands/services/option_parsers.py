@@ -12,8 +12,8 @@ from typing import Any
 
 from stackd.base.errors import StackdError
 from stackd.base.numbers import whole_number
-from stackd.spec import shorthand
-from stackd.spec.ports import LARGEST_PORT, PROTOCOLS, ports
+from stackd.spec.syntax import shorthand
+from stackd.spec.syntax.ports import LARGEST_PORT, PROTOCOLS, ports
 
 Body = dict[str, Any]
 

@@ -14,7 +14,7 @@ import click
 
 from stackd.base.errors import StackdError
 from stackd.cli.commands.services import option_parsers
-from stackd.spec import shorthand
+from stackd.spec.syntax import shorthand
 
 Body = dict[str, Any]
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])

@@ -42,8 +42,8 @@ from stackd.cli.local_repository import repositories_of, repository_root
 from stackd.gitops.build_env_file import with_env_file
 from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.remote import repository_of
-from stackd.spec.build_recipe import BUILT_IMAGES, SecretValues
-from stackd.spec.build_secrets import MISSING
+from stackd.spec.builds.recipe import BUILT_IMAGES, SecretValues
+from stackd.spec.builds.secrets import MISSING
 from stackd.spec.document import BuildDocument
 
 LINES_KEPT = 20

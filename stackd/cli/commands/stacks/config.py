@@ -13,17 +13,17 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, file_options, output_option
 from stackd.cli.stack_files import read_merged_document
 from stackd.cli.stack_selection import StackSelection
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.diagnostics.report import format_summarized
 from stackd.spec.docker.bodies import docker_bodies
-from stackd.spec.interpolate import is_text
+from stackd.spec.env.interpolate import is_text
 from stackd.spec.load import LoadedDocument
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, SWARM_DIALECT
 from stackd.spec.nodes import Scalar
-from stackd.spec.problems import Problems
 from stackd.spec.render import as_stack_file, render
-from stackd.spec.report import format_summarized
 from stackd.spec.stack import MountType
-from stackd.spec.value import EXTENSION
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.yaml.value import EXTENSION
+from stackd.spec.yaml.writer import yaml_text
 
 
 @click.group(

@@ -21,19 +21,19 @@ from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS
 from stackd.gitops.shared_objects import conflicts_between
-from stackd.spec import dotenv
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
-from stackd.spec.commit_id import COMMIT_VARIABLE
-from stackd.spec.encrypted import is_encrypted
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env import dotenv
+from stackd.spec.env.commit_id import COMMIT_VARIABLE
+from stackd.spec.env.encrypted import is_encrypted
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.passwords import passwords_in
+from stackd.spec.env.variables import UNAVAILABLE
 from stackd.spec.load import LoadedStack
 from stackd.spec.load_context import COMPOSE_DIALECT, FileText
 from stackd.spec.named_environment import NamedEnvironment
-from stackd.spec.passwords import passwords_in
-from stackd.spec.problems import Problems
 from stackd.spec.stack import MountType, StackSpec
-from stackd.spec.variables import UNAVAILABLE
 
 if TYPE_CHECKING:
     from stackd.gitops import discovery

@@ -11,7 +11,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.options import example
 from stackd.spec.read.defaults import PROPOSED_DEFAULTS
 from stackd.spec.schema import schema_text
-from stackd.spec.shorthand import stack_name
+from stackd.spec.syntax.shorthand import stack_name
 
 _SCHEMA_FILE = "stack.schema.json"
 

@@ -23,7 +23,7 @@ from stackd.gitops.remote import repository_of
 from stackd.posting.plan_passwords import hide_passwords
 from stackd.posting.plan_values import mask_variables
 from stackd.spec.named_environment import NamedEnvironment
-from stackd.spec.redact import HIDDEN
+from stackd.spec.stack.redact import HIDDEN
 
 
 def waiting_plan(daemon: Daemon, source: str, commit: str) -> PlanView | None:

@@ -24,11 +24,11 @@ from stackd.gitops.directory import DirectoryFiles
 from stackd.gitops.environments import OTHER_ENVIRONMENT
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
-from stackd.spec.cron import next_times
+from stackd.spec.diagnostics.report import format_problems, format_summarized, problem_record
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
-from stackd.spec.report import format_problems, format_summarized, problem_record
 from stackd.spec.schema_check import editor_warnings, stack_editor_warnings
+from stackd.spec.syntax.cron import next_times
 
 
 @click.command(

@@ -9,10 +9,10 @@ from pathlib import Path
 
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.gitops.directory import DirectoryFiles
-from stackd.spec.decoding import decoded
 from stackd.spec.load import load_document, load_stack
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.resolve.built_images import NEEDS_BUILD
+from stackd.spec.yaml.decoding import decoded
 from stackd.takeover.compose_file import RelocationError, relocate_compose_file
 from stackd.takeover.container_types import FILES, FOLDER, Engine
 from stackd.takeover.result import ImportedStack, Note

@@ -18,10 +18,10 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, output_option
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
+from stackd.spec.diagnostics.report import problem_record
 from stackd.spec.load_context import COMPOSE_DIALECT, SWARM_DIALECT
-from stackd.spec.report import problem_record
 from stackd.spec.stack import ExternalKind
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.yaml.writer import yaml_text
 
 if TYPE_CHECKING:
     from stackd.cli.commands.takeover.production_advice import Advice

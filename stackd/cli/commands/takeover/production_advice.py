@@ -16,7 +16,7 @@ from stackd.gitops.stack_needs import StackNeeds
 from stackd.launch.advice import advice_for
 from stackd.launch.production import with_values
 from stackd.launch.repository import Repository
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.load_context import COMPOSE_DIALECT
 from stackd.util.input_files import read_path
 

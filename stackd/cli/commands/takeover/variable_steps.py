@@ -11,9 +11,9 @@ from stackd.cli.checkout import dotenv_variables
 from stackd.gitops.plain_variables import structural_variables
 from stackd.gitops.stack_needs import StackNeeds
 from stackd.security.sops.file import is_variable_file
-from stackd.spec.dotenv import VARIABLES_FILE
-from stackd.spec.encrypted_variables import ENCRYPTED_SUFFIX
-from stackd.spec.passwords import is_password_name, passwords_in
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.passwords import is_password_name, passwords_in
 
 _TITLE = "Commit an encrypted copy of each env file. The plain file stays ignored by git, so Compose keeps working."
 

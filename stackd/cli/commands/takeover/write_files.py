@@ -14,7 +14,7 @@ from stackd.cli.core.invocation import Invocation
 from stackd.cli.render.formats import list_document
 from stackd.cli.render.humanize import count
 from stackd.spec.render import as_stack_file
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.yaml.writer import yaml_text
 from stackd.takeover.result import ImportedStack, Note
 from stackd.takeover.validation import validate_imported_file
 

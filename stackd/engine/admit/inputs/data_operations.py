@@ -11,7 +11,7 @@ from stackd.base.time import Instant
 from stackd.engine.state.model.data_operations import Rehearsal, ReturningVolume, RollbackPhase, SavedVolume
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.values import Principal
-from stackd.spec.rehearsal import RehearsalSettings
+from stackd.spec.stack.rehearsal import RehearsalSettings
 
 
 class ReportCheckpoint(Record):

@@ -13,7 +13,7 @@ from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.values import Principal, StackKeys, UserRole, VolumeLocation
 from stackd.engine.state.values.environments import DeployEnvironment
-from stackd.spec.key_positions import KeyPosition
+from stackd.spec.diff.key_positions import KeyPosition
 
 
 class StageContent(Record):

@@ -62,8 +62,8 @@ from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRol
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import active_rehearsal
 from stackd.engine.state.volumes.task_data import DataKind, kind_of
-from stackd.spec.shorthand import image_with_tag
 from stackd.spec.stack import External, ExternalKind, MountType, NetworkSpec, ServiceSettings, TaskSpec
+from stackd.spec.syntax.shorthand import image_with_tag
 
 _ACCESS_CHANGES = (PutUser, RemoveUser, PutSource, SetWebhook, UpdateCluster, RotateRoot, ChangeEnvironmentKey, UndoDrift)
 

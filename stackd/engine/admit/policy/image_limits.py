@@ -20,8 +20,8 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.values.user_limits import matches_stack
 from stackd.engine.state.view import View
-from stackd.spec.shorthand import tagged_name
 from stackd.spec.stack import MountType
+from stackd.spec.syntax.shorthand import tagged_name
 
 
 def limited_push(view: View, given: SetImages) -> SetImages:

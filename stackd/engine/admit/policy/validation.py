@@ -33,11 +33,11 @@ from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_10_SPECS
 from stackd.engine.state.routes.lookups import ingress_ports
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.state.view import View
-from stackd.spec import shorthand
-from stackd.spec.build_recipe import is_built_name, unbuilt_inputs
+from stackd.spec.builds.recipe import is_built_name, unbuilt_inputs
 from stackd.spec.nodes import shortened
-from stackd.spec.ports import LARGEST_PORT
 from stackd.spec.stack import NetworkSpec, ServiceSettings, TaskSpec
+from stackd.spec.syntax import shorthand
+from stackd.spec.syntax.ports import LARGEST_PORT
 from stackd.spec.validation import (
     RANGE,
     InvalidValue,

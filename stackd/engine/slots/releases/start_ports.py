@@ -18,8 +18,8 @@ from stackd.engine.state.routes.port_targets import port_targets, routed_targets
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values import ServedAtStart
 from stackd.engine.state.view import View
-from stackd.spec.digest import without_placement
 from stackd.spec.stack import UpdateConfig
+from stackd.spec.stack.digest import without_placement
 
 NAMES_MAX = 32
 """Most routes and ports that a record stores."""

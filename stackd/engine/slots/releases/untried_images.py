@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
-from stackd.spec.image_pin import pin_of
+from stackd.spec.stack.image_pin import pin_of
 
 
 def has_untried_image(view: View, service: Service, task: Task) -> bool:

@@ -11,7 +11,7 @@ from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.spec.document import ServiceDocument
-from stackd.spec.tiers import is_known_worker
+from stackd.spec.routing.tiers import is_known_worker
 
 
 def serves_visitors(view: View, service: Service) -> bool:

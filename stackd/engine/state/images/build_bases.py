@@ -7,7 +7,7 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.model.builds import Build, BuildState, build_key
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
-from stackd.spec.build_recipe import BuildBase
+from stackd.spec.builds.recipe import BuildBase
 
 
 def upstream_build(view: View, source: Source, stack: str, inputs: str) -> Build | None:

@@ -19,7 +19,7 @@ from stackd.engine.state.sources.promotion import promotion_of
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.restore_history import is_image_lost
 from stackd.engine.state.volumes.stack_data import active_rollback
-from stackd.spec.build_recipe import is_built_name
+from stackd.spec.builds.recipe import is_built_name
 
 HISTORY_IMAGES_KEPT = 64
 """Number of built images that are kept only because an old release has them. They count towards the limit of pushed images."""

@@ -14,10 +14,10 @@ from stackd.base.records import Pairs, Record
 from stackd.engine.state.model import Service
 from stackd.engine.state.values import ROLLBACK_STATES
 from stackd.engine.state.view import View
-from stackd.spec.image_pin import ImagePin, pin_of, with_pin
-from stackd.spec.loose_pins import PIN_IMAGE
 from stackd.spec.names import scoped
 from stackd.spec.stack import TaskSpec
+from stackd.spec.stack.image_pin import ImagePin, pin_of, with_pin
+from stackd.spec.stack.loose_pins import PIN_IMAGE
 
 UNDONE_BUILDS_LEVEL = 10
 

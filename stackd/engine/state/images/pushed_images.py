@@ -7,9 +7,9 @@ from collections.abc import Iterable, Set
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
-from stackd.spec.build_recipe import is_built_name
-from stackd.spec.shorthand import tagged_name
+from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.stack import MountType
+from stackd.spec.syntax.shorthand import tagged_name
 
 IMAGES_MAX = 256
 """Maximum number of pushed images. Every manager stores all of them on disk, and the cluster record lists them."""

@@ -9,7 +9,7 @@ from stackd.base.levels import since
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Instant
 from stackd.engine.state.values import BUILDS_LEVEL, Principal
-from stackd.spec.build_recipe import BuildRecipe
+from stackd.spec.builds.recipe import BuildRecipe
 
 
 class BuildState(enum.StrEnum):

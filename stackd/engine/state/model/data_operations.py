@@ -10,7 +10,7 @@ from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.engine.state.values import Principal
-from stackd.spec.rehearsal import RehearsalSettings
+from stackd.spec.stack.rehearsal import RehearsalSettings
 
 
 class SavedVolume(Record):

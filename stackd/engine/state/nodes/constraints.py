@@ -1,4 +1,4 @@
-"""Matching of placement constraints against nodes (semantics 12.4). The grammar is in `spec/constraints.py`.
+"""Matching of placement constraints against nodes (semantics 12.4). The grammar is in `spec/syntax/constraints.py`.
 
 Values are compared in full and case-insensitively. A missing attribute is the empty string, so `==` fails and `!=` succeeds.
 All constraints must hold.
@@ -15,7 +15,7 @@ from stackd.base.errors import StackdError
 from stackd.base.records import Pairs
 from stackd.engine.state.model import Node
 from stackd.engine.state.status import NodeStatus
-from stackd.spec.constraints import Attribute, Constraint, parse
+from stackd.spec.syntax.constraints import Attribute, Constraint, parse
 
 NODE_LABEL = "node.labels."
 ENGINE_LABEL = "engine.labels."

@@ -13,9 +13,9 @@ from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.view import View
-from stackd.spec.commit_id import without_commit
-from stackd.spec.image_pin import pin_of, with_pin
+from stackd.spec.env.commit_id import without_commit
 from stackd.spec.stack import ContainerSpec, FileRef, ServiceSettings, TaskSpec
+from stackd.spec.stack.image_pin import pin_of, with_pin
 
 
 def has_definition(view: View, service: Service, wanted: ServiceManifest) -> bool:

@@ -17,9 +17,9 @@ from stackd.engine.state.releases.legacy import implied_releases
 from stackd.engine.state.releases.records import content_of
 from stackd.engine.state.values import SYSTEM, Owner, RevisionState
 from stackd.engine.state.view import View
-from stackd.spec.commit_id import without_commit
-from stackd.spec.digest import spec_digest
-from stackd.spec.image_pin import NO_PIN, pin_of, with_pin
+from stackd.spec.env.commit_id import without_commit
+from stackd.spec.stack.digest import spec_digest
+from stackd.spec.stack.image_pin import NO_PIN, pin_of, with_pin
 
 TARGETS_KEPT = 2
 """Number of earlier releases that worked which a stack keeps at any age and size."""

@@ -20,9 +20,9 @@ from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
-from stackd.spec.build_recipe import unbuilt_name
-from stackd.spec.commit_id import without_commit
-from stackd.spec.digest import spec_digest
+from stackd.spec.builds.recipe import unbuilt_name
+from stackd.spec.env.commit_id import without_commit
+from stackd.spec.stack.digest import spec_digest
 
 
 def hold_of(view: View, source: Source, stack: str) -> StackHold | None:

@@ -11,10 +11,10 @@ from stackd.engine.state.faults import describe_fault, parse_contained
 from stackd.engine.state.model import ENTRY_LABEL, Node, Service
 from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.engine.state.view import View
-from stackd.spec.ports import LARGEST_PORT
-from stackd.spec.proxy_labels import LabelRoutes, routes_in
+from stackd.spec.routing.basic_labels import LabelRoutes, routes_in
 from stackd.spec.routing.router import Middleware, Router, Routing, Unsupported, router_of
 from stackd.spec.stack import Route
+from stackd.spec.syntax.ports import LARGEST_PORT
 
 DEFAULT_INGRESS_PORTS = 80, 443
 

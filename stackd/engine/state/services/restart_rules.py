@@ -6,7 +6,6 @@ from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
-from stackd.spec.mounts import is_node_local
 from stackd.spec.stack import (
     Mount,
     MountType,
@@ -17,6 +16,7 @@ from stackd.spec.stack import (
     TaskSpec,
     WhenLost,
 )
+from stackd.spec.syntax.mounts import is_node_local
 
 SHORT_RUN = Duration(60 * SECOND)
 """A task that has run for this long ends a crash loop."""

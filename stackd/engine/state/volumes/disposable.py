@@ -13,9 +13,9 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.backup_folders import protected_folders
 from stackd.engine.state.volumes.persistent_volumes import is_socket, normalize_name, persistent_volumes, writable_mounts
 from stackd.engine.state.volumes.slot_volumes import kept_copies, with_slot
-from stackd.spec.mount_targets import LOG_AND_CACHE_TARGETS, holds_database
 from stackd.spec.stack import Mount, MountType, ServiceSettings, TaskSpec, WhenLost
 from stackd.spec.stack.service import HostFolders, LogsAndCaches
+from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, holds_database
 
 
 def disposable_targets(view: View, service: Service, spec: TaskSpec, slot: int | None = None) -> set[str]:

@@ -10,8 +10,8 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import is_per_task, persistent_volumes, writable_folders, writable_mounts
 from stackd.engine.state.volumes.slot_volumes import kept_copies
-from stackd.spec.shared_mounts import is_shareable
 from stackd.spec.stack import MountType, ServiceSettings, TaskSpec
+from stackd.spec.volumes.shared_mounts import is_shareable
 
 
 def exclusive_data(view: View, service: Service, spec: TaskSpec) -> list[str]:

@@ -6,8 +6,8 @@ import hashlib
 import posixpath
 
 from stackd.engine.state.host_policy import is_within
-from stackd.spec.mounts import is_node_local
 from stackd.spec.stack import Mount, MountType, TaskSpec
+from stackd.spec.syntax.mounts import is_node_local
 
 _PER_TASK_FIELDS = (".Task.ID", ".Task.Name")
 """Template fields that make a volume name unique to one task, so that the volume holds no persistent data."""

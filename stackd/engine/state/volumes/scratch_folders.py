@@ -10,8 +10,8 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.backup_folders import protected_folders
 from stackd.engine.state.volumes.persistent_volumes import is_folder, normalize_name
 from stackd.engine.state.volumes.task_data import users_of
-from stackd.spec.loose_pins import HOST_FOLDERS
 from stackd.spec.stack import WhenLost
+from stackd.spec.stack.loose_pins import HOST_FOLDERS
 from stackd.spec.stack.service import HostFolders
 
 SCRATCH_TARGETS = frozenset({"/tmp", "/var/tmp"})

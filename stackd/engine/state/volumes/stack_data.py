@@ -17,7 +17,7 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import writable_folders
 from stackd.engine.state.volumes.slot_volumes import service_volumes
-from stackd.spec.rehearsal import RehearsalSettings
+from stackd.spec.stack.rehearsal import RehearsalSettings
 
 NO_DATA = StackData()
 

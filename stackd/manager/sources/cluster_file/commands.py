@@ -35,14 +35,14 @@ from stackd.manager.sources.handlers import server_of, updated_source
 from stackd.manager.volumes.targets import seal_target
 from stackd.security import age
 from stackd.spec.cluster_file.keys import BACKUP_TARGETS, SETTINGS, Entries, entries_in, key_of, split_path
-from stackd.spec.digest import blob_digest
-from stackd.spec.environment import assignments, literal_value_warning
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env.env_file import assignments, literal_value_warning
 from stackd.spec.load import parse
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.nodes import plain
-from stackd.spec.problems import Problems
 from stackd.spec.routing.traefik_middlewares import PREFIX, labels_of_configuration
 from stackd.spec.stack import BackupSettings, ExternalKind, NetworkSpec, Pool
+from stackd.spec.stack.digest import blob_digest
 
 _OBJECTS = {"secrets": ExternalKind.SECRET, "configs": ExternalKind.CONFIG, "networks": ExternalKind.NETWORK}
 

@@ -23,7 +23,7 @@ from stackd.manager.ingress.key_labels import EXTERNAL_ACCOUNT
 from stackd.manager.volumes.targets import unseal_target
 from stackd.spec.cluster_file.keys import FILE_KINDS, NODES, Key, key_of
 from stackd.spec.stack import BackupSettings, NetworkSpec
-from stackd.spec.yaml_writer import yaml_text
+from stackd.spec.yaml.writer import yaml_text
 
 
 def describe_cluster(view: View, sealer: BlobSealer, only: Container[str] | None = None) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from stackd.security import age
 from stackd.security.sops.secret_value import check_encrypted
 from stackd.spec.cluster_file.keys import ENVIRONMENTS, SOURCES, Entries, entries_in, key_of
 from stackd.spec.cluster_file.read import ClusterFile, Encrypted
-from stackd.spec.shorthand import object_name, parse_or_default
+from stackd.spec.syntax.shorthand import object_name, parse_or_default
 
 _PASSWORD = b"0" * 32
 _SECRETS = {

@@ -8,7 +8,7 @@ from stackd.agent.executor.docker.engine.container_config import create_body
 from stackd.agent.executor.process.plan.unsupported import check_supported
 from stackd.base.errors import TaskFault
 from stackd.engine.state.values import NodeDescription
-from stackd.spec.block_io import BlockIo, DeviceRate
+from stackd.spec.stack.block_io import BlockIo, DeviceRate
 from tests.support.builders.docker import a_context
 
 LIMITED = BlockIo(device_write_iops=(DeviceRate(path="/dev/sda", rate=30),))

@@ -13,7 +13,7 @@ from stackd.agent.executor.templates import expand_templates, render_file
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import BlobDigest
 from stackd.engine.state.values import NodeDescription
-from stackd.spec.encrypted import variables
+from stackd.spec.env.encrypted import variables
 from stackd.spec.stack import ContainerSpec, FileRef, GenericResource, Mount, MountType, Port
 from tests.support.builders.docker import a_context
 

@@ -14,7 +14,7 @@ from stackd.api.agent.messages import LogLine
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.task_state import TaskState
-from stackd.spec.digest import blob_digest
+from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.agent import a_host, a_spec, until
 from tests.support.builders.task_runner import RunnerHarness, scenario, working
 from tests.support.simulator.host import FakeHost

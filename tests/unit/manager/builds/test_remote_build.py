@@ -25,7 +25,7 @@ from stackd.images.logins import RegistryLogin
 from stackd.manager.builds.progress import BuildLog
 from stackd.manager.builds.remote_build import RemoteBuild
 from stackd.manager.builds.retries import failure_kind
-from stackd.spec.build_recipe import BuildRecipe
+from stackd.spec.builds.recipe import BuildRecipe
 from tests.support.images.archives import docker_archive, tar_of
 from tests.unit.builds.context_support import Commit
 

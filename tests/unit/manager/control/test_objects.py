@@ -25,7 +25,6 @@ from stackd.api.control.service import (
 )
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Refused
-from stackd.spec.digest import blob_digest
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from stackd.spec.stack import (
     ConfigSpec,
@@ -38,6 +37,7 @@ from stackd.spec.stack import (
     SecretSpec,
     StackSpec,
 )
+from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.simulator.stacks import a_service, a_stack
 

@@ -13,8 +13,8 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel, ReportTasks
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.deploy.environments import as_preview
-from stackd.spec.run import RunSettings
 from stackd.spec.stack import StackSpec
+from stackd.spec.stack.run import RunSettings
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, a_log_line
 from tests.support.builders.spec import load, service_file
 from tests.support.simulator.loop import run

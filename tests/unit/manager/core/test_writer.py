@@ -32,8 +32,8 @@ from stackd.manager.core.inbox import BATCH_BYTES, BATCH_LIMIT, INBOX_LIMIT, Inb
 from stackd.manager.core.timers import Timers
 from stackd.raft.consensus import NotLeader, OutcomeUnknown, SnapshotView
 from stackd.raft.entry import MAX_ENTRY_BYTES, StorageFailed
-from stackd.spec.digest import blob_digest
 from stackd.spec.stack import RestartCondition
+from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.live_manager import NODE, LiveManager, play
 from tests.support.raft.memory_consensus import MemoryConsensus, MemoryLog
 from tests.support.simulator.loop import run

@@ -13,7 +13,7 @@ from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.compose_keys import _Decider
-from stackd.spec.digest import spec_digest
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import TEST_USER, ToyCluster
 from tests.support.builders.spec import load, service_file
 

@@ -16,8 +16,8 @@ from stackd.engine.admit.inputs import RaiseLevel, SetImages, SetLogin
 from stackd.engine.state.values import PushedImage, SealedLogin
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.spec.image_pin import NO_PIN, ImagePin, with_pin
 from stackd.spec.stack import Mount, MountType, ServiceSettings, ServiceSpec, StackSpec
+from stackd.spec.stack.image_pin import NO_PIN, ImagePin, with_pin
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.unit.manager.deploy.image_tags_support import a_service, shop
 

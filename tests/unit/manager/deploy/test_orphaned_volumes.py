@@ -17,10 +17,10 @@ from stackd.manager.deploy.orphaned_volumes import RECENT_REVISIONS
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.runner import SourceRunner
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import LoadContext
-from stackd.spec.source_map import SourceMap
 from stackd.spec.stack import StackSpec
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, play

@@ -15,8 +15,8 @@ from stackd.engine.state.status import Endpoint, NetworkStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.net.desired_state import NodeNetworks, merge_update
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.manager import NODE, NOW, DispatcherHarness, a_service, a_spec, a_spec_row, a_task, a_task_status
 from tests.support.simulator.loop import run
 

@@ -16,7 +16,7 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.model.builds import Build
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.manager.images.built import record_image
-from stackd.spec.build_recipe import BuildRecipe
+from stackd.spec.builds.recipe import BuildRecipe
 from tests.support.builders.live_manager import ANN, LiveManager
 from tests.support.images.archives import an_archive, image_config, tar_of
 

@@ -22,8 +22,8 @@ from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.problems import service_problem
 from stackd.manager.views.services import service_view
 from stackd.manager.views.why import why_view
-from stackd.spec.canary import CanarySettings
 from stackd.spec.stack import Route
+from stackd.spec.stack.canary import CanarySettings
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import play
 from tests.support.builders.network import FRONT, a_spec_on

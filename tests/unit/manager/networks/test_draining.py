@@ -24,8 +24,8 @@ from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.manager.networks.draining import DRAIN_TIMEOUT_SECONDS
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Port
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.manager import NOW, DispatcherHarness, a_service, a_spec, a_spec_row, a_task, a_task_status
 from tests.support.simulator.loop import run
 

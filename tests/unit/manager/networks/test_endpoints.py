@@ -19,8 +19,8 @@ from stackd.engine.state.values import Attachment, NodeDescription, NodeState
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.net.desired_state import NodeNetworks, WireGuardPeer, merge_update
 from stackd.net.overlay.load_balancer import vip_backends
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
 
 FRONT = NetworkId("front")

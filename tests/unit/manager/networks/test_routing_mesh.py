@@ -17,8 +17,8 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.manager.networks.routing_mesh import MeshPorts
 from stackd.net.routing_mesh.desired_state import NO_MESH, merge_mesh_update
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import Port, PublishMode
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
 
 HERE = NodeId("n1")

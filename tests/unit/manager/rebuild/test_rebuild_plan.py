@@ -14,7 +14,7 @@ from stackd.engine.state.values import PushedImage
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.manager.deploy.sops_keys import seal_key
 from stackd.manager.rebuild.data import DataForecast
-from stackd.spec.build_recipe import built_name
+from stackd.spec.builds.recipe import built_name
 from tests.support.builders.live_manager import NODE
 from tests.support.builders.managed_cluster import ADMIN, STAGING_KEY, play_managed, sealed
 from tests.support.builders.planned_source import app

@@ -6,7 +6,7 @@ from stackd.base.errors import Refused
 from stackd.engine.state.model.data_operations import Rehearsal
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.rehearsal.copy import build_copy, select_services
-from stackd.spec.rehearsal import RehearsalSettings
+from stackd.spec.stack.rehearsal import RehearsalSettings
 from tests.support.builders.spec import load, problem_of, service_file
 
 OBJECTS = """

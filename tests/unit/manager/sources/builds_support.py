@@ -28,7 +28,7 @@ from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.sources.build_handlers import BuildHandlers
 from stackd.manager.sources.commit_results import CommitHandlers
 from stackd.manager.sources.options import SyncOptions
-from stackd.spec.build_recipe import built_name
+from stackd.spec.builds.recipe import built_name
 from tests.explore import virtual_cli
 from tests.explore.world import Command
 from tests.support.builders.engine import a_node

@@ -17,7 +17,7 @@ from stackd.engine.state.values import SYSTEM
 from stackd.gitops.git import Commit
 from stackd.gitops.settings import NO_SETTINGS, DeployRules, SourceSettings
 from stackd.manager.views import history
-from stackd.spec.key_positions import KeyPosition
+from stackd.spec.diff.key_positions import KeyPosition
 from stackd.spec.stack import ServiceSpec
 from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.dependencies import deploy_with_migration

@@ -9,8 +9,8 @@ from stackd.engine.state.task_state import TaskState
 from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.runs import run_problems
 from stackd.manager.views.services import service_view
-from stackd.spec.run import RunSettings
 from stackd.spec.stack import Dependency, DependencyCondition, ServiceMode
+from stackd.spec.stack.run import RunSettings
 from tests.support.builders.engine import FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 from tests.support.builders.jobs import finished, next_minute, scheduled, with_job
 

@@ -5,8 +5,8 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.manager.views.shared_writers import planned_sharing_warnings
-from stackd.spec.mount_targets import holds_database
 from stackd.spec.stack import ContainerSpec
+from stackd.spec.volumes.mount_targets import holds_database
 from tests.support.builders.engine import settings
 from tests.unit.engine.disposable_support import LOGS
 from tests.unit.engine.task_data_support import FOLDER, NAMED, DataCluster, of_postgres

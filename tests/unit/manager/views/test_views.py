@@ -17,7 +17,7 @@ from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.manager import views
-from stackd.spec.changes import as_json, changed_fields, file_key
+from stackd.spec.diff.changes import as_json, changed_fields, file_key
 from stackd.spec.stack import (
     ContainerSpec,
     FileRef,

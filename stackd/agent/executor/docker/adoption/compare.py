@@ -11,9 +11,9 @@ from typing import Any
 
 from stackd.agent.executor.docker.engine.container_config import Body
 from stackd.api.transport.paths import TASK_SOCKET_NAME
-from stackd.spec.docker_socket import USUAL_PATHS
 from stackd.spec.plain.docker import differing_keys
 from stackd.spec.plain.key import Section
+from stackd.spec.volumes.docker_socket import USUAL_PATHS
 
 _SYSTEM_LABEL_PREFIXES = ("com.docker.", "stackd.")
 """Prefixes of the labels that Compose, Swarm and stackd add to containers."""

@@ -16,7 +16,6 @@ from stackd.agent.executor.lifecycle import kept_volume
 from stackd.base.errors import TaskFault
 from stackd.base.records import Pairs
 from stackd.base.time import SECOND
-from stackd.spec.block_io import BlockIo, DeviceRate
 from stackd.spec.plain.docker import docker_fields
 from stackd.spec.plain.key import Section
 from stackd.spec.plain.table import PLAIN_KEYS
@@ -32,6 +31,7 @@ from stackd.spec.stack import (
     Resources,
     TaskSpec,
 )
+from stackd.spec.stack.block_io import BlockIo, DeviceRate
 
 TASK_LABEL = "stackd.task"
 DATA_LABEL = "stackd.data"

@@ -13,7 +13,7 @@ from stackd.engine.state.images.pushed_images import IMAGES_MAX, evictable_image
 from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.values.tag_lookups import ReportTagLookups
-from stackd.spec.build_recipe import BUILT_IMAGES, is_built_name
+from stackd.spec.builds.recipe import BUILT_IMAGES, is_built_name
 
 LOGINS_MAX = 64
 """Maximum number of registry logins. They are stored in the cluster record, which is always rewritten as a whole."""

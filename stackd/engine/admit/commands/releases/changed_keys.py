@@ -10,9 +10,9 @@ from stackd.base.truncation import truncate_middle
 from stackd.engine.state.model import Service
 from stackd.engine.state.values import Change, ChangeAction
 from stackd.engine.state.view import View
-from stackd.spec.changes import changed_fields, summarize_change
-from stackd.spec.entry_changes import summarize_entries
-from stackd.spec.key_positions import KeyPosition
+from stackd.spec.diff.changes import changed_fields, summarize_change
+from stackd.spec.diff.entry_changes import summarize_entries
+from stackd.spec.diff.key_positions import KeyPosition
 
 CHANGES_KEPT = 30
 """Maximum number of changes stored per revision. Longer lists are hard to read and enlarge every snapshot."""

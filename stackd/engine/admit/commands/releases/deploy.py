@@ -47,7 +47,7 @@ from stackd.engine.state.model.releases import RELEASES_LEVEL
 from stackd.engine.state.releases.base_version import base_version
 from stackd.engine.state.releases.records import settle_revert
 from stackd.engine.state.view import View
-from stackd.spec.digest import blob_digest, spec_digest
+from stackd.spec.stack.digest import blob_digest, spec_digest
 
 
 def stage_content(draft: Draft, given: StageContent) -> Applied:

@@ -37,8 +37,8 @@ from stackd.engine.state.releases.records import releases_that_served, releases_
 from stackd.engine.state.values import SYSTEM, NextVersion, RevisionState
 from stackd.engine.state.volumes.stack_data import record_drill_schedule, stack_data
 from stackd.engine.update.versions import without_unproven_target
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ServiceSettings
+from stackd.spec.stack.digest import spec_digest
 
 
 def _may_repair(service: Service | None, wanted: ServiceManifest) -> bool:

@@ -27,9 +27,9 @@ from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.values.environments import DeployEnvironment, Preview
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
-from stackd.spec.mounts import LOCAL_DRIVER
 from stackd.spec.names import is_named_after
 from stackd.spec.stack import MountType
+from stackd.spec.syntax.mounts import LOCAL_DRIVER
 
 MAX_PREVIEW_TIME = Duration(90 * DAY)
 

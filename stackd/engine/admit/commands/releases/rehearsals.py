@@ -19,7 +19,7 @@ from stackd.engine.state.values.data_identity import Candidacy, DataIdentity
 from stackd.engine.state.values.environments import Preview
 from stackd.engine.state.volumes.copies import as_next_generation, blank_copy, identity_of, new_lineage
 from stackd.engine.state.volumes.stack_data import active_rehearsal, update_stack_data
-from stackd.spec.rehearsal import TIMEOUT_RULE, is_valid_timeout
+from stackd.spec.stack.rehearsal import TIMEOUT_RULE, is_valid_timeout
 
 _COPY_LIFETIME = Duration(DAY + HOUR)
 """Time after which a copy expires even if no leader ends its rehearsal. It exceeds the longest timeout."""

@@ -20,8 +20,8 @@ from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Network, SpecRow
 from stackd.engine.state.values import Principal
-from stackd.spec.digest import spec_digest
 from stackd.spec.stack import ExternalKind, FileRef, TaskSpec
+from stackd.spec.stack.digest import spec_digest
 
 
 def update_file(draft: Draft, dirty: Dirty, given: UpdateFile) -> Applied:

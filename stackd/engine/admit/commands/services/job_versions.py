@@ -14,8 +14,8 @@ from stackd.engine.state.model.runs import DEPLOYED_RUNS_LEVEL, SkippedRun
 from stackd.engine.state.releases.definitions import has_definition
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
-from stackd.spec.commit_id import without_commit
-from stackd.spec.digest import spec_digest
+from stackd.spec.env.commit_id import without_commit
+from stackd.spec.stack.digest import spec_digest
 
 
 def decide_run(draft: Draft, before: Service, job: Service, *, skips_run: bool, was_queued: bool = False) -> Service:

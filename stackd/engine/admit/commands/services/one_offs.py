@@ -29,7 +29,6 @@ from stackd.engine.state.services.executor_choice import chosen_executor
 from stackd.engine.state.sources.ownership import expand_volume_name
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
-from stackd.spec.run import RunSettings
 from stackd.spec.stack import (
     CONTAINER,
     ContainerSpec,
@@ -46,6 +45,7 @@ from stackd.spec.stack import (
     ServiceSettings,
     TaskSpec,
 )
+from stackd.spec.stack.run import RunSettings
 
 RETENTION = HOUR
 """Time for which a finished one-off command is kept, so that its result and log can be read."""

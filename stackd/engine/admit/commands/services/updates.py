@@ -32,9 +32,9 @@ from stackd.engine.state.volumes.slot_volumes import own_anonymous_volumes, serv
 from stackd.engine.update.canary import begin_canary
 from stackd.engine.update.rollout import next_iteration, roll_back
 from stackd.engine.update.versions import present_version, rollback_target, with_history
-from stackd.spec.changes import changed_fields, summarize_changes
-from stackd.spec.digest import spec_digest
+from stackd.spec.diff.changes import changed_fields, summarize_changes
 from stackd.spec.stack import REPLICAS_MAX, ServiceSettings, TaskSpec
+from stackd.spec.stack.digest import spec_digest
 
 
 def existing_spec(view: View, digest: SpecDigest) -> TaskSpec:

@@ -13,7 +13,7 @@ from stackd.agent.executor.docker.loaded_pushes import LoadedPushes
 from stackd.engine.state.values import PushedImage
 from stackd.images.archive import open_archive
 from stackd.images.oci_archive import write_oci_without
-from stackd.spec.build_recipe import built_name
+from stackd.spec.builds.recipe import built_name
 from tests.support.images.archives import digest_of, image_config, tar_of
 
 WEB = PushedImage(name="web:1", content="archive", size_bytes=1, pushed_at=1, ids=("config",))

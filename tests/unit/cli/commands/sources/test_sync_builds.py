@@ -14,7 +14,7 @@ from stackd.api.content import SEND_CONTENT
 from stackd.api.control.builds import BUILD_ORDERS, FAIL_BUILD, PUSH_BUILD, BuildOrder, BuildsRequest
 from stackd.base.errors import StackdError
 from stackd.cli.commands.sources.sync_builds import build_missing
-from stackd.spec.build_recipe import BuildSecret, EnvFile
+from stackd.spec.builds.recipe import BuildSecret, EnvFile
 from tests.support.builders.sources import Repository
 
 pytestmark = pytest.mark.needs("git")

@@ -1,0 +1,1 @@
+"""The `build` sections of services, their secrets and their Dockerfiles."""

@@ -1,0 +1,1 @@
+"""Where Docker Compose reads a file differently from `docker stack deploy`."""

@@ -1,0 +1,1 @@
+"""Variables: env files, their encrypted values, and interpolation."""

@@ -1,0 +1,113 @@
+"""Tells the user which encrypted values a copy of a stack inherits, and which file takes a missing one. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+import shlex
+from collections import defaultdict
+from collections.abc import Sequence
+
+from stackd.base.errors import Position
+from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted import VARIABLE_TEMPLATE, split_key
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.placeholders import PLACEHOLDER
+from stackd.spec.load_context import FileText, LoadContext
+from stackd.spec.named_environment import NamedEnvironment
+from stackd.spec.names import scoped
+from stackd.spec.stack import StackSpec
+
+INHERITED = "environment.inherited"
+
+_PRODUCTION = ("prod", "production")
+_MISSING = ("spec.variable.unset", "spec.variable.required")
+
+
+def encrypted_names(stack: StackSpec) -> dict[str, list[str]]:
+    """Return the encrypted variables and secrets that a stack's services get, by the path of their file."""
+    paths = {file.label: file.path for file in stack.variable_files}
+    secrets = {secret.name: secret for secret in stack.secrets if secret.encrypted}
+    found: dict[str, set[str]] = defaultdict(set)
+    for service in stack.services:
+        container = service.task.container
+        templated = _templated_variables(container.env)
+        for ref in container.secrets:
+            secret = secrets.get(ref.source)
+            if secret is None:
+                continue
+            if secret.from_variables:
+                for variable in PLACEHOLDER.finditer(secret.data.decode(errors="replace")):
+                    found[paths.get(variable["label"], secret.encrypted)].add(variable["name"])
+                continue
+            key = secret.name.removeprefix(scoped(stack.name, ""))
+            found[split_key(secret.encrypted)[0]].update(templated.get(posixpath.basename(ref.target), [key]))
+    return {path: sorted(found[path]) for path in sorted(found)}
+
+
+def _templated_variables(env: Sequence[str]) -> dict[str, list[str]]:
+    """Return the variables that come from an encrypted `env_file`, by the target of its secret."""
+    found: dict[str, list[str]] = defaultdict(list)
+    for entry in env:
+        if template := VARIABLE_TEMPLATE.search(entry):
+            found[template[1]].append(entry.partition("=")[0])
+    return found
+
+
+def inheritance_message(stack: str, path: str, names: Sequence[str]) -> str:
+    return f"{stack} inherits encrypted values from {path}: {', '.join(names)}"
+
+
+def warn_of_inherited_values(stack: StackSpec, around: LoadContext, overrides: Sequence[FileText], problems: Problems) -> None:
+    """Name the encrypted values that an environment takes from files that are neither named after it nor in its overlay."""
+    environment = around.named_environment.name
+    if _is_production(around.named_environment):
+        return
+    overlays = [layer.text.decode(errors="replace") for layer in overrides if _is_own(layer.file, around)]
+    hint = "to give it values of its own, deploy it with --environment NAME"
+    if environment:
+        hint = f"give {environment} its own with {_edit_command(_own_file(around))}; "
+        hint += "for an env_file or a secret, name another file in its overlay"
+    for path, names in encrypted_names(stack).items():
+        written = _in_project(path, around).removesuffix(ENCRYPTED_SUFFIX)
+        is_chosen = written != VARIABLES_FILE and any(_mentions(overlay, written) for overlay in overlays)
+        if not (_is_own(path, around) or is_chosen):
+            problems.warning(INHERITED, inheritance_message(stack.name, path, names), Position(path), hint)
+
+
+def advise_on_missing_variables(around: LoadContext, problems: Problems) -> None:
+    """Add the command that sets a variable to the hints of those that are missing."""
+    if around.variable_files is None:  # --env-file replaces that file
+        problems.extend_hints(_MISSING, f"to keep a secret value in git, run {_edit_command(_own_file(around))}")
+
+
+def _is_production(environment: NamedEnvironment) -> bool:
+    """Return True for the deployment to which the common files belong. Any other suffix marks a copy, such as a preview."""
+    if not environment.name:
+        return not environment.suffix
+    return environment.name in _PRODUCTION and environment.suffix.lstrip("-_") in ("", *_PRODUCTION)
+
+
+def _own_file(around: LoadContext) -> str:
+    """Return the encrypted file that has the last word on the variables of the stack's environment."""
+    name = ".".join(filter(None, (VARIABLES_FILE, around.named_environment.name)))
+    return around.shown(name + ENCRYPTED_SUFFIX)
+
+
+def _is_own(path: str, around: LoadContext) -> bool:
+    """Return True if a path has the environment's name as a word, as `.env.staging` and `staging/db.yaml` do."""
+    name = around.named_environment.name
+    return bool(name and re.search(rf"(?<![a-z0-9]){re.escape(name)}(?![a-z0-9])", _in_project(path, around)))
+
+
+def _mentions(text: str, path: str) -> bool:
+    return re.search(rf"(?<![\w./-])(\./)?{re.escape(path)}(\.enc)?(?![\w.-])", text) is not None
+
+
+def _in_project(path: str, around: LoadContext) -> str:
+    return path.removeprefix(around.shown(".") + "/")
+
+
+def _edit_command(path: str) -> str:
+    return f"`stackd secret edit {shlex.quote(path)}`"

@@ -1,0 +1,1 @@
+"""The rules by which override files, included files and profiles change a document."""

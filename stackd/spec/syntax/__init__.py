@@ -1,0 +1,1 @@
+"""Parsers for the small languages inside values: durations, ports, mounts, schedules and constraints."""

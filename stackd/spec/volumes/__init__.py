@@ -1,0 +1,1 @@
+"""What a service's mounts refer to and hold."""
