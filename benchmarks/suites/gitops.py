@@ -29,7 +29,7 @@ from stackd.api.transport.client import Client
 from stackd.api.views import SourceView
 from stackd.base.time import SECOND
 from stackd.engine.state.values import Role
-from stackd.gitops.credentials import Credentials
+from stackd.gitops.git.credentials import Credentials
 from tests.support.builders.sources import Repository
 from tests.support.hosts.cluster import Cluster, cluster_of
 from tests.support.hosts.dockerd import wait_until

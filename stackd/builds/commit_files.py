@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from stackd.base.errors import StackdError
 from stackd.base.formatting import format_binary_size
 from stackd.builds.folder import CONTEXT, DOCKERFILE, ContextFile
-from stackd.gitops.docker_ignore import ignore_patterns, is_ignored
-from stackd.gitops.git import FILES, MAX_BLOB_BYTES, SUBMODULE
-from stackd.gitops.git_tree import GitTree
-from stackd.gitops.placeholders import LFS_POINTER
+from stackd.gitops.builds.docker_ignore import ignore_patterns, is_ignored
+from stackd.gitops.git.mirror import FILES, MAX_BLOB_BYTES, SUBMODULE
+from stackd.gitops.trees.git_tree import GitTree
+from stackd.gitops.trees.placeholders import LFS_POINTER
 
 _IGNORE_FILE = ".dockerignore"
 _MAX_POINTER_BYTES = 1024

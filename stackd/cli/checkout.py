@@ -14,10 +14,10 @@ from pathlib import Path
 from stackd.base.errors import NotFound, StackdError
 from stackd.cli.local_repository import git_lines, repository_root
 from stackd.content.archive import pack
-from stackd.gitops.directory import DirectoryFiles
-from stackd.gitops.discovery import StackFile
-from stackd.gitops.git_tree import GitTree
-from stackd.gitops.worktree import worktree
+from stackd.gitops.layout.discovery import StackFile
+from stackd.gitops.trees.directory import DirectoryFiles
+from stackd.gitops.trees.git_tree import GitTree
+from stackd.gitops.trees.worktree import worktree
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.env import dotenv
 from stackd.spec.files import Packed, PackedFile

@@ -7,9 +7,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from stackd.gitops.directory import DirectoryFiles
-from stackd.gitops.partial_settings import load_valid_settings
-from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings
+from stackd.gitops.settings.file import NO_SETTINGS, SETTINGS_FILE, SourceSettings
+from stackd.gitops.settings.partial import load_valid_settings
+from stackd.gitops.trees.directory import DirectoryFiles
 
 
 def enclosing_source(folder: Path) -> tuple[Path, SourceSettings]:

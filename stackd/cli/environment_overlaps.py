@@ -20,7 +20,7 @@ def local_overlaps(
     """Return a warning for all that the selected environment, or else any listed one, would share with another."""
     if len(listed := listed_environments(selection.paths)) < 2:
         return ()
-    from stackd.gitops.environment_claims import overlaps  # lazy import: it loads the engine's records
+    from stackd.gitops.conflicts.environment_claims import overlaps  # lazy import: it loads the engine's records
 
     used: set[tuple[str, str]] = set()
 

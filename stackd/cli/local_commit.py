@@ -9,8 +9,8 @@ from pathlib import Path
 
 from stackd.base.errors import NotFound
 from stackd.cli.local_repository import git_lines
-from stackd.gitops.git import TREE_OPTIONS, BlobReader, parse_tree
-from stackd.gitops.git_tree import GitTree
+from stackd.gitops.git.mirror import TREE_OPTIONS, BlobReader, parse_tree
+from stackd.gitops.trees.git_tree import GitTree
 
 
 def has_commit(top: Path, commit: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from stackd.gitops.remote import repository_of
+from stackd.gitops.git.remote import repository_of
 
 
 def repository_root(folder: Path) -> Path | None:

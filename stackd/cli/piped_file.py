@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from stackd.cli.stack_selection import SelectionError
-from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.load import MAX_BYTES
 
 STDIN = "-"

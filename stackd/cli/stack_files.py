@@ -16,14 +16,14 @@ from stackd.cli.stack_loading import Candidate, load_candidate, named_environmen
 from stackd.cli.stack_loading import StackFile as StackFile
 from stackd.cli.stack_search import find_stacks, relative_to_root
 from stackd.cli.stack_selection import SelectionError, StackSelection
-from stackd.gitops.directory import DirectoryFiles
-from stackd.gitops.discovery import (
+from stackd.gitops.conflicts.shared_objects import share_networks
+from stackd.gitops.layout.candidates import NEEDS_INCLUDE
+from stackd.gitops.layout.discovery import (
     drop_used_override_warnings,
 )
-from stackd.gitops.environments import OTHER_ENVIRONMENT, as_overlay
-from stackd.gitops.layout import NEEDS_INCLUDE
-from stackd.gitops.settings import load_settings, warn_unknown_names
-from stackd.gitops.shared_objects import share_networks
+from stackd.gitops.layout.environments import OTHER_ENVIRONMENT, as_overlay
+from stackd.gitops.settings.file import load_settings, warn_unknown_names
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.diagnostics.report import format_summarized, select_for_deployment
 from stackd.spec.load import LoadedDocument, load_document
 

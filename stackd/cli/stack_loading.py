@@ -12,15 +12,15 @@ from typing import NamedTuple
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.cli.stack_selection import StackSelection
-from stackd.gitops import discovery
-from stackd.gitops.directory import DirectoryFiles
-from stackd.gitops.discovery import (
+from stackd.gitops.layout import discovery
+from stackd.gitops.layout.discovery import (
     filter_load_problems,
     is_override,
 )
-from stackd.gitops.load_options import override_texts, read_hint, with_source_rules
-from stackd.gitops.settings import NO_SETTINGS, SourceSettings
+from stackd.gitops.layout.load_options import override_texts, read_hint, with_source_rules
+from stackd.gitops.settings.file import NO_SETTINGS, SourceSettings
 from stackd.gitops.snapshot import Packer
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.diagnostics.problems import in_file_order
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import FileText, LoadContext

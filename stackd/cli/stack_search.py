@@ -15,18 +15,18 @@ from stackd.cli.enclosing_source import enclosing_source
 from stackd.cli.piped_file import STDIN, PipedFiles
 from stackd.cli.stack_loading import Candidate, StackFile, load_candidate, named_environment, read_variable_files
 from stackd.cli.stack_selection import SelectionError, StackSelection
-from stackd.gitops import discovery
-from stackd.gitops.directory import DirectoryFiles, DirectoryTree
-from stackd.gitops.discovery import (
+from stackd.gitops.layout import discovery
+from stackd.gitops.layout.candidates import derived_name, find_candidates, is_variant, with_settings
+from stackd.gitops.layout.discovery import (
     is_conventional,
 )
-from stackd.gitops.environments import OTHER_ENVIRONMENT, environment_problems
-from stackd.gitops.file_lists import declared_stacks, stacks_at
-from stackd.gitops.layout import derived_name, find_candidates, is_variant, with_settings
-from stackd.gitops.load_options import excluded_stack
-from stackd.gitops.not_stacks import LoadOutcome, files_to_skip
-from stackd.gitops.partial_settings import load_valid_settings
-from stackd.gitops.settings import NO_SETTINGS, load_settings
+from stackd.gitops.layout.environments import OTHER_ENVIRONMENT, environment_problems
+from stackd.gitops.layout.file_lists import declared_stacks, stacks_at
+from stackd.gitops.layout.load_options import excluded_stack
+from stackd.gitops.layout.not_stacks import LoadOutcome, files_to_skip
+from stackd.gitops.settings.file import NO_SETTINGS, load_settings
+from stackd.gitops.settings.partial import load_valid_settings
+from stackd.gitops.trees.directory import DirectoryFiles, DirectoryTree
 
 
 class FoundStacks(NamedTuple):

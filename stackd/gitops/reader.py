@@ -14,21 +14,21 @@ from functools import cached_property
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.masking import Mask
-from stackd.gitops.build_secrets import missing_secret_warnings
-from stackd.gitops.discovery import (
+from stackd.gitops.builds.secrets import missing_secret_warnings
+from stackd.gitops.builds.stack_builds import daemon_variable_problems, unused_key_warnings, with_recipes
+from stackd.gitops.conflicts.shared_objects import share_networks
+from stackd.gitops.layout.candidates import Candidates, find_candidates
+from stackd.gitops.layout.discovery import (
     StackFile,
     drop_used_override_warnings,
     filter_load_problems,
     is_conventional,
 )
-from stackd.gitops.environments import OTHER_ENVIRONMENT, environment_problems
-from stackd.gitops.layout import Candidates, find_candidates
-from stackd.gitops.load_options import excluded_stack, override_texts, read_hint, with_source_rules
-from stackd.gitops.not_stacks import LoadOutcome, declared_name, files_to_skip
-from stackd.gitops.settings import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
-from stackd.gitops.shared_objects import share_networks
+from stackd.gitops.layout.environments import OTHER_ENVIRONMENT, environment_problems
+from stackd.gitops.layout.load_options import excluded_stack, override_texts, read_hint, with_source_rules
+from stackd.gitops.layout.not_stacks import LoadOutcome, declared_name, files_to_skip
+from stackd.gitops.settings.file import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
-from stackd.gitops.stack_builds import daemon_variable_problems, unused_key_warnings, with_recipes
 from stackd.spec.env.encrypted_advice import INHERITED
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.env.variables import SHADOWED, UNAVAILABLE

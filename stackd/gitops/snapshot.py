@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from stackd.base.errors import Problem
 from stackd.base.time import Duration
-from stackd.gitops.discovery import StackFile
-from stackd.gitops.settings import NO_SETTINGS, SourceSettings
+from stackd.gitops.layout.discovery import StackFile
+from stackd.gitops.settings.file import NO_SETTINGS, SourceSettings
 from stackd.spec.cluster_file.read import ClusterFile
 from stackd.spec.files import Files, Packed, PathKind
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 
 if TYPE_CHECKING:
-    from stackd.gitops.git import BlobReader, Commit, TreeEntry
+    from stackd.gitops.git.mirror import BlobReader, Commit, TreeEntry
 
 OpenCommit = Callable[[], "AbstractContextManager[tuple[Mapping[str, TreeEntry], BlobReader]]"]
 """Provides all files of a commit, and a reader of their contents."""

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 
-from stackd.gitops.plain_variables import structural_variables
+from stackd.gitops.onboarding.plain_variables import structural_variables
 from stackd.launch.application import Application, Service
 from stackd.launch.repository import Repository, contains, joined, relative
 from stackd.spec.diagnostics.problems import Problems

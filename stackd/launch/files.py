@@ -8,11 +8,11 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
-from stackd.gitops.discovery import StackFile, is_conventional
-from stackd.gitops.layout import is_variant
-from stackd.gitops.not_stacks import yaml_root
-from stackd.gitops.patterns import pattern_for
-from stackd.gitops.settings import SETTINGS_FILE
+from stackd.gitops.layout.candidates import is_variant
+from stackd.gitops.layout.discovery import StackFile, is_conventional
+from stackd.gitops.layout.not_stacks import yaml_root
+from stackd.gitops.settings.file import SETTINGS_FILE
+from stackd.gitops.settings.patterns import pattern_for
 from stackd.launch.application import Application
 from stackd.launch.env_files import own_version
 from stackd.launch.findings import Edit, Finding, Tag

@@ -7,11 +7,11 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stackd.base.errors import Refused, SpecErrors
-from stackd.gitops.discovery import StackFile, is_conventional
-from stackd.gitops.not_stacks import declared_name, services_in
-from stackd.gitops.proposed_settings import VariablesIn, propose_settings
+from stackd.gitops.layout.discovery import StackFile, is_conventional
+from stackd.gitops.layout.not_stacks import declared_name, services_in
+from stackd.gitops.onboarding.proposed_settings import VariablesIn, propose_settings
 from stackd.gitops.reader import StackReader
-from stackd.gitops.settings import SETTINGS_FILE, load_settings
+from stackd.gitops.settings.file import SETTINGS_FILE, load_settings
 from stackd.launch import env_files
 from stackd.launch.application import Application, load_application, words
 from stackd.launch.repository import Repository, joined

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
-from stackd.gitops.git_tree import GitTree
+from stackd.gitops.trees.git_tree import GitTree
 from stackd.spec.yaml.decoding import encoding_of
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Mapping, Sequence
 
-from stackd.gitops.settings import load_settings
+from stackd.gitops.settings.file import load_settings
 from stackd.launch import written_files
 from stackd.launch.application import Application, Service, words
 from stackd.launch.findings import NO, Edit, Finding, Findings, service_edit

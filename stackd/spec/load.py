@@ -99,7 +99,8 @@ class LoadedStack:
     source_builds: bool = False
     """Its source's settings ask for its `builds`."""
     recipes: Mapping[str, BuildRecipe] = field(default_factory=dict)
-    """The builds of a commit by the hash of their inputs, which their services' images then name (`gitops.stack_builds`)."""
+    """The builds of a commit by the hash of their inputs, which their services' images then name
+    (`gitops.builds.stack_builds`)."""
     inactive_builds: Mapping[str, ServiceBuild] = field(default_factory=dict)
     """The builds of the services without an active profile, whose images other builds may use."""
     build_secrets: Mapping[str, SecretOrigin] = field(default_factory=dict)

@@ -1,7 +1,7 @@
 """The JSON schemas of the stack file, a source's settings and the cluster file, for editors and `stackd validate`.
 
 The stack file loader does not use its schema: the readers in `read/` give better errors, with positions, units and suggestions.
-Tests check that both accept the same documents. The small settings file is validated by its schema (`gitops.settings`).
+Tests check that both accept the same documents. The small settings file is validated by its schema (`gitops.settings.file`).
 
 The schemas are committed in `schemas/`, where editors fetch them, and `setup.py` copies them into the built package.
 `make key-reference` writes the plain keys (`spec.plain`) into the stack file's schema.

@@ -37,7 +37,7 @@ from stackd.content.uploads import check_upload, pack_upload
 from stackd.docker_api.spec_format import as_swarm_stores, with_defaults
 from stackd.docker_api.spec_from_json import decode_json_object, parse_service_spec
 from stackd.engine.state.values.data_identity import DataIdentity
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
 from stackd.http.messages import HttpError
 from stackd.images.archive import open_archive
 from stackd.images.model import Platform

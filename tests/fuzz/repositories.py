@@ -8,13 +8,13 @@ from ruamel.yaml import YAML
 from stackd.base.errors import StackdError
 from stackd.cli.checkout import DigestOnlyStore, dotenv_variables
 from stackd.cli.image_edit.edit import ImageRequest, prepare_edit
-from stackd.gitops.checkout_differences import with_differences
-from stackd.gitops.environment_claims import claims_in
-from stackd.gitops.mount_packing import MountPacker
-from stackd.gitops.partial_settings import load_valid_settings
-from stackd.gitops.proposed_settings import propose_settings
+from stackd.gitops.conflicts.environment_claims import claims_in
+from stackd.gitops.onboarding.checkout_differences import with_differences
+from stackd.gitops.onboarding.proposed_settings import propose_settings
+from stackd.gitops.onboarding.stack_needs import needs_of_stacks, subnets_for
 from stackd.gitops.reader import StackReader
-from stackd.gitops.stack_needs import needs_of_stacks, subnets_for
+from stackd.gitops.settings.partial import load_valid_settings
+from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.files import DictFiles

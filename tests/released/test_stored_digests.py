@@ -17,7 +17,7 @@ from tests.released.releases import RECORDED
 PRINT_DIGESTS = """
 from stackd.engine.state.model.manifest import manifest_of
 from stackd.engine.state.values import Owner
-from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.content_digests import commit_digest, no_fixed_digest

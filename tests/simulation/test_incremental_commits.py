@@ -192,7 +192,7 @@ def _changed_stacks_among_all(*arguments):
 def look_at_every_stack(patch: pytest.MonkeyPatch) -> None:
     """Turn off the memo, and everything that skips a stack because of its results."""
     patch.setattr("stackd.engine.state.store.Tables.memoized", View.memoized)
-    patch.setattr("stackd.gitops.git_tree.GitTree.edits_since", lambda *_: None)
+    patch.setattr("stackd.gitops.trees.git_tree.GitTree.edits_since", lambda *_: None)
     patch.setattr("stackd.manager.sources.stack_drafts.pin_unchanged", lambda *_: None)
     patch.setattr("stackd.manager.sources.decide.changes_volumes", lambda *_: True)
     patch.setattr("stackd.engine.admit.unchanged_stacks.without_unchanged_stacks", lambda _, given: given)

@@ -6,7 +6,7 @@ from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import FILTERED
 from stackd.api.views import SourceView, View
 from stackd.engine.state.values import Role, UserRole
-from stackd.gitops.credentials import Credentials
+from stackd.gitops.git.credentials import Credentials
 
 MAIN = "main"
 """Name under which `stackd up` and `stackd cluster init` register the repository or directory to deploy from. If its location

@@ -22,7 +22,7 @@ from stackd.cli.apply.uploads import upload_image_archive
 from stackd.cli.build_secrets import as_secret_values, own_value
 from stackd.cli.docker_cli import export_from_docker
 from stackd.cli.stack_loading import StackFile
-from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.images.reference import normalize_image_name
 from stackd.spec.build_order import OrderedBuild, order_builds
 from stackd.spec.builds.dockerfile import default_name

@@ -20,7 +20,7 @@ from stackd.base.errors import SpecErrors, StackdError
 from stackd.cli.image_edit.effects import SideEffect, find_side_effects
 from stackd.cli.image_edit.spans import Replacement, find_replacement, replaced
 from stackd.cli.image_edit.stacks import LocalStack, load_stacks
-from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.images.reference import parse_reference, split_version
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX

@@ -15,8 +15,8 @@ from stackd.base.errors import Problem, SpecErrors
 from stackd.cli.stack_loading import Candidate, load_candidate, read_inputs
 from stackd.cli.stack_search import find_stacks, listed_environments
 from stackd.cli.stack_selection import StackSelection
-from stackd.gitops.directory import DirectoryFiles
-from stackd.gitops.environments import as_overlay
+from stackd.gitops.layout.environments import as_overlay
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.load import LoadedDocument, load_document
 from stackd.spec.named_environment import is_environment_name

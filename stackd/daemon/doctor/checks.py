@@ -15,7 +15,7 @@ from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, Por
 from stackd.daemon.doctor.finding import Finding, Level
 from stackd.daemon.doctor.network_checks import check_firewall, check_ipv6
 from stackd.engine.state.values.disks import FILLING_PERCENT
-from stackd.gitops.git import check_version
+from stackd.gitops.git.mirror import check_version
 from stackd.ingress.haproxy_process import OLDEST_VERSION
 
 GIGABYTE = 1_000_000_000

@@ -21,7 +21,7 @@ from stackd.daemon.options import UpOptions
 from stackd.engine.admit.inputs import PutSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SourceKind
-from stackd.gitops.remote import validate_remote
+from stackd.gitops.git.remote import validate_remote
 from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer

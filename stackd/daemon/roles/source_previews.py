@@ -17,9 +17,9 @@ from stackd.content.archive import ROOT
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import origin_on
 from stackd.engine.state.model import Source
-from stackd.gitops.ancestry import CommitGraph
-from stackd.gitops.git_source import GitSource
 from stackd.gitops.snapshot import Preview, SnapshotProvider
+from stackd.gitops.sources.ancestry import CommitGraph
+from stackd.gitops.sources.git_source import GitSource
 from stackd.manager.core.writer import Writer
 from stackd.manager.images.content_replicator import ContentReplicator
 from stackd.manager.sources.controller import with_allowlist

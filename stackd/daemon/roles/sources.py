@@ -19,8 +19,8 @@ from stackd.engine.state.host_policy import EVERYTHING, HOST, variables_of
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import NodeState, Role, SourceKind
 from stackd.engine.state.view import View
-from stackd.gitops.git_source import GitLocation, GitSource
 from stackd.gitops.snapshot import SnapshotProvider, SourceSnapshot
+from stackd.gitops.sources.git_source import GitLocation, GitSource
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.faults import Work
 from stackd.manager.core.lookup import node_name
@@ -248,7 +248,7 @@ def create_origin(
             new_names=source.new_names,
             named_environment=NamedEnvironment(source.environment, source.suffix),
         )
-    from stackd.gitops.directory_source import DirectorySource  # lazy: git sources don't need watchdog
+    from stackd.gitops.sources.directory_source import DirectorySource  # lazy: git sources don't need watchdog
 
     return DirectorySource(
         Path(source.location),

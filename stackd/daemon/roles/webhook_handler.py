@@ -10,7 +10,7 @@ import msgspec
 
 from stackd.api.control.sources import PushResult
 from stackd.base.errors import StackdError
-from stackd.gitops.webhooks import WebhookSignature
+from stackd.gitops.sources.webhooks import WebhookSignature
 from stackd.http.messages import HttpError, Request, Response
 from stackd.http.server import Limits
 

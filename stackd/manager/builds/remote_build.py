@@ -27,9 +27,9 @@ from stackd.builds.folder import ContextFile, read_files
 from stackd.content.store import ContentStore
 from stackd.engine.state.model.builds import Build
 from stackd.engine.state.values import PushedImage
-from stackd.gitops.build_env_file import with_env_file
-from stackd.gitops.git_tree import Blobs, GitTree
+from stackd.gitops.builds.env_file import with_env_file
 from stackd.gitops.snapshot import OpenCommit
+from stackd.gitops.trees.git_tree import Blobs, GitTree
 from stackd.images.logins import RegistryLogin
 from stackd.manager.builds.progress import BuildLog
 from stackd.manager.builds.retries import FailedOnNode

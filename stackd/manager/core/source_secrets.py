@@ -8,7 +8,7 @@ from stackd.base.ids import BlobDigest
 from stackd.base.records import decoder, encode
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SealedCredentials
-from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials
+from stackd.gitops.git.credentials import HOOK, NO_CREDENTIALS, Credentials
 from stackd.manager.core.interfaces import OpenBlob, SecretSealer
 
 _read_credentials = decoder(Credentials)

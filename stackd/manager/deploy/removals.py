@@ -13,9 +13,9 @@ from collections.abc import Container, Mapping
 from dataclasses import dataclass
 
 from stackd.base.errors import Position, Problem
-from stackd.gitops.environments import OTHER_ENVIRONMENT
-from stackd.gitops.layout import NEEDS_INCLUDE, derived_name
-from stackd.gitops.settings import SETTINGS_FILE
+from stackd.gitops.layout.candidates import NEEDS_INCLUDE, derived_name
+from stackd.gitops.layout.environments import OTHER_ENVIRONMENT
+from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot
 
 

@@ -11,7 +11,7 @@ from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.engine.state.sources.cluster_file_entries import declaration, managing_source
 from stackd.engine.state.view import View
-from stackd.gitops.remote import repository_of
+from stackd.gitops.git.remote import repository_of
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.sources.cluster_file.describe import describe_cluster, describe_labels

@@ -14,8 +14,8 @@ from stackd.engine.state.sources.cluster_file_entries import declaration, managi
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
-from stackd.gitops.cluster_file import own_entry
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.cluster_file import own_entry
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.sops import identities
 from stackd.manager.rebuild.data import EXPORT, DataForecast, Listings, is_lasting

@@ -19,8 +19,8 @@ from stackd.engine.state.model.builds import Build, BuildState, BuiltImage
 from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.values import BUILDS_LEVEL, Wait, WaitReason
 from stackd.engine.state.view import View
-from stackd.gitops.broken_stacks import without_stacks
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.broken_stacks import without_stacks
 from stackd.manager.sources.build_platforms import with_platforms
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.earlier_builds import with_earlier_builds

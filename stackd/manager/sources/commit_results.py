@@ -25,8 +25,8 @@ from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import SourceKind
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
-from stackd.gitops.ancestry import Inheritance, descends_from, differing_stacks, inheritance_of
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.ancestry import Inheritance, descends_from, differing_stacks, inheritance_of
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.retries import failed_services, retry_stacks
 from stackd.manager.sources.planner import SourcePlanner

@@ -21,7 +21,7 @@ from stackd.engine.state.model import Blob, CertificateAuthority, Source
 from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Owner, Principal, PrincipalKind, SourceKind
-from stackd.gitops.shared_objects import undefined_externals
+from stackd.gitops.conflicts.shared_objects import undefined_externals
 from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.environments import deploy_environment
 from stackd.manager.deploy.route_networks import with_route_networks

@@ -13,8 +13,8 @@ from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.values import Approval, Wait, WaitReason
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.engine.state.view import View
-from stackd.gitops.settings import StackRules
-from stackd.gitops.windows import next_opening
+from stackd.gitops.settings.file import StackRules
+from stackd.gitops.settings.windows import next_opening
 from stackd.manager.sources.changes import CommitChanges
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.promotion_gate import PromotionGate

@@ -23,9 +23,9 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.sources.promotion import CHOSEN_COMMITS_LEVEL, promotable_commits, promotion_of
 from stackd.engine.state.values import SealedCredentials, SourceKind, UserRole
 from stackd.engine.state.view import View
-from stackd.gitops.credentials import HOOK, NO_CREDENTIALS, Credentials, check_credentials
-from stackd.gitops.remote import Remote, validate_path, validate_ref, validate_remote
-from stackd.gitops.signatures import validate_signers
+from stackd.gitops.git.credentials import HOOK, NO_CREDENTIALS, Credentials, check_credentials
+from stackd.gitops.git.remote import Remote, validate_path, validate_ref, validate_remote
+from stackd.gitops.git.signatures import validate_signers
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.source_secrets import seal_credentials, unseal_credentials
 from stackd.spec.named_environment import NamedEnvironment

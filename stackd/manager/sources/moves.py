@@ -6,7 +6,7 @@ from collections.abc import Set
 
 from stackd.engine.state.values import SourceKind
 from stackd.engine.state.view import View
-from stackd.gitops.remote import repository_name
+from stackd.gitops.git.remote import repository_name
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import OffLoop
 from stackd.spec.named_environment import NamedEnvironment

@@ -38,11 +38,11 @@ from stackd.engine.state.sources.promotion import promotable_commits, promotion_
 from stackd.engine.state.sources.stack_promotion import candidates_of, with_linked
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
 from stackd.engine.state.view import View
-from stackd.gitops.ancestry import CommitGraph
-from stackd.gitops.environment_claims import overlaps
-from stackd.gitops.remote import validate_ref
-from stackd.gitops.settings import NO_SETTINGS, read_settings
+from stackd.gitops.conflicts.environment_claims import overlaps
+from stackd.gitops.git.remote import validate_ref
+from stackd.gitops.settings.file import NO_SETTINGS, read_settings
 from stackd.gitops.snapshot import BrokenStack, Preview, SourceSnapshot
+from stackd.gitops.sources.ancestry import CommitGraph
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
 from stackd.manager.core.reply import accepted

@@ -13,9 +13,9 @@ from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import SkippedCommit
 from stackd.engine.state.values.pending_changes import SyncProgress
-from stackd.gitops.broken_stacks import skipped_error
-from stackd.gitops.git import Commit
+from stackd.gitops.git.mirror import Commit
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.broken_stacks import skipped_error
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.sources.decision import Decision, progress_after
 from stackd.manager.sources.renames import with_rename_hints

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from stackd.base.errors import Problem
 from stackd.engine.admit.inputs import Rejected
 from stackd.engine.state.view import View
-from stackd.gitops.settings import SETTINGS_FILE
+from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.manager.sources.commit import SourceCommit
 from stackd.spec.yaml.writer import scalar_text
 

@@ -25,8 +25,8 @@ from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.task_state import has_process
 from stackd.engine.state.values import Principal, PrincipalKind
+from stackd.gitops.settings.windows import next_opening
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.gitops.windows import next_opening
 from stackd.manager.core.interfaces import OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.spec.stack import MountType, TaskSpec

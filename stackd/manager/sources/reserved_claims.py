@@ -10,7 +10,7 @@ from collections.abc import Container, Iterator
 from stackd.engine.admit.inputs import Violation
 from stackd.engine.state.model import Source
 from stackd.engine.state.view import View
-from stackd.gitops.environment_claims import HINTS, PREVIEW, SHARED, ClaimKind, claims_in, claims_of
+from stackd.gitops.conflicts.environment_claims import HINTS, PREVIEW, SHARED, ClaimKind, claims_in, claims_of
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import OffLoop
 from stackd.spec.named_environment import NamedEnvironment

@@ -13,8 +13,8 @@ from stackd.engine.state.sources.progress import stacks_of_source
 from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
-from stackd.gitops.settings import SourceSettings
-from stackd.gitops.windows import next_opening
+from stackd.gitops.settings.file import SourceSettings
+from stackd.gitops.settings.windows import next_opening
 from stackd.manager.views.results import changed_stacks
 
 

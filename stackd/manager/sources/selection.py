@@ -11,8 +11,8 @@ from stackd.base.time import Instant
 from stackd.engine.state.values import WaitReason
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.engine.state.view import View
-from stackd.gitops.broken_stacks import without_stacks
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.broken_stacks import without_stacks
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.deploy.removals import Removals, choose_removals, hidden_stacks, move_warning
 from stackd.manager.sources.changes import REMOVED

@@ -25,7 +25,7 @@ from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReason
 from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
-from stackd.gitops.broken_stacks import STACKS_SKIPPED
+from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.builds import build_finding
 from stackd.manager.views.promotion import promotion_view
 from stackd.manager.views.results import carriers_of, changed_stacks, deployment_result, stacks_changed_elsewhere

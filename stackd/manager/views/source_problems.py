@@ -10,8 +10,8 @@ from stackd.api.views import ACT, KNOW, ProblemView, SourceView, WaitView
 from stackd.base.formatting import describe_principal
 from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.state.values import TrialState, WaitReason
-from stackd.gitops.broken_stacks import STACKS_SKIPPED
-from stackd.gitops.git_hints import hint_for_git_error, is_host_outage
+from stackd.gitops.git.hints import hint_for_git_error, is_host_outage
+from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.hints import (
     steps_after_rollback,
 )

@@ -10,7 +10,7 @@ from stackd.engine.state.model import Source, Stack
 from stackd.engine.state.sources.promotion import promotion_of
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.view import View
-from stackd.gitops.broken_stacks import STACKS_SKIPPED
+from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.commits import source_chain
 from stackd.manager.views.drift import has_left_definition, has_returned_by_hand, stack_hold
 

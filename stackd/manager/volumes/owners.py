@@ -8,7 +8,7 @@ from stackd.engine.state.sources.cluster_file_entries import declaration, managi
 from stackd.engine.state.values import PauseReason
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.restore_history import data_history
-from stackd.gitops.remote import repository_of
+from stackd.gitops.git.remote import repository_of
 from stackd.manager.volumes.backup_policy import paused_schedules
 
 

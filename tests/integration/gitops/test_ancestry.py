@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from stackd.gitops.git_source import GitLocation, GitSource
+from stackd.gitops.sources.git_source import GitLocation, GitSource
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.sources import Repository
 

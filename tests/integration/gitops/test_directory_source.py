@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from stackd.gitops.directory_source import SWEEP_SECONDS, DirectorySource
+from stackd.gitops.sources.directory_source import SWEEP_SECONDS, DirectorySource
 from stackd.manager.sources.options import SyncOptions
 from tests.support.builders.sources import Repository, a_stack_file, until, write
 from tests.support.builders.synced_cluster import SyncedCluster, polling_cluster, synced_cluster

@@ -13,10 +13,10 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.base.time import MILLISECOND, Duration
-from stackd.gitops.git import GitMirror
-from stackd.gitops.git_source import GitLocation, GitSource
-from stackd.gitops.remote import Remote, validate_remote
+from stackd.gitops.git.mirror import GitMirror
+from stackd.gitops.git.remote import Remote, validate_remote
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.git_source import GitLocation, GitSource
 from tests.support.builders.sources import Repository, a_stack_file, until
 from tests.support.builders.synced_cluster import polling_cluster
 
@@ -261,7 +261,7 @@ def test_git_mirror_is_reused_after_restart_and_stale_locks_are_removed(reposito
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_git_mirror_drops_old_commits(repository: Repository, monkeypatch: pytest.MonkeyPatch, restarts: bool) -> None:
-    monkeypatch.setattr("stackd.gitops.git.FETCHES_PER_GC", 4)
+    monkeypatch.setattr("stackd.gitops.git.mirror.FETCHES_PER_GC", 4)
     subprocess.run(["git", "-C", repository.path, "config", "uploadpack.allowFilter", "true"], check=True)
     steps = [lambda number=number: repository.commit({"shop.yaml": a_stack_file(f"app:{number}")}) for number in range(8)]
     for first, *others in [[step] for step in steps] if restarts else [steps]:
@@ -401,8 +401,8 @@ def test_git_mirror_reports_that_git_is_not_installed(tmp_path: Path, monkeypatc
 def test_incremental_listing_of_a_git_commit_has_the_same_files_as_its_full_listing(
     repository: Repository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("stackd.gitops.git.MIN_FILES_TO_DIFF", 1)
-    monkeypatch.setattr("stackd.gitops.git.FETCHES_PER_GC", 7)  # the last fetch removes the commit before it
+    monkeypatch.setattr("stackd.gitops.git.mirror.MIN_FILES_TO_DIFF", 1)
+    monkeypatch.setattr("stackd.gitops.git.mirror.FETCHES_PER_GC", 7)  # the last fetch removes the commit before it
     remote = validate_remote(str(repository.path), allow_local=True)
 
     def make_directory() -> None:

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from stackd.base.errors import Refused
-from stackd.gitops import git_merge
-from stackd.gitops.git_source import GitLocation, GitSource
+from stackd.gitops.git import merge as git_merge
+from stackd.gitops.sources.git_source import GitLocation, GitSource
 from tests.support.builders.sources import Repository, a_stack_file
 
 pytestmark = pytest.mark.needs("git")

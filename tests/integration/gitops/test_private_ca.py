@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.git import GitMirror
-from stackd.gitops.remote import validate_remote
+from stackd.gitops.git.mirror import GitMirror
+from stackd.gitops.git.remote import validate_remote
 from tests.support.builders.sources import Repository, a_stack_file
 from tests.support.pki.certificates import Authority
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.credentials import Credentials
-from stackd.gitops.git_source import GitLocation, GitSource
+from stackd.gitops.git.credentials import Credentials
+from stackd.gitops.sources.git_source import GitLocation, GitSource
 from tests.support.builders.sources import Repository, a_stack_file
 from tests.support.hosts.node import free_port
 from tests.support.pki.certificates import Authority

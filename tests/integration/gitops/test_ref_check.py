@@ -7,11 +7,11 @@ from unittest import mock
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops import https_refs, ref_check
-from stackd.gitops.command import PROXY_VARIABLES, GitCommand
-from stackd.gitops.credentials import Credentials
-from stackd.gitops.git_source import GitLocation, GitSource
-from stackd.gitops.remote import Remote
+from stackd.gitops.git import https_refs, ref_check
+from stackd.gitops.git.command import PROXY_VARIABLES, GitCommand
+from stackd.gitops.git.credentials import Credentials
+from stackd.gitops.git.remote import Remote
+from stackd.gitops.sources.git_source import GitLocation, GitSource
 from tests.support.builders.sources import Repository, a_stack_file
 from tests.support.hosts.node import free_port
 from tests.support.pki.certificates import Authority

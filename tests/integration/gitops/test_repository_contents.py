@@ -14,10 +14,10 @@ import pytest
 from stackd.base.errors import SpecErrors, StackdError
 from stackd.content.store import ContentStore
 from stackd.daemon.roles.sources import MountedFileStore
-from stackd.gitops.git import MAX_BLOB_BYTES, BlobReader, GitMirror
-from stackd.gitops.git_source import GitLocation, GitSource
-from stackd.gitops.remote import validate_remote
-from stackd.gitops.worktree import worktree
+from stackd.gitops.git.mirror import MAX_BLOB_BYTES, BlobReader, GitMirror
+from stackd.gitops.git.remote import validate_remote
+from stackd.gitops.sources.git_source import GitLocation, GitSource
+from stackd.gitops.trees.worktree import worktree
 from stackd.manager.sources.options import SyncOptions
 from stackd.spec.named_environment import NO_ENVIRONMENT
 from tests.support.builders.sources import Repository, a_stack_file
@@ -169,7 +169,7 @@ def test_git_source_reads_only_stack_blobs_in_a_repository_of_20000_files(reposi
             return super().read_all(object_ids)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("stackd.gitops.git.BlobReader", Counting)
+        patch.setattr("stackd.gitops.git.mirror.BlobReader", Counting)
         change = {"stacks/s7/stack.yaml": a_stack_file("app:2"), "src/0/0.txt": "new"}
         cluster = synced(source, lambda: repository.commit(change))
     assert len(cluster.stacks) == 50
@@ -184,7 +184,7 @@ def size_of(folder: Path) -> int:
 def test_git_fetch_omits_blobs_over_the_size_limit(
     repository: Repository, mirrors: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("stackd.gitops.git.MAX_BLOB_BYTES", 4 << 20)
+    monkeypatch.setattr("stackd.gitops.git.mirror.MAX_BLOB_BYTES", 4 << 20)
     (repository.path / "video.bin").write_bytes(os.urandom(5 << 20))
     repository.commit({"web.yaml": WITH_CONFIG, "site.conf": "x"})
     source = a_source(repository, mirrors)

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.git_source import GitLocation, GitSource
-from stackd.gitops.signatures import validate_signers
+from stackd.gitops.git.signatures import validate_signers
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.git_source import GitLocation, GitSource
 from tests.support.builders.sources import Repository, a_stack_file
 
 pytestmark = pytest.mark.needs("git")

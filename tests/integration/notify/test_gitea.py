@@ -8,7 +8,7 @@ import json
 
 import pytest
 
-from stackd.gitops.git_source import GitLocation, GitSource
+from stackd.gitops.sources.git_source import GitLocation, GitSource
 from stackd.notify import pull_requests
 from stackd.notify.commit_status import CommitStatus, Forge, Outcome, repository_api
 from stackd.notify.http_post import PostRequest, exchange

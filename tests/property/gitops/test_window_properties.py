@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stackd.base.time import DAY, MINUTE, SECOND, Instant
-from stackd.gitops.windows import DeployWindow, next_opening
+from stackd.gitops.settings.windows import DeployWindow, next_opening
 
 ZONES = ("UTC", "Europe/Berlin", "America/New_York", "Asia/Kathmandu", "Australia/Lord_Howe", "Pacific/Apia")
 

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from stackd.base.errors import SpecErrors
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.files import DictFiles

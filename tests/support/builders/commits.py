@@ -13,8 +13,8 @@ from stackd.engine.admit.inputs import PutSource, RaiseLevel, ReportTasks
 from stackd.engine.state.model import Source
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind
-from stackd.gitops.git import Commit
-from stackd.gitops.settings import NO_SETTINGS
+from stackd.gitops.git.mirror import Commit
+from stackd.gitops.settings.file import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.runner import SourceRunner

@@ -10,7 +10,7 @@ from stackd.api.control.cluster_file import ExportRequest, RecoveryKeyRequest, U
 from stackd.api.rpc.method import Caller, Empty
 from stackd.engine.admit.inputs import ApproveSource, PutSource
 from stackd.engine.state.values import Principal, PrincipalKind
-from stackd.gitops.cluster_file import with_cluster_file
+from stackd.gitops.sources.cluster_file import with_cluster_file
 from stackd.manager.rebuild.export import exported_entries
 from stackd.manager.rebuild.handlers import RebuildHandlers
 from stackd.manager.sources.drift_handlers import DriftHandlers

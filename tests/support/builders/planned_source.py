@@ -15,11 +15,11 @@ from stackd.engine.admit.inputs import PutSource, RaiseLevel
 from stackd.engine.state.model import Source
 from stackd.engine.state.nodes.features import FETCHES_FILES, LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.values import SYSTEM, SourceKind
-from stackd.gitops.git import TreeEntry
-from stackd.gitops.git_tree import GitTree
-from stackd.gitops.mount_packing import MountPacker
+from stackd.gitops.git.mirror import TreeEntry
 from stackd.gitops.reader import StackReader
 from stackd.gitops.snapshot import Preview
+from stackd.gitops.trees.git_tree import GitTree
+from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions

@@ -28,9 +28,9 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, RevisionState, RolloutState, SourceKind
 from stackd.engine.state.view import View
-from stackd.gitops import git
+from stackd.gitops.git import mirror as git
 from stackd.gitops.reader import StackReader
-from stackd.gitops.settings import SETTINGS_FILE
+from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.env.interpolate import escaped
 from stackd.spec.load import load_document
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from stackd.base.errors import SpecErrors
-from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.docker.bodies import docker_bodies
 from stackd.spec.load import LoadedDocument, load_document, parse

@@ -2,8 +2,8 @@
 
 import hashlib
 
-from stackd.gitops.git import TreeEntry
-from stackd.gitops.git_tree import GitTree
+from stackd.gitops.git.mirror import TreeEntry
+from stackd.gitops.trees.git_tree import GitTree
 
 
 class Commit:

@@ -8,7 +8,7 @@ import pytest
 from stackd.base.errors import StackdError
 from stackd.builds.commit_files import list_context
 from stackd.builds.folder import BuildFolder, ContextFile
-from stackd.gitops.git import LINK, SUBMODULE, TreeEntry
+from stackd.gitops.git.mirror import LINK, SUBMODULE, TreeEntry
 from tests.unit.builds.context_support import Commit
 
 POINTER = "version https://git-lfs.github.com/spec/v1\n"

@@ -12,7 +12,7 @@ from stackd.cli.apply.build import build_images
 from stackd.cli.build_secrets import own_value
 from stackd.cli.stack_loading import Candidate, load_candidate
 from stackd.cli.stack_selection import StackSelection
-from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.builds.recipe import BuildSecret
 from tests.support.builders.variables import encrypted
 

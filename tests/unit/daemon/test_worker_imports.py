@@ -36,7 +36,7 @@ MANAGER_ONLY = {
     "stackd.engine.slots",
     "stackd.engine.state.store",
     "stackd.engine.step",
-    "stackd.gitops.git_source",
+    "stackd.gitops.sources.git_source",
     "stackd.manager.manager",
     "stackd.manager.views",
     "stackd.raft.consensus",

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from stackd.builds.commit_files import list_context
-from stackd.gitops.build_env_file import with_env_file
-from stackd.gitops.docker_ignore import is_ignored
+from stackd.gitops.builds.docker_ignore import is_ignored
+from stackd.gitops.builds.env_file import with_env_file
 from stackd.gitops.reader import StackReader
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.planned_source import text_tree

@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from stackd.base.time import SECOND, Instant
-from stackd.gitops.windows import DeployWindow, next_opening, parse_days
+from stackd.gitops.settings.windows import DeployWindow, next_opening, parse_days
 
 BERLIN = ZoneInfo("Europe/Berlin")
 

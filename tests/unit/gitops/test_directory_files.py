@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.directory import RECENT_CHANGE_NS, DirectoryFiles, DirectoryTree
+from stackd.gitops.trees.directory import RECENT_CHANGE_NS, DirectoryFiles, DirectoryTree
 from stackd.spec.files import MAX_FILE_BYTES
 
 
@@ -147,7 +147,7 @@ def test_unreadable_subdirectory_is_an_error_not_an_empty_directory(root: Path, 
             raise PermissionError(13, "Permission denied")
         return scandir(path)
 
-    monkeypatch.setattr("stackd.gitops.directory.os.scandir", listed)
+    monkeypatch.setattr("stackd.gitops.trees.directory.os.scandir", listed)
     with pytest.raises(StackdError, match=r"cannot read .*/blog: permission denied") as caught:
         DirectoryTree(root).paths()
     assert caught.value.code == "source.unreadable"

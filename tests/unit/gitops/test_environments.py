@@ -6,10 +6,10 @@ import pytest
 
 from stackd.base.errors import SpecErrors
 from stackd.cli.checkout import DigestOnlyStore
-from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.reader import StackReader
-from stackd.gitops.settings import read_settings
-from stackd.gitops.worktree import worktree
+from stackd.gitops.settings.file import read_settings
+from stackd.gitops.trees.directory import DirectoryTree
+from stackd.gitops.trees.worktree import worktree
 from stackd.manager.deploy.removals import choose_removals, hidden_stacks
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.planned_source import app

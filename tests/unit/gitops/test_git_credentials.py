@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.credentials import CredentialFiles, Credentials, check_credentials
-from stackd.gitops.remote import Remote, validate_remote
+from stackd.gitops.git.credentials import CredentialFiles, Credentials, check_credentials
+from stackd.gitops.git.remote import Remote, validate_remote
 from tests.support.pki.certificates import Authority
 
 SSH = validate_remote("git@git.test:ops.git", allow_local=False)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.gitops.git_hints import hint_for_git_error, is_host_outage
+from stackd.gitops.git.hints import hint_for_git_error, is_host_outage
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.remote import validate_path, validate_ref, validate_remote
+from stackd.gitops.git.remote import validate_path, validate_ref, validate_remote
 
 
 @pytest.mark.parametrize(

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from stackd.cli.checkout import DigestOnlyStore
-from stackd.gitops.directory import DirectoryTree
-from stackd.gitops.patterns import matches
-from stackd.gitops.proposed_settings import propose_settings, settings_document
+from stackd.gitops.onboarding.proposed_settings import propose_settings, settings_document
 from stackd.gitops.reader import StackReader
-from stackd.gitops.worktree import worktree
+from stackd.gitops.settings.patterns import matches
+from stackd.gitops.trees.directory import DirectoryTree
+from stackd.gitops.trees.worktree import worktree
 from stackd.manager.deploy.removals import choose_removals, hidden_stacks
 from stackd.spec.yaml.writer import yaml_text
 from tests.support.builders.sources import write

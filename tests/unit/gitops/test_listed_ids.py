@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from stackd.gitops import ref_check
-from stackd.gitops.credentials import NO_CREDENTIALS
-from stackd.gitops.remote import validate_remote
+from stackd.gitops.git import ref_check
+from stackd.gitops.git.credentials import NO_CREDENTIALS
+from stackd.gitops.git.remote import validate_remote
 
 
 @pytest.mark.parametrize(("listed", "expected"), [("b" * 40, {"HEAD": "b" * 40}), ("-" * 40, None), ("z" * 40, None)])

@@ -8,9 +8,9 @@ from collections.abc import Iterator
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.git import LINK, MAX_BLOB_BYTES, SUBMODULE, TreeEntry
-from stackd.gitops.git_tree import GitTree
-from stackd.gitops.mount_packing import MAX_MOUNT_BYTES, MAX_MOUNT_FILES, MountPacker
+from stackd.gitops.git.mirror import LINK, MAX_BLOB_BYTES, SUBMODULE, TreeEntry
+from stackd.gitops.trees.git_tree import GitTree
+from stackd.gitops.trees.mount_packing import MAX_MOUNT_BYTES, MAX_MOUNT_FILES, MountPacker
 from stackd.spec.files import Packed, PackedFile
 
 

@@ -6,9 +6,9 @@ import random
 
 import pytest
 
-from stackd.gitops.git import FILES, LINK, TreeEntry
-from stackd.gitops.git_tree import GitTree
+from stackd.gitops.git.mirror import FILES, LINK, TreeEntry
 from stackd.gitops.reader import StackReader
+from stackd.gitops.trees.git_tree import GitTree
 from tests.support.builders.planned_source import TextBlobs, app, text_tree
 
 LFS_POINTER = "version https://git-lfs.github.com/spec/v1\n"

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from stackd.gitops import reader as reader_module
-from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.reader import StackReader
 from stackd.gitops.snapshot import ReadResult
+from stackd.gitops.trees.directory import DirectoryTree
 from stackd.spec.load import LoadedStack
 from stackd.spec.load_context import LoadContext
 from tests.support.builders.sources import a_stack_file, write
@@ -36,7 +36,7 @@ class CountingReader:
 
         monkeypatch.setattr(reader_module, "load_stack", counting)
         # The check for recent changes uses ctime, which cannot be set back.
-        monkeypatch.setattr("stackd.gitops.directory.RECENT_CHANGE_NS", -(10**18))
+        monkeypatch.setattr("stackd.gitops.trees.directory.RECENT_CHANGE_NS", -(10**18))
         self.reader = StackReader({})
 
     def read(self, root: Path) -> ReadResult:

@@ -10,10 +10,10 @@ import pytest
 from jsonschema import Draft7Validator
 
 from stackd.base.errors import SpecErrors
-from stackd.gitops.directory import DirectoryTree
 from stackd.gitops.reader import StackReader
-from stackd.gitops.settings import NO_SETTINGS, StackRules, read_settings
+from stackd.gitops.settings.file import NO_SETTINGS, StackRules, read_settings
 from stackd.gitops.snapshot import ReadResult
+from stackd.gitops.trees.directory import DirectoryTree
 from stackd.spec.schema import schema_text
 from tests.support.builders.sources import a_stack_file, write
 

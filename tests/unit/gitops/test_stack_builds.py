@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.digest_encoding import encode_for_digest
-from stackd.gitops.directory import DirectoryTree
-from stackd.gitops.docker_ignore import is_ignored
+from stackd.gitops.builds.docker_ignore import is_ignored
 from stackd.gitops.reader import StackReader
+from stackd.gitops.trees.directory import DirectoryTree
 from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.planned_source import text_tree

@@ -1,6 +1,6 @@
 from __future__ import annotations
 
-from stackd.gitops.discovery import StackFile, find_stack_files
+from stackd.gitops.layout.discovery import StackFile, find_stack_files
 
 
 def names(*paths: str, root_name: str = "infra") -> dict[str, str]:

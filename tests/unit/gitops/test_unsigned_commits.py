@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.gitops.command import SilentGitFailure
-from stackd.gitops.signatures import UNSIGNED, unsigned_problem
+from stackd.gitops.git.command import SilentGitFailure
+from stackd.gitops.git.signatures import UNSIGNED, unsigned_problem
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.gitops.webhooks import WebhookSignature
+from stackd.gitops.sources.webhooks import WebhookSignature
 
 SECRET, BODY = "It's a Secret to Everybody", b"Hello, World!"
 DIGEST = "757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17"

@@ -6,11 +6,11 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.cli.checkout import DigestOnlyStore
-from stackd.gitops.discovery import StackFile
-from stackd.gitops.git_tree import GitTree
-from stackd.gitops.mount_packing import MountPacker
+from stackd.gitops.layout.discovery import StackFile
 from stackd.gitops.reader import StackReader
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
+from stackd.gitops.trees.git_tree import GitTree
+from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.launch import files
 from stackd.launch.analysis import analyze
 from stackd.launch.dockerfile import Copy, read_stages

@@ -13,7 +13,7 @@ from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.inputs import JudgeCanary, RaiseLevel
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.ingress.canary_judge import CanaryJudge

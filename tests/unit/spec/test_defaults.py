@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from stackd.base.errors import SpecErrors
 from stackd.base.levels import required_level
 from stackd.base.time import MILLISECOND, MINUTE, SECOND
-from stackd.gitops.directory import DirectoryTree
-from stackd.gitops.partial_settings import load_valid_settings
 from stackd.gitops.reader import StackReader
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
+from stackd.gitops.settings.partial import load_valid_settings
+from stackd.gitops.trees.directory import DirectoryTree
 from stackd.spec.files import DictFiles
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.spec import problem_of, service_file

@@ -35,11 +35,11 @@ from stackd.cli.render.rebuild import is_done, result_text
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.cli.wait.urls import fetch_urls, url_lines
 from stackd.engine.state.values import Role
-from stackd.gitops.cluster_file import OWN_KEYS, own_entry, source_fields
-from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
-from stackd.gitops.git_source import GitLocation, GitSource
-from stackd.gitops.remote import validate_remote
+from stackd.gitops.git.credentials import NO_CREDENTIALS, Credentials
+from stackd.gitops.git.remote import validate_remote
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.cluster_file import OWN_KEYS, own_entry, source_fields
+from stackd.gitops.sources.git_source import GitLocation, GitSource
 from stackd.security.sops.cluster_secrets import open_cluster_file
 from stackd.spec.cluster_file.keys import NODES, Entries, entries_in
 from stackd.spec.cluster_file.keys import SOURCES as SOURCE_KEYS

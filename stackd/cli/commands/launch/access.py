@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.sources.git_options import read_text
-from stackd.gitops.command import GitCommand
-from stackd.gitops.credentials import NO_CREDENTIALS, Credentials, check_credentials
-from stackd.gitops.remote import Remote, repository_of, validate_remote
+from stackd.gitops.git.command import GitCommand
+from stackd.gitops.git.credentials import NO_CREDENTIALS, Credentials, check_credentials
+from stackd.gitops.git.remote import Remote, repository_of, validate_remote
 
 _TIMEOUT_SECONDS = 60
 _TRIES = 3

@@ -14,9 +14,9 @@ from stackd.cli.checkout import dotenv_variables, path_in_repository
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.values import collect_values, edit_again
 from stackd.cli.core.width import wrap
-from stackd.gitops.discovery import StackFile, project_name
-from stackd.gitops.remote import repository_name
-from stackd.gitops.settings import SETTINGS_FILE
+from stackd.gitops.git.remote import repository_name
+from stackd.gitops.layout.discovery import StackFile, project_name
+from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.launch import env_files, files, production
 from stackd.launch.analysis import analyze
 from stackd.launch.application import Application, load_application

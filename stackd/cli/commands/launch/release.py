@@ -14,7 +14,7 @@ from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.objects.sops_files import sops_timestamp
 from stackd.cli.core.width import wrap
 from stackd.gitops.reader import StackReader
-from stackd.gitops.settings import SETTINGS_FILE
+from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.launch.application import load_application
 from stackd.launch.env_files import UNSET
 from stackd.launch.repository import joined

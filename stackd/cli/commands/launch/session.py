@@ -11,7 +11,7 @@ from stackd.cli.commands.launch.interview import Interview
 from stackd.cli.commands.launch.options import LaunchOptions
 from stackd.cli.commands.launch.target import Target
 from stackd.cli.core.invocation import Invocation
-from stackd.gitops.remote import repository_of
+from stackd.gitops.git.remote import repository_of
 from stackd.launch.env_files import PRODUCTION
 
 

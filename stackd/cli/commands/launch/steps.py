@@ -19,7 +19,7 @@ from stackd.cli.commands.launch.target import Target
 from stackd.cli.commands.launch.typed_values import forget_typed
 from stackd.cli.commands.objects.sops_files import replace_file
 from stackd.cli.commands.sources.builder import put_source
-from stackd.gitops.stack_needs import allowlist_entries, denied_host_access
+from stackd.gitops.onboarding.stack_needs import allowlist_entries, denied_host_access
 
 _SHOWN_COMMITS = 20
 

@@ -10,8 +10,8 @@ from stackd.base.errors import Refused
 from stackd.cli.commands.launch.release import Release
 from stackd.cli.commands.launch.session import Session
 from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS
-from stackd.gitops.discovery import project_name
-from stackd.gitops.stack_needs import denied_host_access
+from stackd.gitops.layout.discovery import project_name
+from stackd.gitops.onboarding.stack_needs import denied_host_access
 from stackd.launch.findings import NO, YES, Finding, Findings, bad_answer
 from stackd.security.internal_ca import is_private_name
 from stackd.spec.stack.routes import TLS_AUTO

@@ -30,7 +30,7 @@ from stackd.cli.core.confirm import will_ask
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.width import wrap
 from stackd.cli.local_commit import open_commit
-from stackd.gitops.mount_packing import MountPacker
+from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.launch.files import overlay_path
 from stackd.launch.repository import Repository
 from stackd.launch.sharing import review_overlap

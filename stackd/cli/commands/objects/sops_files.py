@@ -27,7 +27,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.objects.environment_keys import current_key, public_keys
 from stackd.cli.core.invocation import Invocation
 from stackd.engine.state.model.cluster_file import RECOVERY
-from stackd.gitops.settings import SETTINGS_FILE
+from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.security import age
 from stackd.security.sops.env_warnings import compose_warnings, env_file_warnings, escaped_newline_warnings
 from stackd.security.sops.file import EncryptedFile, encrypt, is_variable_file

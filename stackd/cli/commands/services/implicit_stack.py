@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import LoadContext

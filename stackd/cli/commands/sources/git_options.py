@@ -98,7 +98,7 @@ def _request_fields(
     manage_cluster: bool | None,
     builder: str | None,
 ) -> dict[str, Any]:
-    from stackd.gitops.credentials import Credentials
+    from stackd.gitops.git.credentials import Credentials
 
     source_options: dict[str, Any] = {
         "ref": ref,
@@ -147,9 +147,9 @@ def check_repository(url: str, source_options: dict[str, Any]) -> None:
     """Validate the repository URL and options locally, before any request is sent. Raises StackdError with a `source.*`
     code.
     """
-    from stackd.gitops.credentials import NO_CREDENTIALS, check_credentials
-    from stackd.gitops.remote import validate_path, validate_ref, validate_remote
-    from stackd.gitops.signatures import validate_signers
+    from stackd.gitops.git.credentials import NO_CREDENTIALS, check_credentials
+    from stackd.gitops.git.remote import validate_path, validate_ref, validate_remote
+    from stackd.gitops.git.signatures import validate_signers
     from stackd.spec.named_environment import NamedEnvironment
 
     check_credentials(source_options.get("credentials", NO_CREDENTIALS), validate_remote(url, allow_local=True))

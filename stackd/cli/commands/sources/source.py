@@ -34,8 +34,8 @@ from stackd.cli.render.formats import list_document, table
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.results import report, result_option
 from stackd.cli.render.sources import format_source, source_table
-from stackd.gitops.credentials import NO_CREDENTIALS
-from stackd.gitops.git_hints import hint_for_git_error
+from stackd.gitops.git.credentials import NO_CREDENTIALS
+from stackd.gitops.git.hints import hint_for_git_error
 
 _DETACH = click.option("--detach", is_flag=True, help="Don't wait for the first sync.")
 

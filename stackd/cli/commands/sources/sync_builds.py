@@ -39,9 +39,9 @@ from stackd.cli.core.invocation import Daemon
 from stackd.cli.docker_cli import export_from_docker
 from stackd.cli.local_commit import has_commit, open_commit
 from stackd.cli.local_repository import repositories_of, repository_root
-from stackd.gitops.build_env_file import with_env_file
-from stackd.gitops.directory import DirectoryFiles
-from stackd.gitops.remote import repository_of
+from stackd.gitops.builds.env_file import with_env_file
+from stackd.gitops.git.remote import repository_of
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.builds.recipe import BUILT_IMAGES, SecretValues
 from stackd.spec.builds.secrets import MISSING
 from stackd.spec.document import BuildDocument

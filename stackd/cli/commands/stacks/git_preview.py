@@ -20,7 +20,7 @@ from stackd.cli.local_repository import repository_root
 from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS
-from stackd.gitops.shared_objects import conflicts_between
+from stackd.gitops.conflicts.shared_objects import conflicts_between
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.diagnostics.problems import Problems
@@ -36,8 +36,8 @@ from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import MountType, StackSpec
 
 if TYPE_CHECKING:
-    from stackd.gitops import discovery
-    from stackd.gitops.git_tree import GitTree
+    from stackd.gitops.layout import discovery
+    from stackd.gitops.trees.git_tree import GitTree
 
 
 def may_differ_from_git(files: Sequence[StackFile]) -> bool:
@@ -86,7 +86,7 @@ def git_source_problems(
     file can't supply.
     """
     from stackd.cli.checkout import checkout_tree, ignored_files  # lazy import: takes 0.1 s
-    from stackd.gitops.build_secrets import missing_secret_warnings
+    from stackd.gitops.builds.secrets import missing_secret_warnings
     from stackd.gitops.reader import StackReader
 
     if not strict and repository_root(root.resolve()) is None:
@@ -139,8 +139,8 @@ def _refusals(tree: GitTree, stacks: Sequence[LoadedStack], environment: NamedEn
 def _lost_variables(root: Path, tree: GitTree, files: Sequence[discovery.StackFile]) -> Iterator[Problem]:
     """Yield a problem for each variable that a stack takes from a `.env` file that git ignores."""
     from stackd.cli.checkout import ignored_variables
-    from stackd.gitops.settings import load_settings
-    from stackd.gitops.stack_needs import needs_of_stacks
+    from stackd.gitops.onboarding.stack_needs import needs_of_stacks
+    from stackd.gitops.settings.file import load_settings
 
     ignored = ignored_variables(root, tree, files)
     files = [file for file in files if file.folder in ignored]
@@ -225,7 +225,7 @@ def _ignored_file(path: str) -> Problem:
 
 def _host_access(stack: LoadedStack) -> Iterator[Problem]:
     """Yield one warning if the stack uses host paths or privileges that a new cluster doesn't allow by default."""
-    from stackd.gitops.stack_needs import allow_command, allowlist_entries, denied_host_access
+    from stackd.gitops.onboarding.stack_needs import allow_command, allowlist_entries, denied_host_access
 
     if denied := denied_host_access(stack.spec, DATA_FOLDERS):
         service, access = denied[0]

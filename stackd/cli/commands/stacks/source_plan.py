@@ -19,7 +19,7 @@ from stackd.cli.render.plan import locate_plan
 from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
 from stackd.cli.stack_selection import StackSelection
-from stackd.gitops.remote import repository_of
+from stackd.gitops.git.remote import repository_of
 from stackd.posting.plan_passwords import hide_passwords
 from stackd.posting.plan_values import mask_variables
 from stackd.spec.named_environment import NamedEnvironment
@@ -106,9 +106,9 @@ def checkout_plan(
     `request` says what to hide. Raises SpecErrors if it can't be deployed.
     """
     from stackd.cli.checkout import checkout_tree  # lazy import: takes 0.1 s
-    from stackd.gitops.cluster_file import with_cluster_file
     from stackd.gitops.reader import StackReader
-    from stackd.gitops.settings import SETTINGS_FILE
+    from stackd.gitops.settings.file import SETTINGS_FILE
+    from stackd.gitops.sources.cluster_file import with_cluster_file
 
     tree = checkout_tree(folder)
     root_name = Path(source.path or repository_of(source.location)).name

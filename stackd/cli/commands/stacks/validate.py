@@ -20,8 +20,8 @@ from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_probl
 from stackd.cli.stack_loading import named_environment
 from stackd.cli.stack_search import listed_environments, relative_to_root
 from stackd.cli.stack_selection import StackSelection
-from stackd.gitops.directory import DirectoryFiles
-from stackd.gitops.environments import OTHER_ENVIRONMENT
+from stackd.gitops.layout.environments import OTHER_ENVIRONMENT
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.diagnostics.report import format_problems, format_summarized, problem_record

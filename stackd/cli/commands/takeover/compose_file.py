@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from stackd.base.errors import SpecErrors, StackdError
-from stackd.gitops.directory import DirectoryFiles
+from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.load import load_document, load_stack
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.resolve.built_images import NEEDS_BUILD

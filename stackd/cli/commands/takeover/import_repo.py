@@ -25,8 +25,8 @@ from stackd.spec.yaml.writer import yaml_text
 
 if TYPE_CHECKING:
     from stackd.cli.commands.takeover.production_advice import Advice
-    from stackd.gitops.dialects import DialectChoice
-    from stackd.gitops.stack_needs import SeededVolume, StackNeeds
+    from stackd.gitops.onboarding.dialects import DialectChoice
+    from stackd.gitops.onboarding.stack_needs import SeededVolume, StackNeeds
 
 
 @click.command(
@@ -58,13 +58,13 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
     """
     from stackd.cli.checkout import checkout_tree, dotenv_variables, ignored_variables, path_in_repository  # lazy: 0.1 s
     from stackd.cli.commands.takeover.production_advice import production_advice
-    from stackd.gitops.checkout_differences import with_differences
-    from stackd.gitops.directory import DirectoryFiles
-    from stackd.gitops.environments import as_overlay
-    from stackd.gitops.proposed_settings import dialects_of, propose_settings, settings_document
+    from stackd.gitops.layout.environments import as_overlay
+    from stackd.gitops.onboarding.checkout_differences import with_differences
+    from stackd.gitops.onboarding.proposed_settings import dialects_of, propose_settings, settings_document
+    from stackd.gitops.onboarding.stack_needs import needs_of_stacks
     from stackd.gitops.reader import StackReader
-    from stackd.gitops.settings import SETTINGS_FILE, load_settings, read_settings
-    from stackd.gitops.stack_needs import needs_of_stacks
+    from stackd.gitops.settings.file import SETTINGS_FILE, load_settings, read_settings
+    from stackd.gitops.trees.directory import DirectoryFiles
 
     tree, name, path = checkout_tree(folder), folder.resolve().name, folder / SETTINGS_FILE
     exists = path.exists() or path.is_symlink()
@@ -127,7 +127,7 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
 def _with_refusals(stacks: Sequence[StackNeeds], now: Instant) -> list[StackNeeds]:
     """Add to each stack's errors why a new cluster would refuse it, even after the commands that `_steps` prints."""
     from stackd.engine.state.host_policy import DATA_FOLDERS
-    from stackd.gitops.stack_needs import objects_to_create
+    from stackd.gitops.onboarding.stack_needs import objects_to_create
     from stackd.manager.sources.empty_cluster import EmptyCluster
 
     cluster = EmptyCluster(now)
@@ -209,7 +209,7 @@ def _advice_lines(advice: Sequence[Advice]) -> Iterator[str]:
 def _steps(folder: Path, stacks: Sequence[StackNeeds]) -> Iterator[tuple[str, list[str]]]:
     """Yield each remaining step that the user must take to deploy the repository from git, with its shell commands."""
     from stackd.cli.commands.takeover.variable_steps import encryptions_in_place, files_to_add, variable_step
-    from stackd.gitops.stack_needs import allow_command, objects_to_create, outermost
+    from stackd.gitops.onboarding.stack_needs import allow_command, objects_to_create, outermost
 
     def shown(path: str) -> str:
         return shlex.quote(str(folder / path))
@@ -290,7 +290,7 @@ def _never_pulled(stack: StackNeeds) -> set[str]:
 
 
 def _create_command(stacks: Sequence[StackNeeds], kind: ExternalKind, name: str) -> str:
-    from stackd.gitops.stack_needs import subnets_for
+    from stackd.gitops.onboarding.stack_needs import subnets_for
 
     if kind is not ExternalKind.NETWORK:
         return f"stackd {kind} create {shlex.quote(name)} FILE"

@@ -10,9 +10,9 @@ from pathlib import Path
 from stackd.base.errors import StackdError
 from stackd.cli.checkout import untracked_paths
 from stackd.cli.commands.takeover.variable_steps import env_files_to_commit
-from stackd.gitops.discovery import StackFile
-from stackd.gitops.git_tree import GitTree
-from stackd.gitops.stack_needs import StackNeeds
+from stackd.gitops.layout.discovery import StackFile
+from stackd.gitops.onboarding.stack_needs import StackNeeds
+from stackd.gitops.trees.git_tree import GitTree
 from stackd.launch.advice import advice_for
 from stackd.launch.production import with_values
 from stackd.launch.repository import Repository

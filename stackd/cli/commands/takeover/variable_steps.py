@@ -8,8 +8,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from stackd.cli.checkout import dotenv_variables
-from stackd.gitops.plain_variables import structural_variables
-from stackd.gitops.stack_needs import StackNeeds
+from stackd.gitops.onboarding.plain_variables import structural_variables
+from stackd.gitops.onboarding.stack_needs import StackNeeds
 from stackd.security.sops.file import is_variable_file
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX

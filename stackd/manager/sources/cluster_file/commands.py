@@ -22,8 +22,8 @@ from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.values import Acme, FileKey, Principal, PrincipalKind, UserRole
 from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
 from stackd.engine.state.view import View
-from stackd.gitops.cluster_file import fields_for, source_fields
-from stackd.gitops.credentials import NO_CREDENTIALS
+from stackd.gitops.git.credentials import NO_CREDENTIALS
+from stackd.gitops.sources.cluster_file import fields_for, source_fields
 from stackd.images.logins import RegistryLogin, normalize_registry
 from stackd.manager.cluster.backup_scheduler import CLUSTER_KEEP
 from stackd.manager.core.interfaces import BlobSealer

@@ -25,7 +25,7 @@ from stackd.engine.state.sources.cluster_file_entries import declaration, finger
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Change, ChangeAction, Principal, PrincipalKind, Role
 from stackd.engine.state.view import View
-from stackd.gitops.cluster_file import OWN_KEYS
+from stackd.gitops.sources.cluster_file import OWN_KEYS
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.sops import KeyUser, identities
 from stackd.manager.sources.cluster_file.commands import EntryCommands, variable_warnings

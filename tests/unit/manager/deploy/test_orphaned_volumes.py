@@ -11,7 +11,7 @@ from stackd.api.control.revisions import PREVIEW_ROLLBACK, RollbackRevisionReque
 from stackd.api.control.service import STATUS, VOLUMES
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
-from stackd.gitops.settings import NO_SETTINGS
+from stackd.gitops.settings.file import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.orphaned_volumes import RECENT_REVISIONS
 from stackd.manager.sources.deployer import SourceDeployer

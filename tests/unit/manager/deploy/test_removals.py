@@ -3,7 +3,7 @@ from __future__ import annotations
 import dataclasses
 
 from stackd.base.errors import Problem
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.removals import Removals, choose_removals
 from tests.support.builders.sources import a_snapshot

@@ -15,7 +15,7 @@ from stackd.engine.admit.inputs import PutSource, Rejected, RemoveSource, Update
 from stackd.engine.state.model import ENTRY_LABEL, Source
 from stackd.engine.state.nodes.features import LEVEL_10_SPECS
 from stackd.engine.state.values import Principal, PrincipalKind, SourceKind
-from stackd.gitops.credentials import Credentials
+from stackd.gitops.git.credentials import Credentials
 from stackd.ingress.desired_state import NO_INGRESS, ServedWebhook
 from stackd.manager.control.webhooks import WebhookHandlers
 from stackd.manager.core.source_secrets import seal_credentials

@@ -11,7 +11,7 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Retry, StackdError
 from stackd.engine.admit.inputs import ScaleService
-from stackd.gitops.credentials import Credentials
+from stackd.gitops.git.credentials import Credentials
 from stackd.manager.core.source_secrets import seal_credentials
 from stackd.manager.notify.plan_report import PlanReport, comment_text, error_report
 from stackd.manager.notify.pull_requests import PullRequestPlans

@@ -17,7 +17,7 @@ from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.manifest import FileManifest, StackManifest
 from stackd.engine.state.values import SYSTEM, Owner, SentNotification, SourceKind
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.notify.sender import NotificationSender
 from tests.support.builders.commits import FaultyNode, Repository

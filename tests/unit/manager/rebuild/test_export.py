@@ -1,7 +1,7 @@
 """An export doesn't copy the login of its own repository."""
 
 from stackd.api.control.sources import PUT_SOURCE, PutSourceRequest
-from stackd.gitops.credentials import Credentials
+from stackd.gitops.git.credentials import Credentials
 from stackd.manager.rebuild.export import export_files
 from tests.support.builders.managed_cluster import ADMIN, play_managed
 

@@ -13,7 +13,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView, rfc3339
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import ScaleService
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
 from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import PlannedSource, app

@@ -10,7 +10,7 @@ from stackd.engine.admit.inputs import DeployCommit, PutSource, RaiseLevel
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Owner, SourceKind, WaitReason
 from stackd.engine.state.values.pending_changes import PENDING_LEVEL, SyncProgress
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
 from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.decide import decide

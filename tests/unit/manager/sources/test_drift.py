@@ -10,7 +10,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit import inputs
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.values.user_limits import StackLimit
-from stackd.gitops.credentials import Credentials
+from stackd.gitops.git.credentials import Credentials
 from stackd.manager.deploy.sops_keys import seal_key
 from stackd.security import age
 from stackd.spec.cluster_file.keys import CLUSTER_FILE

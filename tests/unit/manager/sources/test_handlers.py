@@ -23,7 +23,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel
-from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
+from stackd.gitops.git.credentials import NO_CREDENTIALS, Credentials
 from stackd.manager.core.source_secrets import unseal_credentials
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, LiveManager, play

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.replaced_files import ReplacedFiles
 from stackd.util.files import write_atomic

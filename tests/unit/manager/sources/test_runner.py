@@ -9,9 +9,9 @@ import pytest
 from stackd.base.errors import Position, Problem, Refused, StackdError
 from stackd.engine.admit.inputs import RemoveStack, UpdateCluster
 from stackd.engine.state.values import SYSTEM, WaitReason
-from stackd.gitops.git import Commit
+from stackd.gitops.git.mirror import Commit
 from stackd.gitops.reader import StackReader
-from stackd.gitops.settings import read_settings
+from stackd.gitops.settings.file import read_settings
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.runner import SourceRunner

@@ -10,7 +10,7 @@ from stackd.engine.admit.inputs import CreateNetwork
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.values import SYSTEM
 from stackd.gitops.reader import StackReader
-from stackd.gitops.worktree import worktree
+from stackd.gitops.trees.worktree import worktree
 from stackd.manager.sources.options import POLL
 from stackd.manager.views.stacks import stack_view
 from stackd.spec.stack import NetworkSpec

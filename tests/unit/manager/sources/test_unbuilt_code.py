@@ -12,8 +12,8 @@ from stackd.api.control.service import UPDATE, UpdateRequest
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import ForceUpdate, SetImages
 from stackd.engine.state.values import SYSTEM, PushedImage
-from stackd.gitops.git_source import GitLocation, GitSource
 from stackd.gitops.snapshot import ChangedCode
+from stackd.gitops.sources.git_source import GitLocation, GitSource
 from stackd.manager.sources.unbuilt_code import unbuilt_code_warnings
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.planned_source import PlannedSource

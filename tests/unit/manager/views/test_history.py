@@ -14,8 +14,8 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
 from stackd.engine.state.values import SYSTEM
-from stackd.gitops.git import Commit
-from stackd.gitops.settings import NO_SETTINGS, DeployRules, SourceSettings
+from stackd.gitops.git.mirror import Commit
+from stackd.gitops.settings.file import NO_SETTINGS, DeployRules, SourceSettings
 from stackd.manager.views import history
 from stackd.spec.diff.key_positions import KeyPosition
 from stackd.spec.stack import ServiceSpec

@@ -28,7 +28,7 @@ from stackd.api.node import InitRequest
 from stackd.api.views import HoldView, SuspensionView, WaitView
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR
-from stackd.gitops.credentials import NO_CREDENTIALS, Credentials
+from stackd.gitops.git.credentials import NO_CREDENTIALS, Credentials
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_local_node, a_service, a_source, a_status
 

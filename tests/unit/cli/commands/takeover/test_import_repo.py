@@ -292,7 +292,7 @@ def test_stacks_are_admitted_with_what_the_printed_commands_provide(stackd, tmp_
 
 
 def test_stack_is_refused_if_the_printed_commands_would_not_allow_enough(stackd, tmp_path, monkeypatch):
-    monkeypatch.setattr("stackd.gitops.stack_needs.allowlist_entries", lambda _denied: ())
+    monkeypatch.setattr("stackd.gitops.onboarding.stack_needs.allowlist_entries", lambda _denied: ())
     _, report = imported(stackd, tmp_path, {"a.yml": app("volumes: [/opt/a:/a]")})
     assert [error["code"] for error in report["stacks"][0]["errors"]] == ["policy.path"]
 

@@ -1,0 +1,1 @@
+"""The builds that a commit asks for, and the files that go into them."""

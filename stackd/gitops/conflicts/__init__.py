@@ -1,0 +1,1 @@
+"""Conflicts between the stacks of a repository, and between its environments."""

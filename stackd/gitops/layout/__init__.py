@@ -1,0 +1,1 @@
+"""Which files of a repository make up which stack."""

@@ -1,0 +1,1 @@
+"""What `stackd import repo` proposes for an existing repository."""

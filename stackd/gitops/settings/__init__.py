@@ -1,0 +1,1 @@
+"""`.stackd.yaml`, the settings of a repository."""

@@ -1,0 +1,1 @@
+"""The two kinds of source, a git repository and a watched directory, which each produce snapshots."""

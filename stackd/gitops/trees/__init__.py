@@ -1,0 +1,1 @@
+"""The files of a commit, a working tree or a directory, behind one interface."""
