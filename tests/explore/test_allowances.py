@@ -42,7 +42,7 @@ def test_a_release_that_stops_all_replicas_is_reported(scenario, monkeypatch):
 @pytest.mark.parametrize("scenario", ["pair-window good", "pair-approval good", "pair-staged crash", "approval@none crash"])
 def test_a_waiting_stack_that_is_called_synced_is_reported(scenario, monkeypatch):
     def plant():
-        monkeypatch.setattr("stackd.manager.views.sync_state._waiting", lambda *_: set())
+        monkeypatch.setattr("stackd.manager.views.sources.sync_state._waiting", lambda *_: set())
 
     assert violations_after(scenario, lambda: None) == {}
     assert set(violations_after(scenario, plant)) == {"1: falsely synced in status", "1: falsely synced in the dashboard"}
@@ -57,7 +57,7 @@ def test_one_rollback_does_not_allow_old_code_on_newer_data_later(monkeypatch):
 
 def test_a_restart_and_a_later_crash_do_not_allow_false_alarms(monkeypatch):
     def plant():
-        monkeypatch.setattr("stackd.manager.views.stacks.worst_health", lambda _: "degraded")
+        monkeypatch.setattr("stackd.manager.views.stacks.listing.worst_health", lambda _: "degraded")
 
     assert "1: false alarm in status" in violations_after("usual restart kill-task", plant)
 

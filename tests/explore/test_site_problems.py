@@ -8,7 +8,7 @@ import pytest
 from stackd.api.views import ProblemView
 from stackd.ingress.traffic import TrafficReport
 from stackd.manager.notify.topics import topics_of
-from stackd.manager.views.outages import lead_with_outages
+from stackd.manager.views.services.outages import lead_with_outages
 from tests.released.untidy.cluster import Program, ProgramCluster
 from tests.support.simulator.loop import run
 

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from stackd.manager.views.data_problems import data_problems
+from stackd.manager.views.volumes.data_problems import data_problems
 
 
 def running(node):

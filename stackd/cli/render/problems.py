@@ -63,8 +63,8 @@ def _derive_problems(status: StatusView) -> Sequence[ProblemView]:
     """Build the list of problems for `stackd status` from the status of nodes, git sources and stacks. This is a fallback for
     managers of an older version, which don't send that list.
     """
-    from stackd.manager.views.source_problems import source_problems
-    from stackd.manager.views.warnings import stack_problems
+    from stackd.manager.views.sources.problems import source_problems
+    from stackd.manager.views.stacks.warnings import stack_problems
 
     nodes = [ProblemView(level="act", kind="node", subject="", what=trouble) for trouble in status.troubles]
     sources = [problem for source in status.sources for problem in source_problems(source)]

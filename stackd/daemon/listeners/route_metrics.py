@@ -6,7 +6,7 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, M
 
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.ingress_activity import IngressActivity
-from stackd.manager.views.traffic import latency_buckets
+from stackd.manager.views.routes.traffic import latency_buckets
 
 
 def route_metrics(activity: IngressActivity) -> list[Metric]:

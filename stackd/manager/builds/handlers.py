@@ -21,8 +21,8 @@ from stackd.manager.builds.progress import BuildProgress
 from stackd.manager.core.lookup import find_builder
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.sources.commit_results import find_source
-from stackd.manager.views.builds import build_evidence
-from stackd.manager.views.revisions import evidence_view
+from stackd.manager.views.releases.revisions import evidence_view
+from stackd.manager.views.sources.builds import build_evidence
 
 CHECK_SECONDS = 8.0
 

@@ -23,8 +23,8 @@ from stackd.engine.state.view import View
 from stackd.manager.builds.log_choice import choose_logs, is_for_services, requested_builds
 from stackd.manager.core.lookup import find_builder, node_name
 from stackd.manager.dispatcher.session import SessionLookup
-from stackd.manager.views.builds import is_building
-from stackd.manager.views.commit_builds import build_view
+from stackd.manager.views.releases.commit_builds import build_view
+from stackd.manager.views.sources.builds import is_building
 
 _LOG_ID = re.compile(r"(?P<started_at>[0-9]{1,19})@(?P<node>.+)")
 

@@ -64,7 +64,7 @@ from stackd.http.messages import HttpError
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.interfaces import Execute
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.views.newer_images import kept_build_warnings
+from stackd.manager.views.images.newer_images import kept_build_warnings
 from stackd.spec.docker.body import NAMESPACE_LABEL, omit_empty
 from stackd.spec.stack import ExternalKind, NetworkSpec, ServiceSettings, TaskSpec
 from stackd.spec.stack.digest import spec_digest

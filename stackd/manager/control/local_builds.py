@@ -12,7 +12,7 @@ from stackd.engine.admit.refusal import refusals_as_errors
 from stackd.engine.state.images.local_builds import with_local_build
 from stackd.engine.state.view import View
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.views.newer_images import kept_build_warnings
+from stackd.manager.views.images.newer_images import kept_build_warnings
 
 
 async def with_local_builds(view: View, tags: TagResolver, commands: Iterable[Input]) -> list[Input]:

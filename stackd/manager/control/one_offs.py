@@ -32,8 +32,8 @@ from stackd.manager.core.lookup import find_service
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.jobs.results import Outcome, outcome_of
-from stackd.manager.views.newer_images import kept_build_warnings
-from stackd.manager.views.runs import wait_reason
+from stackd.manager.views.images.newer_images import kept_build_warnings
+from stackd.manager.views.services.runs import wait_reason
 from stackd.spec.stack import MountType
 
 log = logging.getLogger(__name__)

@@ -25,8 +25,8 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.jobs.results import outcome_of
-from stackd.manager.views.newer_images import kept_build_warnings
-from stackd.manager.views.runs import wait_reason
+from stackd.manager.views.images.newer_images import kept_build_warnings
+from stackd.manager.views.services.runs import wait_reason
 from stackd.util.retry import wait_event
 
 CHECK_SECONDS = 0.1

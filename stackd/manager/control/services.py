@@ -38,7 +38,7 @@ from stackd.manager.core.lookup import find_node, find_service, known_service
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.views.results import deployment_result
+from stackd.manager.views.releases.results import deployment_result
 from stackd.manager.views.urls import url_views
 from stackd.spec.stack.digest import spec_digest
 

@@ -10,7 +10,7 @@ from stackd.engine.state.model import Source
 from stackd.manager.control.handlers import SourceControl
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.repairs import repair_command
-from stackd.manager.views.commits import Focus, commit_result, is_refusal, source_chain
+from stackd.manager.views.sources.commits import Focus, commit_result, is_refusal, source_chain
 
 
 async def sync_stacks(writer: Writer, sources: SourceControl, source: Source, focus: Focus, *, repairs: bool) -> None:

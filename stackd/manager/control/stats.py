@@ -31,7 +31,7 @@ from stackd.manager.core.lookup import find_service, node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.usage.history import TaskSample
 from stackd.manager.usage.monitor import UsageMonitor, running_tasks
-from stackd.manager.views.tasks import task_name
+from stackd.manager.views.services.tasks import task_name
 
 
 class StatsHandlers:

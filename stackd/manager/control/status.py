@@ -33,7 +33,7 @@ from stackd.manager.ingress.dns_records import check_dns_provider
 from stackd.manager.ingress.handlers import ingress_changes, updated_acme_settings
 from stackd.manager.sources.commit_results import find_source, focus_of
 from stackd.manager.views.contained import placeholder
-from stackd.manager.views.newer_images import newer_base_views, newer_image_views
+from stackd.manager.views.images.newer_images import newer_base_views, newer_image_views
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cluster_file.keys import SETTINGS
 from stackd.spec.stack import BackupSettings

@@ -12,7 +12,7 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import PREFIX_LENGTH, service_not_found
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.tasks import task_name
+from stackd.manager.views.services.tasks import task_name
 
 
 class WhyHandlers:

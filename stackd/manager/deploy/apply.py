@@ -41,7 +41,7 @@ from stackd.manager.deploy.retries import retry_stacks
 from stackd.manager.deploy.route_networks import with_route_networks
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
-from stackd.manager.views.image_lookups import lookup_warnings
+from stackd.manager.views.images.image_lookups import lookup_warnings
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import MountType, StackSpec

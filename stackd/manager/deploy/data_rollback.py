@@ -31,7 +31,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.releases import ReleaseHandlers, plan_stack_rollback
 from stackd.manager.deploy.revisions import RevisionHandlers, plan_rollback, rollback_command
 from stackd.manager.deploy.rollback_snapshots import present_copy, returning_volumes, volumes_of_release
-from stackd.manager.views.restores import data_rollback_view, returning_view
+from stackd.manager.views.releases.restores import data_rollback_view, returning_view
 from stackd.manager.volumes.backups import VolumeBackups, is_transient
 
 POLL_SECONDS = 1.0

@@ -34,8 +34,8 @@ from stackd.manager.deploy.moved_tags import deployed_pin, holds_pin, is_unchang
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.deploy.tag_builds import LOCAL_IDS_LEVEL, TagBuilds, is_never_pulled
 from stackd.manager.dispatcher.local_images import LocalCopies
-from stackd.manager.views.image_lookups import submitted_specs
-from stackd.manager.views.newer_images import kept_build_view
+from stackd.manager.views.images.image_lookups import submitted_specs
+from stackd.manager.views.images.newer_images import kept_build_view
 from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.stack import CONTAINER, TaskSpec
 from stackd.spec.stack.digest import spec_digest

@@ -40,16 +40,16 @@ from stackd.manager.deploy.plan_failures import crash_outcomes, new_loss_warning
 from stackd.manager.deploy.plan_ports import proxy_port_warnings
 from stackd.manager.deploy.plan_requests import describe_readiness, describe_requests
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.manager.views.canaries import describe_planned_canary
-from stackd.manager.views.data_warnings import planned_data_warnings
-from stackd.manager.views.host_groups import placement_warnings
-from stackd.manager.views.image_lookups import lookup_warnings
-from stackd.manager.views.ingress import wildcard_warnings
-from stackd.manager.views.members import member_warnings
-from stackd.manager.views.rejected_values import rejected_value_warnings
-from stackd.manager.views.runs import planned_times
-from stackd.manager.views.volume_options import changed_option_warnings
-from stackd.manager.views.warnings import warnings_of
+from stackd.manager.views.images.image_lookups import lookup_warnings
+from stackd.manager.views.nodes.members import member_warnings
+from stackd.manager.views.releases.canaries import describe_planned_canary
+from stackd.manager.views.releases.rejected_values import rejected_value_warnings
+from stackd.manager.views.routes.ingress import wildcard_warnings
+from stackd.manager.views.services.runs import planned_times
+from stackd.manager.views.stacks.warnings import warnings_of
+from stackd.manager.views.volumes.data_warnings import planned_data_warnings
+from stackd.manager.views.volumes.host_groups import placement_warnings
+from stackd.manager.views.volumes.volume_options import changed_option_warnings
 from stackd.spec.diff.changes import changed_fields
 from stackd.spec.stack import CONTAINER, Mount
 from stackd.spec.stack.redact import redact_values

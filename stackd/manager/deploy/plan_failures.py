@@ -27,9 +27,9 @@ from stackd.engine.state.volumes.disposable import is_disposable
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.volumes.task_data import kept_volumes
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.host_groups import data_left_behind
-from stackd.manager.views.members import drain_warnings
+from stackd.manager.views.nodes.members import drain_warnings
 from stackd.manager.views.replica_counts import desired_task_count
+from stackd.manager.views.volumes.host_groups import data_left_behind
 from stackd.spec.stack import FailureAction, ServiceMode, TaskSpec, UpdateOrder, WhenLost
 
 MAX_LOSS_NODES = 20

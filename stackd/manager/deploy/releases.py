@@ -24,7 +24,7 @@ from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.revisions import RevisionHandlers
-from stackd.manager.views.releases import release_view, release_views
+from stackd.manager.views.releases.history import release_view, release_views
 
 
 class StackRollback(NamedTuple):

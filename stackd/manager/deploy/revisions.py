@@ -52,7 +52,7 @@ from stackd.manager.deploy.orphaned_volumes import orphaned_volumes
 from stackd.manager.deploy.removals import reason_to_hold
 from stackd.manager.deploy.source_diff import source_differences, without_suffix
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.manager.views.revisions import revision_view
+from stackd.manager.views.releases.revisions import revision_view
 from stackd.spec.diff.changes import changed_fields, summarize_change
 from stackd.spec.diff.entry_changes import summarize_entries
 from stackd.spec.syntax.mounts import contents_of

@@ -15,7 +15,7 @@ from stackd.engine.state.model import Service
 from stackd.manager.core.cluster_time import FASTEST
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
-from stackd.manager.views.runs import next_scheduled_time
+from stackd.manager.views.services.runs import next_scheduled_time
 
 SLEEP_SECONDS = (0.05, 60.0)
 """Shortest and longest wait for the next scheduled time. The upper limit bounds the delay after a host was suspended."""

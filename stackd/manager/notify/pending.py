@@ -12,9 +12,9 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.releases.history import current_release
 from stackd.engine.state.values import SentNotification, SourceKind
 from stackd.engine.state.view import View
-from stackd.manager.views.commits import commit_result, current_commits
-from stackd.manager.views.outdated_nodes import OLD_VERSION
-from stackd.manager.views.release_errors import RELEASE_ERRORS
+from stackd.manager.views.nodes.outdated_nodes import OLD_VERSION
+from stackd.manager.views.routes.release_errors import RELEASE_ERRORS
+from stackd.manager.views.sources.commits import commit_result, current_commits
 from stackd.notify.commit_status import CommitStatus, Outcome
 
 COMMITS_REMEMBERED = 10

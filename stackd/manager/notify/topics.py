@@ -20,10 +20,10 @@ from stackd.engine.state.values import NodeState, RevisionState, SentNotificatio
 from stackd.engine.state.view import View
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.problem_folding import FoldedProblem, fold_problems
-from stackd.manager.views.canaries import CANARY
-from stackd.manager.views.outages import without_outage
-from stackd.manager.views.problems import Troubles
-from stackd.manager.views.traffic import SERVER_ERRORS
+from stackd.manager.views.releases.canaries import CANARY
+from stackd.manager.views.routes.traffic import SERVER_ERRORS
+from stackd.manager.views.services.outages import without_outage
+from stackd.manager.views.services.problems import Troubles
 from stackd.notify.message import Notification
 
 CLUSTER = ""

@@ -21,8 +21,8 @@ from stackd.engine.state.values import PauseReason, RevisionState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import identity_of
 from stackd.manager.rebuild.crowded_groups import member_moves
-from stackd.manager.views.builds import builds_underway
-from stackd.manager.views.cluster_file import UNBOUND
+from stackd.manager.views.sources.builds import builds_underway
+from stackd.manager.views.sources.cluster_file import UNBOUND
 from stackd.manager.volumes.backup_policy import paused_schedules, scheduled_backups
 
 FAILURES_AWAITED = 5

@@ -13,7 +13,7 @@ from stackd.engine.admit.inputs import StartRehearsal, StopRehearsal
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.volumes.stack_data import latest_rehearsal, stack_data
 from stackd.manager.core.writer import Writer
-from stackd.manager.views.restores import rehearsal_view
+from stackd.manager.views.releases.restores import rehearsal_view
 from stackd.spec.stack.rehearsal import RehearsalSettings
 
 

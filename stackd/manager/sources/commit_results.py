@@ -32,7 +32,10 @@ from stackd.manager.deploy.retries import failed_services, retry_stacks
 from stackd.manager.sources.planner import SourcePlanner
 from stackd.manager.sources.retries import check_windows_open, stacks_to_retry
 from stackd.manager.sources.unbuilt_code import unbuilt_code_warnings
-from stackd.manager.views.commits import (
+from stackd.manager.views.releases.leftovers import remains_of
+from stackd.manager.views.releases.rejected_values import rejected_value_warnings
+from stackd.manager.views.releases.results import changed_stacks
+from stackd.manager.views.sources.commits import (
     UNSUCCESSFUL,
     Focus,
     commit_result,
@@ -40,9 +43,6 @@ from stackd.manager.views.commits import (
     newest_commit,
     source_chain,
 )
-from stackd.manager.views.rejected_values import rejected_value_warnings
-from stackd.manager.views.remains import remains_of
-from stackd.manager.views.results import changed_stacks
 
 LastSnapshot = Callable[[str], SourceSnapshot | None]
 """Returns what the last poll of a source has read."""

@@ -16,7 +16,7 @@ from stackd.manager.sources.cluster_file.draft import draft_cluster
 from stackd.manager.sources.cluster_file.drift import agreeing_entries
 from stackd.manager.sources.cluster_file.losses import commit_losses
 from stackd.manager.sources.planner import SourcePlanner
-from stackd.manager.views.cluster_file import drift_hint
+from stackd.manager.views.sources.cluster_file import drift_hint
 
 
 class DriftHandlers:

@@ -59,9 +59,9 @@ from stackd.manager.sources.dry_run import approved_copy
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.plan_text import outline, with_positions
 from stackd.manager.sources.promotion import commit_to_plan
-from stackd.manager.views.commit_builds import build_hint
 from stackd.manager.views.hints import retry_command
-from stackd.manager.views.promotion import promotion_view
+from stackd.manager.views.releases.commit_builds import build_hint
+from stackd.manager.views.sources.promotion import promotion_view
 from stackd.posting.plan_passwords import hide_passwords
 from stackd.posting.plan_values import has_unexplained_values, hide_values, mask_variables
 from stackd.spec.builds.recipe import BuildRecipe, unbuilt_inputs

@@ -24,9 +24,9 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.ingress_activity import SAMPLE_NS, IngressActivity, total_of
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.ports import UNSERVED_PORT
 from stackd.manager.views.problem_list import current_problems
-from stackd.manager.views.traffic import SERVER_ERRORS
+from stackd.manager.views.routes.traffic import SERVER_ERRORS
+from stackd.manager.views.services.ports import UNSERVED_PORT
 
 CHECK_SECONDS = 2.0
 MAX_BUSY_SHARE = 0.05

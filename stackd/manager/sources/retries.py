@@ -15,7 +15,7 @@ from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 from stackd.gitops.settings.file import SourceSettings
 from stackd.gitops.settings.windows import next_opening
-from stackd.manager.views.results import changed_stacks
+from stackd.manager.views.releases.results import changed_stacks
 
 
 def stacks_to_retry(view: View, source: Source, commit: str, named: Iterable[str]) -> set[str]:

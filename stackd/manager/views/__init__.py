@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from stackd.manager.core.status_summary import worst_health
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.nodes import cluster_info_view, cluster_view, node_view, user_view
-from stackd.manager.views.problems import Troubles
+from stackd.manager.views.nodes.listing import cluster_info_view, cluster_view, node_view, user_view
+from stackd.manager.views.releases.revisions import history, revision_view
 from stackd.manager.views.replica_counts import desired_task_count
-from stackd.manager.views.revisions import history, revision_view
-from stackd.manager.views.services import service_view, spec_json
-from stackd.manager.views.stacks import shown_stacks, source_view, stack_view
+from stackd.manager.views.services.listing import service_view, spec_json
+from stackd.manager.views.services.problems import Troubles
+from stackd.manager.views.services.tasks import task_view
+from stackd.manager.views.stacks.listing import shown_stacks, source_view, stack_view
 from stackd.manager.views.status import event_view, status_view
-from stackd.manager.views.tasks import task_view
 
 __all__ = [
     "ContainedViews",

@@ -41,14 +41,14 @@ from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
-from stackd.manager.views.nodes import node_view
-from stackd.manager.views.problems import Troubles, service_problem
-from stackd.manager.views.revisions import history, revision_view
-from stackd.manager.views.services import service_view
-from stackd.manager.views.stacks import shown_stacks, source_view, stack_view
-from stackd.manager.views.sync_state import ERROR, stacks_behind
-from stackd.manager.views.tasks import task_view
-from stackd.manager.views.why import why_view
+from stackd.manager.views.nodes.listing import node_view
+from stackd.manager.views.releases.revisions import history, revision_view
+from stackd.manager.views.services.listing import service_view
+from stackd.manager.views.services.problems import Troubles, service_problem
+from stackd.manager.views.services.tasks import task_view
+from stackd.manager.views.services.why import why_view
+from stackd.manager.views.sources.sync_state import ERROR, stacks_behind
+from stackd.manager.views.stacks.listing import shown_stacks, source_view, stack_view
 from stackd.manager.volumes.views import volume_view
 
 T = TypeVar("T")

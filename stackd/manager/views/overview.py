@@ -15,11 +15,11 @@ from stackd.engine.state.sources.ownership import volume_claims
 from stackd.engine.state.view import View
 from stackd.manager.ingress.resolve import RouteResolver
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.ingress import route_warnings
-from stackd.manager.views.ports import unserved_ports
-from stackd.manager.views.problems import Troubles, service_problem
-from stackd.manager.views.sharing import sharing_warnings
-from stackd.manager.views.stacks import stack_view
+from stackd.manager.views.routes.ingress import route_warnings
+from stackd.manager.views.services.ports import unserved_ports
+from stackd.manager.views.services.problems import Troubles, service_problem
+from stackd.manager.views.stacks.listing import stack_view
+from stackd.manager.views.stacks.sharing import sharing_warnings
 from stackd.spec.routing.basic_labels import LabelRoutes
 from stackd.spec.routing.router import Routing
 

@@ -18,40 +18,40 @@ from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import is_rehearsal_copy
-from stackd.manager.views.backups import backup_problems
-from stackd.manager.views.builds import build_problems
-from stackd.manager.views.certificates import certificate_problems
-from stackd.manager.views.cluster_file import cluster_file_problems
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.dashboard_host import dashboard_problems
-from stackd.manager.views.data_problems import data_problems
-from stackd.manager.views.disks import disk_problems
-from stackd.manager.views.encryption import encryption_problems
-from stackd.manager.views.failures import link_failures
-from stackd.manager.views.host_groups import split_group_problems
-from stackd.manager.views.image_lookups import lookup_problems
-from stackd.manager.views.ingress import name_problems
-from stackd.manager.views.members import member_problems
-from stackd.manager.views.network_problems import network_problems
-from stackd.manager.views.node_problems import node_problems
-from stackd.manager.views.oom_kills import oom_kill_problems
-from stackd.manager.views.outages import lead_with_outages
-from stackd.manager.views.outdated_nodes import outdated_node_problems
+from stackd.manager.views.images.image_lookups import lookup_problems
+from stackd.manager.views.images.pushed_images import pushed_image_problems
+from stackd.manager.views.nodes.disks import disk_problems
+from stackd.manager.views.nodes.encryption import encryption_problems
+from stackd.manager.views.nodes.members import member_problems
+from stackd.manager.views.nodes.network_problems import network_problems
+from stackd.manager.views.nodes.outdated_nodes import outdated_node_problems
+from stackd.manager.views.nodes.problems import node_problems
+from stackd.manager.views.nodes.unenforced_limits import limit_problems
 from stackd.manager.views.overview import Overview, overview_of
-from stackd.manager.views.ports import port_problems
-from stackd.manager.views.problems import Troubles
-from stackd.manager.views.pushed_images import pushed_image_problems
-from stackd.manager.views.ready_answers import answer_problems
-from stackd.manager.views.releases import hold_problems
-from stackd.manager.views.remains import failed_revert_problems, revert_problems
-from stackd.manager.views.restores import drill_problems, snapshots_before
-from stackd.manager.views.runs import run_problems
-from stackd.manager.views.source_problems import source_problems
-from stackd.manager.views.unenforced_limits import limit_problems
+from stackd.manager.views.releases.history import hold_problems
+from stackd.manager.views.releases.leftovers import failed_revert_problems, revert_problems
+from stackd.manager.views.releases.restores import drill_problems, snapshots_before
+from stackd.manager.views.routes.certificates import certificate_problems
+from stackd.manager.views.routes.dashboard_host import dashboard_problems
+from stackd.manager.views.routes.ingress import name_problems
+from stackd.manager.views.services.failures import link_failures
+from stackd.manager.views.services.oom_kills import oom_kill_problems
+from stackd.manager.views.services.outages import lead_with_outages
+from stackd.manager.views.services.ports import port_problems
+from stackd.manager.views.services.problems import Troubles
+from stackd.manager.views.services.ready_answers import answer_problems
+from stackd.manager.views.services.runs import run_problems
+from stackd.manager.views.sources.builds import build_problems
+from stackd.manager.views.sources.cluster_file import cluster_file_problems
+from stackd.manager.views.sources.problems import source_problems
+from stackd.manager.views.sources.webhooks import webhook_problems
+from stackd.manager.views.stacks.warnings import stack_problems
 from stackd.manager.views.users import user_expiry_problems, user_problems
-from stackd.manager.views.volume_options import volume_option_problems
-from stackd.manager.views.warnings import stack_problems
-from stackd.manager.views.webhooks import webhook_problems
+from stackd.manager.views.volumes.backups import backup_problems
+from stackd.manager.views.volumes.data_problems import data_problems
+from stackd.manager.views.volumes.host_groups import split_group_problems
+from stackd.manager.views.volumes.volume_options import volume_option_problems
 
 _CAUSES_FIRST = {"restore": -1, "volume": 0, "duplicate-node": 0, "node": 0, "disk": 0, "waiting": 1, "unavailable": 1}
 """Rank of the kinds of problems that tend to cause others, and are therefore listed above them."""

@@ -13,13 +13,13 @@ from stackd.engine.state.volumes.stack_data import latest_rehearsal
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.status_summary import summarize_status
-from stackd.manager.views.backups import backup_views, cluster_backup_view
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.ingress import name_views
 from stackd.manager.views.overview import overview_of
 from stackd.manager.views.problem_list import list_problems
-from stackd.manager.views.problems import Troubles
-from stackd.manager.views.revisions import change_position, revision_label
+from stackd.manager.views.releases.revisions import change_position, revision_label
+from stackd.manager.views.routes.ingress import name_views
+from stackd.manager.views.services.problems import Troubles
+from stackd.manager.views.volumes.backups import backup_views, cluster_backup_view
 
 
 def status_view(

@@ -13,10 +13,10 @@ from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS, ingress_po
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.ingress import name_views
 from stackd.manager.views.overview import overview_of
-from stackd.manager.views.port_hosts import port_authority
-from stackd.manager.views.ports import unserved_ports
+from stackd.manager.views.routes.ingress import name_views
+from stackd.manager.views.routes.port_hosts import port_authority
+from stackd.manager.views.services.ports import unserved_ports
 from stackd.spec.stack import Port
 
 _NOT_HTTP = (1433, 1521, 1883, 2222, 3306, 4222, 5432, 5672, 6379, 6432, 8883, 9042, 9092, 11211, 25565, 27017)

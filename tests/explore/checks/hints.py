@@ -14,7 +14,7 @@ from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.step import step
-from stackd.manager.views.placement import verdicts_on
+from stackd.manager.views.services.placement import verdicts_on
 from tests.explore.checks.check import Check
 
 _COMMAND = re.compile(r"`stackd volume ((?:release|rm) [^`]*)`")

@@ -12,7 +12,7 @@ from stackd.engine.state.values import SYSTEM, Role, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.auth.expiries import ExpiryRecorder
 from stackd.manager.ingress.certificates import ROOT
-from stackd.manager.views.certificates import certificate_problems
+from stackd.manager.views.routes.certificates import certificate_problems
 from stackd.manager.views.users import user_expiry_problems
 from stackd.security.authority import ROOT_LIFE_NS, CertificateAuthority
 from stackd.security.identity import NodeKey, issuer_name_and_key, read_certificate, verify_certificate

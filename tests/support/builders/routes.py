@@ -17,7 +17,7 @@ from stackd.ingress.desired_state import NO_INGRESS, IngressRoute, merge_ingress
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.ingress.routes import RouteTable
-from stackd.manager.views.ingress import name_problems, route_warnings
+from stackd.manager.views.routes.ingress import name_problems, route_warnings
 from stackd.spec.stack import Route, ServiceSettings
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, settings
 from tests.support.builders.manager import NOW, unseal

@@ -35,8 +35,8 @@ from stackd.manager.core.lookup import find_node
 from stackd.manager.core.watermark import Watermark
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.releases import release_views
-from stackd.manager.views.revisions import history
+from stackd.manager.views.releases.history import release_views
+from stackd.manager.views.releases.revisions import history
 from stackd.web.server import LOOPBACK, DashboardApp
 from stackd.web.sessions import DashboardAddress, SessionStore
 from tests.support.builders.engine import TEST_USER, ToyCluster

@@ -35,7 +35,7 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.runner import SourceRunner
-from stackd.manager.views.revisions import history
+from stackd.manager.views.releases.revisions import history
 from stackd.spec.files import DictFiles
 from tests.support.simulator.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster, Violation
 from tests.support.simulator.faults import FaultInjector

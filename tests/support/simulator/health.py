@@ -13,7 +13,7 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
-from stackd.manager.views.service_health import reported_health
+from stackd.manager.views.services.health import reported_health
 from stackd.spec.stack import ServiceMode
 
 CHECK_ENTRIES = 16

@@ -9,7 +9,7 @@ from stackd.engine.slots.volumes.reported_data import assumed_data
 from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM
-from stackd.manager.views.data_warnings import data_warnings
+from stackd.manager.views.volumes.data_warnings import data_warnings
 from stackd.spec.stack import (
     Lifecycle,
     Mount,

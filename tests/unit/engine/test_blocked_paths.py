@@ -15,7 +15,7 @@ from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE, OVERLAY
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeState, PathReport, RevisionState
 from stackd.manager.deploy.blocked_placements import blocked_placement_warnings
-from stackd.manager.views.problems import service_problem
+from stackd.manager.views.services.problems import service_problem
 from stackd.spec.stack import ContainerSpec, FailureAction, Mount, MountType, Placement, Route, ServiceMode, UpdateOrder
 from tests.support.builders.engine import CRASHING, QUICK, TEST_USER, ToyCluster, a_description, a_spec, on, settings
 from tests.support.builders.network import FRONT, a_spec_on

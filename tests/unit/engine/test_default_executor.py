@@ -10,7 +10,7 @@ from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.nodes.features import LEVEL_6_SPECS
 from stackd.engine.state.services.executor_choice import PER_NODE, chosen_executor
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
-from stackd.manager.views.host_access_warnings import host_access_warnings
+from stackd.manager.views.stacks.host_access_warnings import host_access_warnings
 from stackd.spec.stack import ContainerSpec, ServiceMode, TaskSpec
 from tests.support.builders.engine import TEST_USER, ToyCluster, settings
 

@@ -13,8 +13,8 @@ from stackd.engine.state.values import Availability
 from stackd.engine.state.values.data_identity import DiskState, FoundCopy, find_mismatch
 from stackd.engine.state.volumes.copies import expected_copies
 from stackd.manager.deploy.plan_failures import node_loss
-from stackd.manager.views.data_problems import data_problems
-from stackd.manager.views.members import member_problems
+from stackd.manager.views.nodes.members import member_problems
+from stackd.manager.views.volumes.data_problems import data_problems
 from stackd.spec.stack import BackupSettings, WhenLost
 from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership
 from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS

@@ -27,7 +27,7 @@ from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model import Blob, Source
 from stackd.engine.state.model.manifest import FileManifest
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, PushedImage, SourceKind, UserRole
-from stackd.manager.views.warnings import warnings_of
+from stackd.manager.views.stacks.warnings import warnings_of
 from stackd.spec.stack import (
     BackupSettings,
     ContainerSpec,

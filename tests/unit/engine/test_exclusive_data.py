@@ -7,7 +7,7 @@ from stackd.base.time import SECOND
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.volumes.exclusive_data import exclusive_data
 from stackd.engine.state.volumes.task_data import is_pinned
-from stackd.manager.views.shared_writers import shared_directory_problems
+from stackd.manager.views.volumes.shared_writers import shared_directory_problems
 from stackd.spec.stack.service import LogsAndCaches, UnlessData
 from tests.support.builders.engine import FLAPPING, settings
 from tests.unit.engine.disposable_support import CACHE, LOGS, NAMED_CACHE, SOCKET, ImageVolumeCluster

@@ -20,7 +20,7 @@ from stackd.engine.state.routes.traffic import takes_traffic
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.plan_failures import crash_outcomes, node_loss
-from stackd.manager.views.members import drain_warnings, member_problems, member_warnings
+from stackd.manager.views.nodes.members import drain_warnings, member_problems, member_warnings
 from stackd.manager.volumes.backups import check_users_known
 from stackd.spec.stack import (
     Dependency,

@@ -8,7 +8,7 @@ from stackd.engine.admit.inputs import ForceUpdate, RaiseLevel, RemoveStack, Rol
 from stackd.engine.forecast import STOPPED, forecast
 from stackd.engine.slots.jobs.attempts import PULL_PATIENCE
 from stackd.engine.state.task_state import TaskState
-from stackd.manager.views.runs import run_problems
+from stackd.manager.views.services.runs import run_problems
 from stackd.spec.stack import Dependency, ServiceMode
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
 from tests.support.builders.engine import BAD, ENDING, TEST_USER, ToyCluster, a_node, a_spec, on, once, settings

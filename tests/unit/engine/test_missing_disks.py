@@ -11,7 +11,7 @@ from stackd.engine.state.values.data_identity import DiskState, FoundCopy, find_
 from stackd.engine.state.values.filesystems import Filesystem, is_disk_missing
 from stackd.engine.state.volumes.backup_pauses import backup_pause
 from stackd.engine.state.volumes.copies import expected_copies
-from stackd.manager.views.data_problems import data_problems
+from stackd.manager.views.volumes.data_problems import data_problems
 from stackd.spec.stack import WhenLost
 from stackd.spec.stack.service import BackupSettings, HostFolders
 from tests.support.builders.engine import settings

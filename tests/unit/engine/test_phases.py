@@ -8,7 +8,7 @@ from stackd.engine.admit.inputs import PutSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind
-from stackd.manager.views.revisions import history
+from stackd.manager.views.releases.revisions import history
 from stackd.spec.stack import ServiceMode, UpdateConfig
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 

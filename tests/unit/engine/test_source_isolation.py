@@ -25,7 +25,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model import ENTRY_LABEL, Source, SpecRow
 from stackd.engine.state.values import Principal, PrincipalKind, SourceKind, UserRole
-from stackd.manager.views.warnings import warnings_of
+from stackd.manager.views.stacks.warnings import warnings_of
 from stackd.spec.stack import ContainerSpec, External, ExternalKind, Mount, MountType, Route, ServiceSettings, TaskSpec
 from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import NO_WAIT, TEST_USER, ToyCluster, settings

@@ -11,7 +11,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeState
 from stackd.manager.networks.endpoints import takes_traffic
 from stackd.manager.views.replica_counts import describe_task_counts
-from stackd.manager.views.tasks import task_view
+from stackd.manager.views.services.tasks import task_view
 from stackd.spec.stack import (
     Mount,
     MountType,

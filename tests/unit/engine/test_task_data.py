@@ -12,8 +12,8 @@ from stackd.engine.state.values import SYSTEM, NodeCondition, StackKeys
 from stackd.engine.state.values.environments import DeployEnvironment
 from stackd.engine.state.volumes.persistent_volumes import writable_folders
 from stackd.manager.deploy.plan_failures import node_loss
-from stackd.manager.views.data_warnings import planned_data_warnings
-from stackd.manager.views.placement import verdicts_on
+from stackd.manager.views.services.placement import verdicts_on
+from stackd.manager.views.volumes.data_warnings import planned_data_warnings
 from stackd.manager.volumes.auto_restore import choose_restore_node, find_lost_volumes
 from stackd.manager.volumes.backup_policy import paused_schedules, scheduled_backups
 from stackd.spec.stack import (

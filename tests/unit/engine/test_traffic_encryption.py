@@ -15,7 +15,7 @@ from stackd.engine.state.nodes.addresses import host_of
 from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE, LEVEL_9_SPECS, OVERLAY_FEATURE
 from stackd.engine.state.values import NodeState, NodeWarning, PathReport
 from stackd.engine.state.values.tunnel_stage import ERROR, MESH_IN_CLEAR_TEXT, MESH_IN_TUNNEL, STAGE, TUNNEL_PATH, TunnelStage
-from stackd.manager.views.encryption import encryption_problems, encryption_view
+from stackd.manager.views.nodes.encryption import encryption_problems, encryption_view
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, a_node
 
 OFF, CHECKING, SWITCHING, ON = TunnelStage

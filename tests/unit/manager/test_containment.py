@@ -118,7 +118,8 @@ def test_service_that_cannot_be_serialized_is_listed_as_a_placeholder_until_it_i
         await manager.apply(a_stack("shop", a_service("db"), a_service("web")))
         await manager.settle()
         monkeypatch.setattr(
-            "stackd.manager.views.services.desired_task_count", lambda _view, row: 10**30 if row.name == "shop_web" else 1
+            "stackd.manager.views.services.listing.desired_task_count",
+            lambda _view, row: 10**30 if row.name == "shop_web" else 1,
         )
         listed = await manager.calls.call(control.SERVICES, control.ListRequest(), ANN)
         encode(listed)

@@ -33,7 +33,7 @@ from stackd.manager.sources.cluster_file.describe import describe_cluster, descr
 from stackd.manager.sources.cluster_file.drift import check_token_stays, kept_entries
 from stackd.manager.sources.cluster_file.merge import EntryMerger
 from stackd.manager.sources.dry_run import approved_copy
-from stackd.manager.views.cluster_file import drift_hint
+from stackd.manager.views.sources.cluster_file import drift_hint
 from stackd.spec.cluster_file.keys import CLUSTER_FILE, ENVIRONMENTS, NODES, SECTIONS, Entries, entries_in, key_of, split_path
 from stackd.spec.cluster_file.read import ClusterFile
 from stackd.spec.cluster_file.write import differences

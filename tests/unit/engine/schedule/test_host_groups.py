@@ -10,7 +10,7 @@ from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.plan_failures import node_loss
-from stackd.manager.views.host_groups import placement_warnings, split_group_problems
+from stackd.manager.views.volumes.host_groups import placement_warnings, split_group_problems
 from stackd.spec.stack import (
     Dependency,
     Lifecycle,

@@ -10,7 +10,7 @@ from stackd.engine.state.images.build_retries import retryable_builds, will_retr
 from stackd.manager.builds.builders import plan_builds
 from stackd.manager.notify.pending import statuses_due
 from stackd.manager.notify.topics import topics_of
-from stackd.manager.views.builds import build_problems
+from stackd.manager.views.sources.builds import build_problems
 from tests.unit.manager.builds.runner_support import with_builder
 from tests.unit.manager.sources.builds_support import image
 

@@ -11,7 +11,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
 from stackd.engine.state.values import SYSTEM
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.views.ignored_keys import ignored_key_warnings
+from stackd.manager.views.stacks.ignored_keys import ignored_key_warnings
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.spec import load, service_file

@@ -7,7 +7,7 @@ from stackd.engine.admit.inputs import PutSource, SetImages, UpdateCluster
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, PushedImage, SourceKind
 from stackd.manager.images.retention import expired_images, retained_images
-from stackd.manager.views.pushed_images import pushed_image_problems
+from stackd.manager.views.images.pushed_images import pushed_image_problems
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec
 
 

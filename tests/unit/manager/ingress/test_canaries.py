@@ -19,9 +19,9 @@ from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.ingress.canary_verdict import judge
 from stackd.manager.notify.topics import topics_of
-from stackd.manager.views.problems import service_problem
-from stackd.manager.views.services import service_view
-from stackd.manager.views.why import why_view
+from stackd.manager.views.services.listing import service_view
+from stackd.manager.views.services.problems import service_problem
+from stackd.manager.views.services.why import why_view
 from stackd.spec.stack import Route
 from stackd.spec.stack.canary import CanarySettings
 from tests.support.builders.engine import ToyCluster, a_spec, settings

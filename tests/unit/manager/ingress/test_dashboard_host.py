@@ -11,7 +11,7 @@ from stackd.engine.state.routes.lookups import dashboard_origins
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.ingress.desired_state import dashboard_route
 from stackd.manager.ingress.certificates import wanted_hosts
-from stackd.manager.views.dashboard_host import dashboard_problems
+from stackd.manager.views.routes.dashboard_host import dashboard_problems
 from stackd.spec.stack import Port, Route
 from tests.support.builders.engine import TEST_USER, a_spec, settings
 from tests.support.builders.routes import NODE, RoutedCluster, labelled, routed

@@ -6,7 +6,7 @@ from stackd.api.control.service import APPLY, ApplyRequest
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.manager.views.sharing import sharing_warnings
+from stackd.manager.views.stacks.sharing import sharing_warnings
 from tests.support.builders.live_manager import ANN, NODE, play
 from tests.support.builders.planned_source import PlannedSource, app
 

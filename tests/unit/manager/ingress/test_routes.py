@@ -14,7 +14,7 @@ from stackd.engine.state.values import Acme
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import NO_INGRESS, NodeIngress, merge_ingress_update
 from stackd.manager.ingress.routes import ALL, RouteTable
-from stackd.manager.views.ingress import name_problems, name_views
+from stackd.manager.views.routes.ingress import name_problems, name_views
 from stackd.security import internal_ca
 from stackd.spec.stack import Port, Route, ServiceSettings
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, settings

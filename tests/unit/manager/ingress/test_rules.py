@@ -10,7 +10,7 @@ from stackd.daemon.listeners.route_metrics import route_metrics
 from stackd.engine.admit.inputs import IngressChanges, UpdateCluster
 from stackd.ingress.traffic import TrafficReport
 from stackd.manager.ingress import routes
-from stackd.manager.views.ingress import name_views, wildcard_warnings
+from stackd.manager.views.routes.ingress import name_views, wildcard_warnings
 from stackd.spec.stack import ForwardAuth, Route
 from tests.support.builders.engine import TEST_USER
 from tests.support.builders.routes import NODE, RoutedCluster, routed

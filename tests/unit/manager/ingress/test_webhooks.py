@@ -20,7 +20,7 @@ from stackd.ingress.desired_state import NO_INGRESS, ServedWebhook
 from stackd.manager.control.webhooks import WebhookHandlers
 from stackd.manager.core.source_secrets import seal_credentials
 from stackd.manager.ingress.routes import RouteTable
-from stackd.manager.views.webhooks import webhook_problems
+from stackd.manager.views.sources.webhooks import webhook_problems
 from stackd.security.keys import RootKey
 from stackd.spec.stack import TLS_OFF, Route
 from tests.support.builders.engine import TEST_USER

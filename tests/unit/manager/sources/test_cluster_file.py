@@ -20,7 +20,7 @@ from stackd.engine.state.values import Role, UserRole
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
-from stackd.manager.views.cluster_file import cluster_file_problems
+from stackd.manager.views.sources.cluster_file import cluster_file_problems
 from stackd.security.tokens import JoinSecrets
 from stackd.spec.cluster_file.keys import CLUSTER_FILE, SETTINGS, entries_in
 from stackd.spec.cluster_file.schema import cluster_schema_text

@@ -7,7 +7,7 @@ import pytest
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.notify.pending import statuses_due
 from stackd.manager.notify.topics import topics_of
-from stackd.manager.views.remains import failed_revert_problems
+from stackd.manager.views.releases.leftovers import failed_revert_problems
 from tests.support.builders.whole_release import JOB, LINE, PUBLISHED, images, release, stack
 
 STARTS_FIRST = {"deploy": {"update_config": {"order": "start-first"}, "rollback_config": {"order": "start-first"}}}

@@ -12,7 +12,7 @@ from stackd.engine.state.values import SYSTEM
 from stackd.gitops.reader import StackReader
 from stackd.gitops.trees.worktree import worktree
 from stackd.manager.sources.options import POLL
-from stackd.manager.views.stacks import stack_view
+from stackd.manager.views.stacks.listing import stack_view
 from stackd.spec.stack import NetworkSpec
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import play

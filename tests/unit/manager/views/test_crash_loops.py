@@ -6,9 +6,9 @@ from stackd.base.time import MINUTE, SECOND
 from stackd.engine.slots.health import service_condition
 from stackd.engine.state.task_state import TaskState
 from stackd.ingress.traffic import TrafficReport
-from stackd.manager.views.ingress import name_problems
-from stackd.manager.views.problems import service_problem
-from stackd.manager.views.service_health import reported_health
+from stackd.manager.views.routes.ingress import name_problems
+from stackd.manager.views.services.health import reported_health
+from stackd.manager.views.services.problems import service_problem
 from stackd.spec.stack import Route, UpdateConfig
 from tests.support.builders.dependencies import STARTED, after
 from tests.support.builders.engine import ToyCluster, a_spec, settings

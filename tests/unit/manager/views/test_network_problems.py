@@ -18,8 +18,8 @@ from stackd.engine.state.values import NarrowSender, NodeDescription, NodeState,
 from stackd.engine.state.values.tunnel_stage import STAGE, TunnelStage
 from stackd.manager.core.local_problems import local_problems
 from stackd.manager.networks.probe_peers import ProbeRing
-from stackd.manager.views.network_problems import network_problems
-from stackd.manager.views.nodes import node_view
+from stackd.manager.views.nodes.listing import node_view
+from stackd.manager.views.nodes.network_problems import network_problems
 from stackd.net.probes.paths import PROBES_FEATURE
 from tests.support.builders.manager import NOW
 

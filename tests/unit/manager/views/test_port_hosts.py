@@ -8,7 +8,7 @@ from stackd.base.ids import NodeId
 from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeDescription, NodeState
-from stackd.manager.views.port_hosts import port_authority
+from stackd.manager.views.routes.port_hosts import port_authority
 from stackd.spec.stack import Port
 from tests.support.builders.manager import NOW
 

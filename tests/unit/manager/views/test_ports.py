@@ -13,8 +13,8 @@ from stackd.engine.state.task_state import TaskState
 from stackd.manager import views
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.notify.topics import topics_of
+from stackd.manager.views.services.why import why_view
 from stackd.manager.views.urls import url_views
-from stackd.manager.views.why import why_view
 from stackd.spec.stack import Port, Route
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec
 from tests.support.builders.routes import NODE, RoutedCluster, routed

@@ -18,8 +18,8 @@ from stackd.engine.state.values.disks import DiskUsage
 from stackd.manager import views
 from stackd.manager.ingress.acme_orders import AcmeOrders
 from stackd.manager.ingress.certificates import CertificateReconciler
-from stackd.manager.views.certificates import certificate_problems
-from stackd.manager.views.ingress import name_views
+from stackd.manager.views.routes.certificates import certificate_problems
+from stackd.manager.views.routes.ingress import name_views
 from stackd.security import internal_ca
 from stackd.spec.stack import BackupSettings, FailureAction, Placement, Route, ServiceMode, ServiceSettings, UpdateConfig
 from tests.support.builders.engine import BAD, ToyCluster, a_spec, settings

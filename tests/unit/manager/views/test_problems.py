@@ -16,8 +16,8 @@ from stackd.engine.state.values import SYSTEM, Availability, SourceKind
 from stackd.engine.state.view import View
 from stackd.manager import views
 from stackd.manager.views.problem_list import by_urgency
-from stackd.manager.views.problems import service_problem
-from stackd.manager.views.stacks import stack_view
+from stackd.manager.views.services.problems import service_problem
+from stackd.manager.views.stacks.listing import stack_view
 from stackd.spec.stack import FailureAction, Placement, RestartCondition, RestartPolicy, UpdateConfig
 from tests.support.builders.dependencies import deploy_with_migration
 from tests.support.builders.engine import BAD, CRASHING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings

@@ -7,8 +7,8 @@ from stackd.cli.render.runs import last_run, next_run
 from stackd.engine.admit.inputs import PauseService, ScaleService
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.notify.topics import topics_of
-from stackd.manager.views.runs import run_problems
-from stackd.manager.views.services import service_view
+from stackd.manager.views.services.listing import service_view
+from stackd.manager.views.services.runs import run_problems
 from stackd.spec.stack import Dependency, DependencyCondition, ServiceMode
 from stackd.spec.stack.run import RunSettings
 from tests.support.builders.engine import FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings

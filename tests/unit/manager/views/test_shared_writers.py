@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND
-from stackd.manager.views.shared_writers import planned_sharing_warnings
+from stackd.manager.views.volumes.shared_writers import planned_sharing_warnings
 from stackd.spec.stack import ContainerSpec
 from stackd.spec.volumes.mount_targets import holds_database
 from tests.support.builders.engine import settings

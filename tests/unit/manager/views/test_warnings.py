@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.manager.views.warnings import warnings_of
+from stackd.manager.views.stacks.warnings import warnings_of
 from stackd.spec.stack import NetworkSpec, Placement
 from tests.support.builders.engine import ToyCluster, on, settings
 from tests.support.builders.network import a_network, a_spec_on

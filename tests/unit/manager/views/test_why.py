@@ -13,8 +13,8 @@ from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.schedule.filters import FILTERS
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
-from stackd.manager.views.placement import _REASONS
-from stackd.manager.views.why import why_view
+from stackd.manager.views.services.placement import _REASONS
+from stackd.manager.views.services.why import why_view
 from stackd.spec.stack import Placement, Port, PublishMode, Resources, ServiceMode
 from tests.support.builders.engine import FLAPPING, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play

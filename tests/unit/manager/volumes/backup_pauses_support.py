@@ -7,7 +7,7 @@ import asyncio
 import msgspec
 
 from stackd.api.agent.volumes import BACKUP_FEATURE
-from stackd.manager.views.backups import backup_problems
+from stackd.manager.views.volumes.backups import backup_problems
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.stack import BackupSettings, Keep, ServiceSettings

@@ -46,7 +46,7 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Availability, Principal, PrincipalKind, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
-from stackd.manager.views.backups import backup_problems
+from stackd.manager.views.volumes.backups import backup_problems
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.stack import ContainerSpec, Mount, MountType, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.engine import a_node

@@ -8,7 +8,7 @@ from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.time import DAY, HOUR, MINUTE, Instant
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import BackupTarget
-from stackd.manager.views.backups import backup_problems
+from stackd.manager.views.volumes.backups import backup_problems
 from stackd.manager.volumes.backup_policy import backup_warnings, due_at, scheduled_backups
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType
 from tests.support.builders.engine import NO_WAIT, TaskSpec, ToyCluster, settings

@@ -14,7 +14,7 @@ from stackd.base.time import HOUR, SECOND, Duration
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.core.reply import accepted
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
-from stackd.manager.views.backups import backup_problems
+from stackd.manager.views.volumes.backups import backup_problems
 from stackd.manager.volumes.backup_policy import backup_ages
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups

@@ -11,7 +11,7 @@ from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.engine.state.values.data_identity import DiskState, FoundCopy
 from stackd.engine.state.volumes.backup_folders import backup_folders, reaches_folder
 from stackd.gitops.reader import StackReader
-from stackd.manager.views.backups import backup_problems
+from stackd.manager.views.volumes.backups import backup_problems
 from stackd.manager.volumes.views import volume_view
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, TaskSpec
 from tests.support.builders.live_manager import ANN

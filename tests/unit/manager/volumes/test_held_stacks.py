@@ -10,7 +10,7 @@ from stackd.engine.admit.inputs import PutUser, RestartVolumeUsers
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
-from stackd.manager.views.backups import backup_problems
+from stackd.manager.views.volumes.backups import backup_problems
 from stackd.manager.volumes.folders import folder_access
 from stackd.manager.volumes.held_stacks import check_node_spares_others, held_stacks
 from tests.support.builders.engine import settings

@@ -1,0 +1,1 @@
+"""Image tags, local builds and pushed images."""

@@ -1,0 +1,1 @@
+"""Nodes, their disks, and the networks between them."""

@@ -1,0 +1,1 @@
+"""HTTP routes: their certificates, their traffic and their errors."""

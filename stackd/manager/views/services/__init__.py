@@ -1,0 +1,1 @@
+"""Services, jobs and their tasks, and why they don't run."""

@@ -1,0 +1,185 @@
+"""Finds the problems that come from one failed release, and makes one of them describe it (design/024). No I/O.
+
+A service that fails for a reason of its own, or on the version that it returned to, keeps a problem of its own.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import defaultdict
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from stackd.api.views import ProblemView
+from stackd.base.waiting import NEW_COMMIT
+from stackd.engine.outcome.causes import current_rollback
+from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.outcome.service_outcomes import outcome_of
+from stackd.engine.slots.health import ConditionKind
+from stackd.engine.state.model import Source
+from stackd.engine.state.model.outcomes import CauseKind
+from stackd.engine.state.model.releases import Release, StackHold
+from stackd.engine.state.releases.history import current_release, releases_of
+from stackd.engine.state.releases.holds import holds_of
+from stackd.engine.state.view import View
+from stackd.manager.views.releases.drift import requested_release, rollback_cause
+from stackd.manager.views.releases.leftovers import describe_return, remains_of, with_remains
+from stackd.manager.views.routes.traffic import SERVER_ERRORS
+from stackd.manager.views.services.health import failure_cause
+from stackd.manager.views.services.ports import UNSERVED_PORT
+from stackd.notify.message import COMMIT_DIGITS
+
+_HOLDS = ("held", "stack-held")
+SERVICE_FAILURES = frozenset({*ConditionKind, "rolled-back", "unavailable"})
+_SYMPTOMS = (SERVER_ERRORS, UNSERVED_PORT, "out-of-memory")
+
+
+def link_failures(view: View, problems: Sequence[ProblemView]) -> list[ProblemView]:
+    """Return the same problems, with `failure` and `is_consequence` set on those that a failed release has caused."""
+    origins = _Origins(view)
+    related: defaultdict[Release, list[ProblemView]] = defaultdict(list)
+    for problem in problems:
+        if (release := origins.find(problem)) is not None:
+            related[release].append(problem)
+    linked: dict[ProblemView, ProblemView] = {}
+    for release, candidates in related.items():
+        if (main := _main_problem(view, release, candidates)) is None:
+            continue
+        failure = f"{release.revision}-{zlib.crc32(release.stack.encode()):08x}"  # the owners of other stacks see it too
+        for problem in candidates:
+            if problem == main:
+                linked[problem] = replace(_describe(view, release, main), failure=failure)
+            elif _follows_from(view, problem, main):
+                linked[problem] = replace(problem, failure=failure, is_consequence=True)
+    return [linked.get(problem, problem) for problem in problems]
+
+
+class _Origins:
+    """Traces problems to the releases that may have caused them."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._of_held_stacks: dict[str, Release] = {}
+        self._of_held_commits: dict[tuple[str, str], Release] = {}
+        for source in view.sources.values():
+            self._trace_holds(source.name, holds_of(view, source))
+
+    def _trace_holds(self, source: str, holds: Sequence[StackHold]) -> None:
+        """Find the failure behind each hold: the stack's own, or else that of a stack with which it was reverted."""
+        for hold in holds:
+            for release in releases_of(self._view, hold.stack):
+                if release.number == hold.release and release.cause is not None:
+                    self._of_held_stacks[hold.stack] = release
+                    self._of_held_commits.setdefault((source, hold.commit), release)
+        for hold in holds:
+            failed = self._of_held_commits.get((source, hold.commit))
+            if failed is not None and hold.is_automatic:
+                self._of_held_stacks.setdefault(hold.stack, failed)
+
+    def find(self, problem: ProblemView) -> Release | None:
+        source = self._view.sources.get(problem.source)
+        if problem.kind == "stack-held":
+            return self._of_held_stacks.get(problem.stack)
+        if problem.kind == "held" and source is not None and source.hold is not None:
+            return self._of_held_commits.get((source.name, source.hold.commit))
+        if problem.kind == "promotion" and source is not None:
+            return self._of_promotion(source, problem.stack)
+        if problem.kind in SERVICE_FAILURES or problem.kind in _SYMPTOMS:
+            return self._of_service(problem)
+        return None
+
+    def _of_service(self, problem: ProblemView) -> Release | None:
+        service = self._view.service_named(problem.subject)
+        if service is None or service.override or problem.expected:
+            return None
+        release = requested_release(self._view, service.stack)
+        if release is None or release.has_worked:
+            return None
+        has_returned = release.replaced_at or current_rollback(self._view, service) is not None
+        if has_returned and problem.kind in SERVICE_FAILURES and problem.kind != "rolled-back":
+            return None
+        return release
+
+    def _of_promotion(self, source: Source, stack: str) -> Release | None:
+        """Return the failure in the source before this one that keeps a stack, or a whole commit, from its promotion."""
+        upstream = self._view.sources.get(source.after)
+        if upstream is None or (latest := latest_revision(self._view, upstream.name)) is None:
+            return None
+        twins = (*(latest.changed or ()), *latest.held)
+        if stack:
+            twins = (stack.removesuffix(source.suffix) + upstream.suffix,)
+        for twin in twins:
+            release = self._of_held_stacks.get(twin) or current_release(self._view, twin)
+            if release is not None and release.cause is not None:
+                return release
+        return None
+
+
+def _main_problem(view: View, release: Release, candidates: Sequence[ProblemView]) -> ProblemView | None:
+    """Choose the problem that describes a failure: the hold after a revert, or else that of the service which failed."""
+    holds = [problem for problem in candidates if problem.kind in _HOLDS and problem.stack in ("", release.stack)]
+    services = [problem for problem in candidates if problem.kind in SERVICE_FAILURES]
+    if release.cause is not None:
+        services = [problem for problem in services if problem.subject == release.cause.service]
+    else:
+        services = [problem for problem in services if not _worked_before(view, problem.subject, release)]
+    if holds and (release.replaced_at or not services):
+        return holds[0]
+    return next(iter(services), None)
+
+
+def _worked_before(view: View, name: str, release: Release) -> bool:
+    """Return True if a release left a service unchanged, on a version that had converged."""
+    service = view.service_named(name)
+    if service is None or service.revision == release.revision:
+        return False
+    return outcome_of(view, service).has_converged
+
+
+def _follows_from(view: View, problem: ProblemView, main: ProblemView) -> bool:
+    """Return True if a problem of the same release needs no action besides that for `main`."""
+    if problem.kind in _SYMPTOMS:
+        return problem.subject == main.subject
+    if problem.kind not in SERVICE_FAILURES or problem.kind == "rolled-back":
+        return True
+    service = view.service_named(problem.subject)
+    if service is not None and (cause := failure_cause(view, service)) and cause.kind is CauseKind.DEPENDENCY:
+        return True
+    return bool(main.evidence) and (problem.kind, problem.evidence) == (main.kind, main.evidence)
+
+
+def _describe(view: View, release: Release, main: ProblemView) -> ProblemView:
+    """Complete the main problem, so that it says what has failed, why, and what runs now."""
+    if main.kind in _HOLDS and release.cause is not None and not main.expected:
+        what = f"release {release.number} of {release.stack} ({release.label[:COMMIT_DIGITS]}) failed and was rolled back"
+        main = replace(main, what=what, why=release.cause.message)
+    if (current := current_release(view, release.stack)) is not None and current.not_started:
+        main = replace(main, next="deploy a fixed version")  # the usual hint also offers the one that doesn't start
+    effects = [main.effect, _describe_versions(view, release)]
+    together: set[str] = set()
+    if main.kind == "held" and (source := view.sources.get(main.source)) is not None and source.hold is not None:
+        # The problem of a held source stands for all stacks of its commit.
+        together = {hold.stack for hold in source.held_stacks if hold.commit == source.hold.commit} - {release.stack}
+        if together:
+            effects.append(f"rolled back with it: {', '.join(sorted(together))}")
+        effects.append(f"source {source.name} is {NEW_COMMIT.state}")
+    main = replace(main, effect="; ".join(filter(None, effects)))
+    for stack in sorted({release.stack, *together}):
+        if (remains := remains_of(view, stack)) is not None:
+            main = with_remains(main, remains)
+    return main
+
+
+def _describe_versions(view: View, failed: Release) -> str:
+    """Say which release a stack has now, or which services have not taken the failed one, or have left it."""
+    current = current_release(view, failed.stack)
+    if current is None:
+        return f"{failed.stack} was removed"
+    if current.restores and current != failed:
+        return f"{describe_return(current)} ({current.label[:COMMIT_DIGITS]})"
+    services = (service for service in view.services_of_stack(failed.stack) if not (service.iteration or service.removing))
+    previous = [service.name for service in services if service.next is not None or rollback_cause(view, service)]
+    if not previous:
+        return ""
+    return f"on the previous version: {', '.join(previous)}"

@@ -1,0 +1,1 @@
+"""Git sources: the state of their commits, and what they wait for."""

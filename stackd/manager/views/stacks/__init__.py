@@ -1,0 +1,1 @@
+"""Stacks and previews, and the warnings about those that otherwise work."""

@@ -1,0 +1,228 @@
+"""Public views of stacks, and of the git repositories and directories that they are deployed from."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from stackd.api.views import HoldView, SkippedFileView, SourceView, StackView, SuspensionView, WaitView, rfc3339
+from stackd.base.time import SECOND, Instant
+from stackd.engine.admit.commands.sources.lifecycle import UNAPPROVED, deferral_code
+from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
+from stackd.engine.state.model import Revision, Source, Stack
+from stackd.engine.state.releases.holds import holds_of
+from stackd.engine.state.routes.webhooks import webhook_url
+from stackd.engine.state.sources.stack_promotion import stack_offer
+from stackd.engine.state.status import SourceStatus
+from stackd.engine.state.values import Hold, RevisionState, Suspension, Wait, WaitReason
+from stackd.engine.state.values.revision_kind import RevisionKind
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+from stackd.manager.core.status_summary import worst_health
+from stackd.manager.views.releases.drift import has_left_definition, rollback_cause
+from stackd.manager.views.releases.restores import rehearsal_view
+from stackd.manager.views.releases.results import deployment_result
+from stackd.manager.views.releases.revisions import revision_label
+from stackd.manager.views.services.health import is_converged, reported_health
+from stackd.manager.views.sources.promotion import promotion_view
+from stackd.manager.views.sources.sync_state import stack_sync, stacks_behind
+from stackd.manager.views.stacks.previews import preview_view
+from stackd.manager.views.stacks.sharing import source_warnings
+from stackd.manager.views.stacks.warnings import warnings_of
+
+
+def shown_stacks(view: View) -> list[Stack]:
+    """Return the stacks to list, sorted by name. A manually deployed stack without services is omitted."""
+    stacks = sorted(view.stacks.values(), key=lambda stack: stack.name)
+    return [stack for stack in stacks if stack.owner.source or view.services_of_stack(stack.name)]
+
+
+def stack_view(
+    view: View,
+    stack: Stack,
+    troubles: Sequence[ServiceCondition | None] | None = None,
+    *,
+    behind: Mapping[str, str] | None = None,
+    alone: bool = False,
+) -> StackView:
+    """Return the API representation of a stack. `troubles` has its services' health diagnoses, if the caller has already
+    computed them. A stack with a service that was rolled back after a failure is degraded, until its files change.
+
+    `behind` is the result of `stacks_behind`, if known. With `alone`, assume that its volumes and routes cause no warnings.
+    """
+    if behind is None:
+        behind = stacks_behind(view, view.now)
+    services = view.services_of_stack(stack.name)
+    if troubles is None:
+        troubles = [service_condition(view, service) for service in services]
+    healths = [reported_health(view, service, trouble) for service, trouble in zip(services, troubles, strict=True)]
+    have_converged = all(is_converged(view, service, trouble) for service, trouble in zip(services, troubles, strict=True))
+    differing = [service for service in services if has_left_definition(view, service)]
+    failed_updates = [(DEGRADED, f"{service.name} was rolled back") for service in differing if rollback_cause(view, service)]
+    return StackView(
+        name=stack.name,
+        source=stack.owner.source,
+        file=stack.owner.file,
+        revision=_commit_of(view, stack),
+        services=len(troubles),
+        converged=have_converged and not failed_updates,
+        health=worst_health([health for health, _ in (*healths, *failed_updates)]),
+        sync=stack_sync(view, stack, behind),
+        message=_message(troubles) or next((message for _, message in (*healths, *failed_updates) if message), ""),
+        updated_at=rfc3339(stack.updated_at),
+        warnings=warnings_of(view, stack.name, alone=alone),
+        environment=stack.environment,
+        preview=preview_view(view, stack),
+        rehearsals=tuple(rehearsal_view(view, one) for one in (stack.data.drill, stack.data.trial) if one is not None),
+    )
+
+
+def _commit_of(view: View, stack: Stack) -> str:
+    """Return the commit that a stack runs.
+
+    The stack's own record doesn't name it after a rollback, whose revision has the source's commit. Nor does it after a
+    revert that found every service back already.
+    """
+    revision = view.revisions.get(stack.revision)
+    is_partial = revision is not None and not revision.kind.moves_source
+    history = view.stored_releases(stack.name)
+    if history and (is_partial or history[-1].restores):
+        return history[-1].label
+    return revision_label(view, stack.revision)
+
+
+def _message(troubles: Iterable[ServiceCondition | None]) -> str:
+    """Return the reason why a stack has not converged, taken from its services' health diagnoses. A service that waits for a
+    dependency is preferred.
+    """
+    found = [trouble for trouble in troubles if trouble is not None]
+    found.sort(key=lambda trouble: trouble.kind is not ConditionKind.TURN)
+    return found[0].message if found else ""
+
+
+def source_view(
+    view: View, source: Source, stacks: Iterable[StackView], looked_at: Instant | None, now: Instant | None = None
+) -> SourceView:
+    """Return the API representation of a git repository or directory that the cluster deploys from. `stacks` are the stacks
+    deployed from it.
+
+    `looked_at` is the time of the leader's last poll, or None before the first. The cluster state records only polls that found
+    a change.
+    """
+    status = view.source_statuses.get(source.name)
+    revision: Revision | None = view.revisions.get(status.revision) if status else None
+    reverts = source.reverts or (revision is not None and revision.reverts)  # enabled in the source's settings file
+    latest = latest_revision(view, source.name)
+    is_rollback = latest is not None and latest.kind is not RevisionKind.DEPLOYMENT
+    if source.hold is not None or is_rollback:  # no poll reports a rollback, even once its hold has ended
+        revision = latest
+    stacks, promotion = list(stacks), promotion_view(view, source, now or view.now)
+    result = deployment_result(view, revision).state.value if revision is not None else ""
+    standing = _source_state(source, status, result, [stack.health for stack in stacks])
+    return SourceView(
+        name=source.name,
+        kind=source.kind.value,
+        location=source.location,
+        ref=source.ref,
+        path=source.path,
+        revision=revision.id if revision else "",
+        label=revision.label if revision else "",
+        state=result,
+        seen=status.seen if status else "",
+        seen_at=rfc3339(looked_at or (status.at if status else Instant(0))),
+        error=status.error if status else "",
+        error_code=status.error_code if status else "",
+        held_prune=status.held_prune if status else (),
+        warnings=source_warnings(view, status) if status else (),
+        standing="waiting" if promotion and standing in ("", RevisionState.CONVERGED) else standing,
+        moved=source.moved,
+        skipped=tuple(
+            SkippedFileView(path=one.path, reason=one.reason, stack=one.stack) for one in (status.skipped if status else ())
+        ),
+        allowed=source.allowed,
+        interval_seconds=source.interval_ns / SECOND,
+        node=node_name(view, source.node) if source.node else "",
+        credentials=source.credentials.parts if source.credentials else (),
+        suspended=_suspension_view(source.suspension) if source.suspension else None,
+        hold=_hold_view(source.hold) if source.hold else None,
+        held_stacks=tuple(hold.stack for hold in holds_of(view, source)),
+        needs_approval=source.needs_approval,
+        awaits=_awaits(source, status),
+        reverts=reverts,
+        stacks=tuple(stack.name for stack in stacks),
+        manages_cluster=source.manages_cluster,
+        builder=source.builder,
+        webhook=webhook_url(view, source),
+        needs_signature=bool(source.signers),
+        new_names=source.new_names,
+        environment=source.environment,
+        suffix=source.suffix,
+        after=source.after,
+        after_seconds=source.after_time_ns / SECOND,
+        promotion=promotion,
+        promotes_stacks=stack_offer(view, source) is not None,
+        untold=status.untold if status else "",
+        waits=tuple(_wait_view(view, wait) for wait in status.waits) if status and not source.suspension else (),
+    )
+
+
+def _awaits(source: Source, status: SourceStatus | None) -> str:
+    """Return the ID of the git repository's latest commit if it, or its changes to some stacks, still needs a user's approval.
+    Otherwise return "". A commit that was refused cannot be approved.
+    """
+    if status is None or not status.seen or any(one.commit == status.seen and one.error for one in status.passed):
+        return ""
+    approved = source.approval is not None and source.approval.commit == status.seen
+    waits = not approved and any(wait.reason is WaitReason.APPROVAL for wait in status.waits)
+    return status.seen if deferral_code(source, status.seen) == UNAPPROVED or waits else ""
+
+
+def _wait_view(view: View, wait: Wait) -> WaitView:
+    build = view.builds.get(wait.build)
+    return WaitView(
+        stack=wait.stack,
+        reason=wait.reason.value,
+        since=rfc3339(wait.since),
+        until=rfc3339(wait.until),
+        image=wait.image,
+        trial=wait.trial or "",
+        message=wait.why,
+        build=wait.build,
+        build_state=build.state.value if build is not None else "",
+    )
+
+
+def _hold_view(hold: Hold) -> HoldView:
+    return HoldView(commit=hold.commit, principal=str(hold.principal), at=rfc3339(hold.at))
+
+
+def _suspension_view(suspension: Suspension) -> SuspensionView:
+    return SuspensionView(
+        reason=suspension.reason,
+        principal=str(suspension.principal),
+        at=rfc3339(suspension.at),
+        until=rfc3339(suspension.until),
+    )
+
+
+def _source_state(source: Source, status: SourceStatus | None, result: str, healths: list[str]) -> str:
+    """Return the one-word state shown for a git repository that the cluster deploys from, such as "suspended" or "error". It
+    also reflects its stacks' `healths`, because they may have degraded since the last deployment converged.
+    """
+    if source.suspension is not None:
+        return "suspended"
+    if status is not None and status.error:
+        return "error"
+    if source.hold is not None:
+        return "held"
+    if _awaits(source, status):
+        return "awaiting-approval"
+    if status is not None and status.held_prune:
+        return "held-back"
+    if not result:
+        return "waiting" if status is not None and status.waits else ""
+    if result != RevisionState.CONVERGED:
+        return result
+    if (health := worst_health(healths)) != "healthy":
+        return health
+    return "waiting" if status is not None and status.waits else result

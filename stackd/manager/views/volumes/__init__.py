@@ -1,0 +1,1 @@
+"""Backups, and data that is at risk or in doubt."""
