@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
-from stackd.posting.plan_facts import rollout_notes
+from stackd.redaction.plan_facts import rollout_notes
 from tests.explore.operations import NO_TIMEOUT, deploy_files
 from tests.explore.search import simulation
 from tests.explore.shapes import SHAPES, SOURCE, STACK, Build, shape_named

@@ -20,10 +20,10 @@ from stackd.cli.render.formats import warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.runs import format_times
 from stackd.cli.stack_loading import StackFile
-from stackd.posting.plan_entries import as_written, format_values, located
-from stackd.posting.plan_facts import entry_lines, rollout_notes, task_effect
-from stackd.posting.plan_values import hide_values, mask_variables
-from stackd.posting.render import code_block
+from stackd.redaction.plan_entries import as_written, format_values, located
+from stackd.redaction.plan_facts import entry_lines, rollout_notes, task_effect
+from stackd.redaction.plan_values import hide_values, mask_variables
+from stackd.redaction.render import code_block
 from stackd.spec.diagnostics.problems import in_file_order
 
 STEPS_SHOWN = 12

@@ -53,7 +53,7 @@ from stackd.manager.sources.handlers import check_may_resume
 from stackd.manager.sources.plan_handlers import PlanHandlers
 from stackd.manager.sources.plan_text import outline
 from stackd.manager.sources.planner import SourcePlanner
-from stackd.posting.plan_entries import describe_recorded
+from stackd.redaction.plan_entries import describe_recorded
 
 _SIGNS = {"create": "+", "remove": "-"}
 

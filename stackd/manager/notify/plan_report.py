@@ -14,7 +14,7 @@ from stackd.api.views import PlanView
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, SpecErrors, StackdError
 from stackd.notify.commit_status import Outcome
-from stackd.posting.render import code_block
+from stackd.redaction.render import code_block
 
 MAX_COMMENT_LENGTH = 30_000
 """Maximum length of the plan in a comment. GitHub refuses comments over 65,536 characters."""

@@ -53,8 +53,8 @@ from stackd.notify.commit_status import CommitStatus, build_status_request, dete
 from stackd.notify.http_post import PostRequest, send
 from stackd.notify.message import Notification
 from stackd.notify.targets import deliver
-from stackd.posting.render import public_notification, public_status
-from stackd.posting.running_values import mask_of_stacks
+from stackd.redaction.render import public_notification, public_status
+from stackd.redaction.running_values import mask_of_stacks
 
 log = logging.getLogger(__name__)
 

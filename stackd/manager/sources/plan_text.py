@@ -11,8 +11,8 @@ from stackd.api.views import PlanView, ServicePlanView, ViolationView
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Position
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.posting.plan_entries import as_written, format_values, located
-from stackd.posting.plan_facts import entry_lines, rollout_notes, task_effect
+from stackd.redaction.plan_entries import as_written, format_values, located
+from stackd.redaction.plan_facts import entry_lines, rollout_notes, task_effect
 
 MAX_VALUE_LENGTH = 120
 

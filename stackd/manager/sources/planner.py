@@ -62,8 +62,8 @@ from stackd.manager.sources.promotion import commit_to_plan
 from stackd.manager.views.hints import retry_command
 from stackd.manager.views.releases.commit_builds import build_hint
 from stackd.manager.views.sources.promotion import promotion_view
-from stackd.posting.plan_passwords import hide_passwords
-from stackd.posting.plan_values import has_unexplained_values, hide_values, mask_variables
+from stackd.redaction.plan_passwords import hide_passwords
+from stackd.redaction.plan_values import has_unexplained_values, hide_values, mask_variables
 from stackd.spec.builds.recipe import BuildRecipe, unbuilt_inputs
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.cluster_file.write import HIDDEN

@@ -23,7 +23,7 @@ from stackd.cli.render.humanize import ago, count
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.plan import plan_text
 from stackd.cli.targets import Resolver, complete_target
-from stackd.posting.plan_entries import describe_recorded
+from stackd.redaction.plan_entries import describe_recorded
 
 DEFAULT_LIMIT = 20
 _REVISION = 12

@@ -11,7 +11,7 @@ from stackd.api.views import StatusView
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.confirm import ask, will_ask
 from stackd.cli.core.invocation import Daemon, Invocation
-from stackd.posting.plan_facts import entry_lines
+from stackd.redaction.plan_facts import entry_lines
 
 _REASONS_TO_KEEP = {
     "api.access.denied": "only an admin can undo them",

@@ -46,7 +46,7 @@ from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, publ
 from stackd.cli.render.rebuild import rebuild_text
 from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_selection import StackSelection
-from stackd.posting.plan_passwords import hide_passwords
+from stackd.redaction.plan_passwords import hide_passwords
 
 
 @click.command(

@@ -20,8 +20,8 @@ from stackd.cli.stack_files import StackFile
 from stackd.cli.stack_search import relative_to_root
 from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.git.remote import repository_of
-from stackd.posting.plan_passwords import hide_passwords
-from stackd.posting.plan_values import mask_variables
+from stackd.redaction.plan_passwords import hide_passwords
+from stackd.redaction.plan_values import mask_variables
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack.redact import HIDDEN
 

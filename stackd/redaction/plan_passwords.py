@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from stackd.api.views import ChangeView, FileChangeView, PlanView, ServicePlanView
 from stackd.base.masking import Mask, is_ordinary_word
-from stackd.posting.plan_values import OBJECT_KEYS, without_earlier_values
+from stackd.redaction.plan_values import OBJECT_KEYS, without_earlier_values
 from stackd.spec.diff.entry_changes import ABSENT
 from stackd.spec.env.passwords import URL_PASSWORD, is_password_name, passwords_in
 from stackd.spec.env.placeholders import PLACEHOLDER

@@ -1,4 +1,4 @@
-"""Output that leaves the cluster to be posted: comments, commit statuses, chat messages and `plan -o markdown`. No I/O.
+"""Hides values in output that leaves the cluster: comments, commit statuses, chat messages and `plan -o markdown`. No I/O.
 
 Its readers have no role in the cluster, so what it shows depends on where a value came from, and not on who asked (design/045).
 """
