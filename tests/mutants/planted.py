@@ -185,13 +185,13 @@ BUGS = (
         "a removed generic resource is assigned again",
         "stackd.engine.schedule.node_info:still_offered",
         _keeps_held_resources,
-        found_by=("tests/unit/engine/test_scheduling.py",),
+        found_by=("tests/unit/engine/schedule/test_scheduling.py",),
     ),
     Bug(
         "prepared tasks never release their resources",
         "stackd.engine.update.turns:Turns._preempt_prepared",
         _returns_empty,
-        found_by=("tests/unit/engine/test_stalled_updates.py",),
+        found_by=("tests/unit/engine/update/test_stalled_updates.py",),
     ),
     Bug("an outdated spec counts as current", "stackd.engine.slots.slots:DesiredSpec.is_up_to_date", _returns_true),
     Bug(

@@ -11,9 +11,9 @@ from stackd.spec.stack.service import LogsAndCaches
 from tests.simulation.data_identity_support import problems, restart, running
 from tests.support.simulator.cluster import SimulatedCluster
 from tests.support.simulator.loop import run
-from tests.unit.engine.disposable_support import CACHE, LOGS, NAMED_CACHE
-from tests.unit.engine.task_data_support import COMPOSE, FOLDER
-from tests.unit.engine.volumes_support import a_database
+from tests.unit.engine.volumes.disposable_support import CACHE, LOGS, NAMED_CACHE
+from tests.unit.engine.volumes.task_data_support import COMPOSE, FOLDER
+from tests.unit.engine.volumes.volumes_support import a_database
 
 
 def a_service(mount, name="web", **settings):

@@ -6,7 +6,7 @@ from stackd.engine.admit.inputs import RemoveService, UpdateNode
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.command_plans import plan_commands
 from tests.support.builders.engine import TEST_USER
-from tests.unit.engine.one_offs_support import NAME, start, with_service
+from tests.unit.engine.jobs.one_offs_support import NAME, start, with_service
 
 
 def preview(cluster, availability):

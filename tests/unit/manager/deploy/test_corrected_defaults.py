@@ -11,7 +11,7 @@ from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.stack_drafts import StackDrafts
 from tests.support.builders.engine import ENDING
 from tests.support.builders.spec import load
-from tests.unit.engine.task_data_support import DataCluster
+from tests.unit.engine.volumes.task_data_support import DataCluster
 from tests.unit.manager.deploy.plan_support import KEY
 
 

@@ -12,8 +12,8 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.model.cluster_file import DeclaredNode
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.rebuild.progress import rebuild_progress
-from tests.unit.engine.members_support import Database
-from tests.unit.engine.task_data_support import on_host
+from tests.unit.engine.ordering.members_support import Database
+from tests.unit.engine.volumes.task_data_support import on_host
 
 
 def progress_of(db, declared=3):

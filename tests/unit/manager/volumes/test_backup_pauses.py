@@ -25,7 +25,7 @@ from stackd.engine.state.values import SYSTEM
 from stackd.spec.stack import Keep, WhenLost
 from tests.support.builders.engine import ToyCluster, settings
 from tests.support.builders.live_manager import ANN
-from tests.unit.engine.backup_records_support import a_database
+from tests.unit.engine.volumes.backup_records_support import a_database
 from tests.unit.manager.volumes.backup_handlers_support import NAS, beside
 from tests.unit.manager.volumes.backup_pauses_support import SCHEDULE, paused, schedule, scheduled_work
 

@@ -10,7 +10,7 @@ from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM, FileKey
 from stackd.manager.volumes.choice import Need, choose_snapshot
 from stackd.manager.volumes.owners import owner_digests
-from tests.unit.engine.volumes_support import a_running_database
+from tests.unit.engine.volumes.volumes_support import a_running_database
 from tests.unit.manager.volumes.histories_support import NAME, a_snapshot, back_up, the_copy
 
 

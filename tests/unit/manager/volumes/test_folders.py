@@ -16,7 +16,7 @@ from stackd.manager.volumes.views import volume_view
 from stackd.spec.stack import BackupSettings, ContainerSpec, Mount, MountType, TaskSpec
 from tests.support.builders.live_manager import ANN
 from tests.support.builders.planned_source import text_tree
-from tests.unit.engine.task_data_support import FOLDER, DataCluster
+from tests.unit.engine.volumes.task_data_support import FOLDER, DataCluster
 from tests.unit.manager.volumes.backup_handlers_support import beside
 from tests.unit.manager.volumes.held_stacks_support import BACKED_UP
 

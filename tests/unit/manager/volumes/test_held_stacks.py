@@ -14,8 +14,8 @@ from stackd.manager.views.volumes.backups import backup_problems
 from stackd.manager.volumes.folders import folder_access
 from stackd.manager.volumes.held_stacks import check_node_spares_others, held_stacks
 from tests.support.builders.engine import settings
-from tests.unit.engine.task_data_support import FOLDER, NAMED, DataCluster
-from tests.unit.engine.volumes_support import a_database
+from tests.unit.engine.volumes.task_data_support import FOLDER, NAMED, DataCluster
+from tests.unit.engine.volumes.volumes_support import a_database
 from tests.unit.manager.volumes.backup_handlers_support import beside
 from tests.unit.manager.volumes.backup_pauses_support import schedule, scheduled_work
 from tests.unit.manager.volumes.held_stacks_support import BACKED_UP

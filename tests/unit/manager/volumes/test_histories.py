@@ -31,7 +31,7 @@ from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.spec.stack import ServiceSettings, ServiceSpec, StackSpec
 from tests.support.builders.engine import ToyCluster, settings
 from tests.support.builders.live_manager import ANN
-from tests.unit.engine.volumes_support import a_database, a_running_database, a_volume, pending_reason
+from tests.unit.engine.volumes.volumes_support import a_database, a_running_database, a_volume, pending_reason
 from tests.unit.manager.volumes.backup_handlers_support import beside
 from tests.unit.manager.volumes.backup_pauses_support import SCHEDULE, paused, scheduled_work
 from tests.unit.manager.volumes.histories_support import NAME, a_snapshot, back_up, the_copy

@@ -1,0 +1,143 @@
+"""Tests of each stack's list of releases: what adds one, what is retained, and what an upgrade finds."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, ScaleService, SuspendSource
+from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.state.releases.history import release_images, releases_of
+from stackd.spec.stack import FailureAction, UpdateConfig
+from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
+from tests.unit.engine.releases.revert_support import a_cluster_with_source
+from tests.unit.engine.sources.moved_sources_support import INFRA
+
+pytestmark = pytest.mark.slow
+
+
+def push(cluster, label, wanted=None, rounds=40, **images):
+    """Deploy a commit that has these stacks, each with one service, and let it take its course."""
+    parts = [
+        cluster.deployment(("web", a_spec(image), wanted or settings(1)), stack=name, source="infra", principal=INFRA)
+        for name, image in images.items()
+    ]
+    prune = tuple(row.name for row in cluster.view.stacks.values() if row.name not in images)
+    cluster.submit(replace(parts[0], label=label, stacks=tuple(part.stacks[0] for part in parts), prune=prune))
+    cluster.rounds(rounds)
+
+
+def listed(cluster, stack="shop"):
+    return [(one.number, one.label, release_images(cluster.view, one)["web"]) for one in releases_of(cluster.view, stack)]
+
+
+def test_commit_adds_a_release_only_to_the_stacks_whose_definition_it_changes():
+    cluster = a_cluster_with_source()
+    push(cluster, "one", shop="v1", blog="v1", wiki="v1")
+    cluster.submit(ScaleService(name="shop_web", replicas=3, principal=TEST_USER, override=True))
+    push(cluster, "two", shop="v1", blog="v2")
+    assert listed(cluster) == [(1, "one", "v1")]
+    assert listed(cluster, "blog") == [(1, "one", "v1"), (2, "two", "v2")]
+    assert latest_revision(cluster.view, "infra").changed == ("blog", "wiki")
+
+
+def test_upgrade_stores_the_releases_that_the_revisions_imply():
+    cluster = a_cluster_with_source(7)
+    push(cluster, "one", shop="v1", blog="v1")
+    push(cluster, "two", shop="v1", blog="v2")
+    push(cluster, "bad", shop=BAD, blog="v2")
+    implied, tasks = releases_of(cluster.view, "shop"), cluster.running()
+    assert listed(cluster) == [(1, "one", "v1"), (2, "bad", BAD), (3, "one", "v1")]
+    assert [(one.state, one.restores) for one in implied] == [("converged", 0), ("failed", 0), ("converged", 1)]
+    assert not cluster.view.releases
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    assert (cluster.view.stored_releases("shop"), cluster.running()) == (implied, tasks)
+
+
+def test_upgrade_of_many_stacks_continues_in_further_log_entries(monkeypatch):
+    cluster, names = a_cluster_with_source(7), [f"s{number}" for number in range(8)]
+    for image in ("v1", "v2"):
+        push(cluster, image, settings(0), rounds=8, **dict.fromkeys(names, image))
+    monkeypatch.setattr("stackd.engine.state.draft.CHANGES_MAX", 6)
+    entries = cluster.entries
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    assert (len(cluster.view.releases), cluster.entries - entries > 2) == (16, True)
+
+
+def test_upgrade_rebuilds_a_running_release_whose_definition_was_evicted():
+    cluster = ToyCluster(level=7)
+    cluster.run(a_spec("v1"), label="one")
+    cluster.settle()
+    cluster.put(replace(latest_revision(cluster.view, ""), manifests=()))
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    assert listed(cluster) == [(1, "one", "v1")]
+
+
+@pytest.mark.parametrize(("source", "images"), [("infra", ["v1", "v2"]), ("", ["v2"])])
+def test_new_stack_inherits_the_releases_of_a_removed_one_only_from_the_same_owner(source, images):
+    cluster = a_cluster_with_source()
+    push(cluster, "one", shop="v1")
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER, override=True))
+    cluster.rounds(5)
+    cluster.run(a_spec("v2"), source=source)
+    assert [image for _, _, image in listed(cluster)] == images
+
+
+def running(cluster):
+    return {row.name: "".join(cluster.images(f"{row.name}_web")) for row in cluster.view.stacks.values()}
+
+
+@pytest.mark.parametrize("level", [7, FEATURE_LEVEL])
+def test_revert_holds_changed_added_and_removed_stacks_through_other_commits_and_an_upgrade(level):
+    cluster = a_cluster_with_source(level)
+    push(cluster, "one", shop="v1", blog="v1", old="v1")
+    push(cluster, "bad", shop=BAD, blog="v1", new="v1")
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    assert cluster.view.sources.get("infra").hold.commit == "bad"
+    push(cluster, "blog", shop=BAD, blog="v2", new="v1")
+    assert running(cluster) == {"shop": "v1", "blog": "v2", "old": "v1"}
+    latest = latest_revision(cluster.view, "infra")
+    assert (latest.state, latest.changed, latest.held) == ("converged", ("blog",), ("new", "old", "shop"))
+    cluster.submit(SuspendSource(name="infra", principal=TEST_USER, resume=True))
+    push(cluster, "fix", shop="v3", blog="v2", new="v1")
+    assert running(cluster) == {"shop": "v3", "blog": "v2", "new": "v1"}
+
+
+def test_commit_for_another_stack_neither_prevents_a_revert_nor_is_undone_by_it():
+    cluster = a_cluster_with_source()
+    push(cluster, "one", shop="v1", blog="v1")
+    push(cluster, "bad", rounds=1, shop=BAD, blog="v1")
+    push(cluster, "blog", shop=BAD, blog="v2")
+    cluster.new_leader()
+    push(cluster, "blog", shop=BAD, blog="v2")
+    assert (running(cluster), len(cluster.view.revisions)) == ({"shop": "v1", "blog": "v2"}, 4)
+
+
+def test_stack_is_reverted_beside_one_that_has_never_worked():
+    cluster = a_cluster_with_source()
+    push(cluster, "one", shop="v1", blog="v1", tool=BAD)
+    push(cluster, "shop", shop="v2", blog="v1", tool=BAD)
+    push(cluster, "blog", shop="v2", blog=BAD, tool=BAD)
+    assert running(cluster) == {"shop": "v2", "blog": "v1", "tool": ""}
+
+
+def test_second_try_of_a_bad_file_is_reverted_to_the_hotfix():
+    cluster = ToyCluster()
+    for image in ("v1", BAD, "hotfix", BAD):
+        cluster.run(a_spec(image), settings(1), label=image, reverts=True)
+        cluster.rounds(40)
+    assert running(cluster) == {"shop": "hotfix"}
+
+
+def test_other_commits_do_not_retry_a_release_that_its_failure_action_has_rolled_back():
+    cluster = a_cluster_with_source()
+    cluster.put(replace(cluster.view.sources.get("infra"), reverts=False))
+    wanted = replace(settings(1), update=UpdateConfig(failure_action=FailureAction.ROLLBACK))
+    push(cluster, "one", wanted, shop="v1", blog="v1")
+    push(cluster, "bad", wanted, shop=BAD, blog="v1")
+    tasks = cluster.tasks("shop_web")
+    push(cluster, "blog", wanted, shop=BAD, blog="v2")
+    assert (running(cluster), cluster.tasks("shop_web")) == ({"shop": "v1", "blog": "v2"}, tasks)
+    push(cluster, "undo", wanted, shop="v1", blog="v2")
+    assert listed(cluster) == [(1, "one", "v1"), (2, "bad", BAD), (3, "undo", "v1")]
