@@ -54,10 +54,10 @@ pytestmark = pytest.mark.slow
 
 VIEW_FUNCTIONS = [
     function
-    for found in pkgutil.iter_modules(views.__path__)
-    if found.name != "contained"
-    for name, function in inspect.getmembers(import_module(f"{views.__name__}.{found.name}"), inspect.isfunction)
-    if function.__module__ == f"{views.__name__}.{found.name}" and not name.startswith("_")
+    for found in pkgutil.walk_packages(views.__path__, f"{views.__name__}.")
+    if not found.name.endswith(".contained")
+    for name, function in inspect.getmembers(import_module(found.name), inspect.isfunction)
+    if function.__module__ == found.name and not name.startswith("_")
 ]
 
 
