@@ -127,6 +127,11 @@ MOVED_MODULES = {
 NOW_PACKAGES = {"stackd.api.control": "stackd.api.control.service"}
 """Former modules that are packages now, with the module that holds their content."""
 
+SPLIT_MODULES = {
+    "stackd.api.agent.messages": ("exec", "images", "logs", "networks", "swarm_migration", "volumes"),
+}
+"""Modules that were split, with the modules of the same package that have the rest of their names."""
+
 RENAMED: dict[str, dict[str, str]] = {
     "stackd.api.agent.messages": {
         "Standing": "NodeConfig",
@@ -274,7 +279,8 @@ class _AliasFinder:
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
         if name in MOVED_MODULES:
             return ModuleSpec(name, _MovedModuleLoader())  # type: ignore[arg-type]  # load_module is obsolete
-        if (name in RENAMED or name in NOW_PACKAGES) and (spec := self._find_with_others(name, path)):
+        has_former_names = name in RENAMED or name in NOW_PACKAGES or name in SPLIT_MODULES
+        if has_former_names and (spec := self._find_with_others(name, path)):
             # The loader runs the module's code in the object that `create_module` returns.
             spec.loader.create_module = lambda spec: _with_former_names(spec.name)  # type: ignore[union-attr, method-assign]
             return spec
@@ -306,7 +312,21 @@ def _resolve(module: str, name: str) -> Any:
     if current := RENAMED.get(module, {}).get(name):
         return pkgutil.resolve_name(current if ":" in current else f"{module}:{current}")
     if module in NOW_PACKAGES and name == "__all__":
-        return [public for public in vars(importlib.import_module(NOW_PACKAGES[module])) if not public.startswith("_")]
+        return list(_public_names(NOW_PACKAGES[module]))
+    if module in SPLIT_MODULES and name == "__all__":
+        return list(_public_names(module))
+    if module in SPLIT_MODULES and not name.startswith("_") and name in (names := _public_names(module)):
+        return names[name]
     if module in NOW_PACKAGES and not name.startswith("_") and find_spec(f"{module}.{name}") is None:
         return getattr(importlib.import_module(NOW_PACKAGES[module]), name)
     raise AttributeError(f"module {module!r} has no attribute {name!r}")
+
+
+def _public_names(module: str) -> dict[str, Any]:
+    """Collect the public names of a module, and of those that were split from it."""
+    package = module.rpartition(".")[0]
+    parts = [f"{package}.{part}" for part in SPLIT_MODULES.get(module, ())]
+    names: dict[str, Any] = {}
+    for path in (*parts, module):
+        names |= vars(importlib.import_module(path))
+    return {name: value for name, value in names.items() if not name.startswith("_")}

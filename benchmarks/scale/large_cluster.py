@@ -18,6 +18,7 @@ import msgspec
 
 from benchmarks.support.figures import ratio
 from stackd.api.agent import messages
+from stackd.api.agent.networks import ROUTING_MESH_FEATURE, NetworkBarrier, NetworkBarrierAck
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
@@ -37,7 +38,7 @@ FEW, MANY = 10, 100
 SERVICES_PER_NODE = REPLICAS = 10
 REPLACEMENTS = 100
 SETTLE_SECONDS = 1.0
-FEATURES = (messages.CLUSTER_NETWORKS_FEATURE, messages.OVERLAY_FEATURE, messages.ROUTING_MESH_FEATURE)
+FEATURES = (messages.CLUSTER_NETWORKS_FEATURE, messages.OVERLAY_FEATURE, ROUTING_MESH_FEATURE)
 
 
 class Cost(NamedTuple):
@@ -62,8 +63,8 @@ class AnsweringNode:
         while True:
             message = await stream.receive()
             self.received += len(encode(message))
-            if isinstance(message, messages.NetworkBarrier):
-                await stream.send(messages.NetworkBarrierAck(number=message.number))
+            if isinstance(message, NetworkBarrier):
+                await stream.send(NetworkBarrierAck(number=message.number))
             elif isinstance(message, messages.Assignments):
                 for task in message.tasks:
                     if task.status.state < (wanted := min(task.desired, TaskState.SHUTDOWN)):

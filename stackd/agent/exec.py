@@ -16,7 +16,8 @@ from stackd.agent.credit import Credit
 from stackd.agent.executor.exec import CommandFailed, ExecCommand, ExecSession
 from stackd.agent.port_forward import PortSession
 from stackd.agent.tasks.runner import TaskRunner
-from stackd.api.agent.messages import COMMAND_WINDOW, CommandInput, CommandOutput, CommandRequest, FromAgent, FromManager
+from stackd.api.agent.exec import COMMAND_WINDOW, CommandInput, CommandOutput, CommandRequest
+from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.agent.task_request import HEAD, TaskResponseHead, read_request
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import StackdError

@@ -20,7 +20,8 @@ from stackd.agent.daemon_socket import DaemonSockets
 from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network import proxy_namespace
 from stackd.agent.executor.network.listeners import describe_port_holder
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_ERROR_PREFIX, INGRESS_FEATURE, ROUTE_RULES_FEATURE
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
+from stackd.api.agent.networks import INGRESS_ERROR_PREFIX, INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.ingress.desired_state import NO_INGRESS, NodeIngress

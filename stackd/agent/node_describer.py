@@ -15,7 +15,8 @@ from stackd.agent.ingress import IngressNode
 from stackd.agent.node_health import NodeHealth
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.state_store import TaskStateStore
-from stackd.api.agent.messages import COLLECTS_IMAGES_FEATURE, EXEC_FEATURE, TASK_REQUESTS_FEATURE
+from stackd.api.agent.exec import EXEC_FEATURE, TASK_REQUESTS_FEATURE
+from stackd.api.agent.images import COLLECTS_IMAGES_FEATURE
 from stackd.api.agent.volumes import BACKUP_FEATURE, EXEMPT_FEATURE, HELD_STACKS_FEATURE
 from stackd.backup.restic import is_installed
 from stackd.base.errors import StackdError

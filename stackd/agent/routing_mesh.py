@@ -14,7 +14,8 @@ from pathlib import Path
 import msgspec
 
 from stackd.agent.executor.network.listeners import describe_port_holder
-from stackd.api.agent.messages import OVERLAY_FEATURE, ROUTING_MESH_FEATURE
+from stackd.api.agent.messages import OVERLAY_FEATURE
+from stackd.api.agent.networks import ROUTING_MESH_FEATURE
 from stackd.engine.state.nodes.features import ON_ONE_ADDRESS, SHARES_PORTS
 from stackd.engine.state.values import NodeDescription, NodeWarning
 from stackd.engine.state.values.tunnel_stage import MESH_IN_CLEAR_TEXT, MESH_IN_TUNNEL

@@ -22,7 +22,9 @@ from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.agent.executor.storage import StorageBackend
-from stackd.api.agent.messages import Assignment, LocalImagesReport, LocalImagesRequest, LogLine
+from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest
+from stackd.api.agent.logs import LogLine
+from stackd.api.agent.messages import Assignment
 from stackd.api.agent.task_request import TaskRequest
 from stackd.api.control.swarm_migration import SwarmRequest, SwarmView
 from stackd.base.errors import Retry, TaskFault

@@ -13,7 +13,7 @@ import msgspec
 
 from stackd.agent.executor.log_files import LogFormat
 from stackd.agent.executor.monitor.log_file import LINE_BYTES
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.base.time import Instant
 from stackd.util.timestamps import parse_timestamp
 

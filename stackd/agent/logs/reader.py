@@ -13,7 +13,7 @@ from typing import BinaryIO
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.log_formats import parse_chunks
 from stackd.api.agent.log_filter import SEARCH_THREADS, LineBlocks, LineMatcher
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.base.time import SECOND
 from stackd.util.merge import BATCH_ITEMS
 

@@ -13,8 +13,17 @@ from stackd.agent.logs.reader import Scan, in_search_thread, scan
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.api.agent.log_filter import LineBlocks, LineMatcher, read_matching
-from stackd.api.agent.logs import WARNING, LogFilter, LogLookup, LogResults, LogSearch, LogSelector, LogTask
-from stackd.api.agent.messages import LogLine, LogRequest
+from stackd.api.agent.logs import (
+    WARNING,
+    LogFilter,
+    LogLine,
+    LogLookup,
+    LogRequest,
+    LogResults,
+    LogSearch,
+    LogSelector,
+    LogTask,
+)
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import Instant
 from stackd.engine.state.task_state import TaskState, is_terminal

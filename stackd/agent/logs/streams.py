@@ -12,8 +12,18 @@ from contextlib import aclosing
 
 from stackd.agent.credit import Credit
 from stackd.agent.logs.search import NodeLogs, describe_failure
-from stackd.api.agent.logs import SEARCH_WINDOW, LogLookup, LogResults, LogSearch
-from stackd.api.agent.messages import LOG_WINDOW, FromAgent, FromManager, LogBlock, LogChunk, LogLine, LogRequest
+from stackd.api.agent.logs import (
+    LOG_WINDOW,
+    SEARCH_WINDOW,
+    LogBlock,
+    LogChunk,
+    LogLine,
+    LogLookup,
+    LogRequest,
+    LogResults,
+    LogSearch,
+)
+from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import StackdError
 

@@ -23,12 +23,11 @@ from stackd.api.agent.messages import (
     Goodbye,
     Hello,
     LeaseRenewal,
-    NetworkBarrier,
-    NetworkBarrierAck,
     NodeConfig,
     SessionMessage,
     Welcome,
 )
+from stackd.api.agent.networks import NetworkBarrier, NetworkBarrierAck
 from stackd.api.rpc.stream import Stream
 from stackd.base.time import Duration
 from stackd.ingress.desired_state import NodeIngress

@@ -14,6 +14,7 @@ from stackd.agent.usage.host import measure_host
 from stackd.agent.usage.sampler import UsageSampler
 from stackd.api.agent.build_logs import BuildAttempts, BuildAttemptsRequest, BuildLines, BuildLinesRequest
 from stackd.api.agent.builds import BuildReport, BuildRequest
+from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest, PrefetchRequest, PrefetchResponse
 from stackd.api.agent.messages import (
     BUILD_ATTEMPTS,
     BUILD_LINES,
@@ -24,16 +25,10 @@ from stackd.api.agent.messages import (
     PREFETCH,
     SWARM_STEP,
     USAGE,
-    LocalImagesReport,
-    LocalImagesRequest,
-    NetworkReport,
-    NetworkStatusRequest,
-    PrefetchRequest,
-    PrefetchResponse,
-    SwarmMigrationRequest,
-    SwarmMigrationResponse,
 )
+from stackd.api.agent.networks import NetworkReport, NetworkStatusRequest
 from stackd.api.agent.query import QueryRequest, QueryResponse, query_handlers
+from stackd.api.agent.swarm_migration import SwarmMigrationRequest, SwarmMigrationResponse
 from stackd.api.agent.usage import HostUsageReport, HostUsageRequest, UsageReport, UsageRequest
 from stackd.base.errors import StackdError
 from stackd.spec.stack import ContainerSpec

@@ -16,19 +16,12 @@ from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.agent.volumes.removal import remove_volumes
 from stackd.agent.volumes.requests import VolumeRequestHandler
-from stackd.api.agent.logs import LogLookup, LogSearch
-from stackd.api.agent.messages import (
-    CommandInput,
-    CommandRequest,
-    FromAgent,
-    FromManager,
-    LogRequest,
-    NodeRequest,
-    RemoveVolumes,
-    RetainedImages,
-)
+from stackd.api.agent.exec import CommandInput, CommandRequest
+from stackd.api.agent.images import RetainedImages
+from stackd.api.agent.logs import LogLookup, LogRequest, LogSearch
+from stackd.api.agent.messages import FromAgent, FromManager, NodeRequest
 from stackd.api.agent.query import QueryRequest
-from stackd.api.agent.volumes import VolumeRequest
+from stackd.api.agent.volumes import RemoveVolumes, VolumeRequest
 from stackd.api.rpc.stream import Stream
 
 

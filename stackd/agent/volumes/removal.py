@@ -8,7 +8,8 @@ import asyncio
 import logging
 from typing import Protocol
 
-from stackd.api.agent.messages import FromAgent, FromManager, RemoveVolumes, VolumesRemoved
+from stackd.api.agent.messages import FromAgent, FromManager
+from stackd.api.agent.volumes import RemoveVolumes, VolumesRemoved
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import StackdError
 from stackd.engine.state.volumes.persistent_volumes import is_folder

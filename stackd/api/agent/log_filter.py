@@ -9,8 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
 from typing import Protocol
 
-from stackd.api.agent.logs import LogFilter
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogFilter, LogLine
 from stackd.base.time import Instant
 from stackd.util.line_pattern import LinePattern
 from stackd.util.merge import in_batches

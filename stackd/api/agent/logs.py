@@ -1,13 +1,64 @@
-"""Messages by which a manager searches the logs on one node, including those of removed tasks.
+"""Messages by which a manager streams a task's log, or searches all logs on a node, including those of removed tasks.
 
 A search uses the flow control of log streams: a `LogRequest` asks for more results or cancels the search, and a `LogChunk` ends
-it. Only agents with the feature `LEVEL_6_SPECS` know these messages.
+it. Only agents with the feature `LEVEL_6_SPECS` can search.
 """
 
 from __future__ import annotations
 
 from stackd.base.ids import TaskId
 from stackd.base.records import Record
+from stackd.base.time import Instant
+
+LOG_WINDOW = 512
+"""Flow-control window of a log stream, in lines. A `LogRequest` grants this many lines, and one with `more` grants an open
+stream that many more. A stalled reader therefore pauses only its own stream.
+"""
+
+
+class LogRequest(Record, tag="log-request"):
+    """Request to stream a task's log to the manager. `request` identifies the stream, and a `tail` of -1 means all lines. With
+    `blocks` the agent sends `LogBlock`s; otherwise it sends one `LogChunk` per line. Older agents ignore `until_ns` and `grep`
+    (see `LogFilter`).
+    """
+
+    request: int
+    task_id: TaskId
+    follow: bool = False
+    tail: int = -1
+    since_ns: int = 0
+    cancel: bool = False
+    more: int = 0
+    blocks: bool = False
+    until_ns: int = 0
+    grep: str = ""
+
+
+class LogLine(Record):
+    """One line of output without its newline; `at` is when it was written, `stream` is stdout or stderr."""
+
+    at: Instant
+    stream: str
+    line: bytes
+
+
+class LogBlock(Record, tag="log-block"):
+    """A batch of a task's log lines, either read from the existing log or written at the same time."""
+
+    request: int
+    lines: tuple[LogLine, ...]
+
+
+class LogChunk(Record, tag="log-chunk"):
+    """One line of a task's log, without its newline. `end` closes the stream, and `error` is set if the stream failed."""
+
+    request: int
+    at_ns: int = 0
+    stream: str = "stdout"
+    line: bytes = b""
+    end: bool = False
+    error: str = ""
+
 
 SEARCH_WINDOW = 2
 """Flow-control window of a search, in `LogResults` messages."""

@@ -1,4 +1,4 @@
-"""Messages exchanged between the dispatcher and an agent.
+"""The messages of an agent's session with the dispatcher, and the unions of all that its stream carries.
 
 The agent opens with `Hello`. The dispatcher replies with one complete `Assignments` (sequence 1), followed by numbered
 increments, each relative to the previous one. The agent sends `TaskReports` and `Heartbeat`s, and each heartbeat is
@@ -14,11 +14,30 @@ from typing import TYPE_CHECKING
 
 from stackd.api.agent.build_logs import BuildAttempts, BuildAttemptsRequest, BuildLines, BuildLinesRequest
 from stackd.api.agent.builds import BuildReport, BuildRequest
-from stackd.api.agent.logs import LogLookup, LogResults, LogSearch
+from stackd.api.agent.exec import (
+    CommandInput,
+    CommandOutput,
+    CommandRequest,
+)
+from stackd.api.agent.images import (
+    LocalImagesReport,
+    LocalImagesRequest,
+    PrefetchRequest,
+    PrefetchResponse,
+    RetainedImages,
+)
+from stackd.api.agent.logs import LogBlock, LogChunk, LogLookup, LogRequest, LogResults, LogSearch
+from stackd.api.agent.networks import (
+    NetworkBarrier,
+    NetworkBarrierAck,
+    NetworkReport,
+    NetworkStatusRequest,
+)
 from stackd.api.agent.query import Query, QueryRequest, QueryResponse
+from stackd.api.agent.swarm_migration import SwarmMigrationRequest, SwarmMigrationResponse
 from stackd.api.agent.usage import HostUsageReport, HostUsageRequest, UsageReport, UsageRequest
-from stackd.api.agent.volumes import VolumeReport, VolumeRequest
-from stackd.api.control.swarm_migration import SWARM_MIGRATION_FEATURE, SwarmRequest, SwarmView
+from stackd.api.agent.volumes import RemoveVolumes, VolumeReport, VolumeRequest, VolumesRemoved
+from stackd.api.control.swarm_migration import SWARM_MIGRATION_FEATURE
 from stackd.base.ids import BlobDigest, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
@@ -39,7 +58,7 @@ from stackd.engine.state.values.ready_checks import ReadyRequest
 from stackd.images.logins import RegistryLogin
 from stackd.ingress.desired_state import NodeIngress
 from stackd.ingress.traffic import TrafficReport
-from stackd.net.desired_state import NetworkObservation, NodeNetworks
+from stackd.net.desired_state import NodeNetworks
 from stackd.net.probes.paths import ProbePeers
 from stackd.net.routing_mesh.desired_state import NodeMeshPorts
 from stackd.spec.stack import GenericResource, NetworkSpec, Port, TaskSpec
@@ -51,7 +70,7 @@ class Assignment(Record):
     - `service_labels`: used to expand templates.
     - `generic`: the generic resources allocated to the task on its node.
     - `ports`: the service's stable numbers for ports published without an explicit number, if the task may use them.
-    - `allowed`: the host paths and privileges that the task may use (`engine.policy`).
+    - `allowed`: the host paths and privileges that the task may use.
     - `attachments`: the task's addresses on cluster networks.
     - `runs_image`: on a node without Docker, run the task in its image instead of directly on the host, even if the spec
       doesn't ask for that.
@@ -241,252 +260,6 @@ class Goodbye(Record, tag="goodbye"):
 
 DUPLICATE_NODE = "node.duplicate"
 """Code of a `Goodbye` which says that another machine runs this node's tasks, so that the agent must stop its own."""
-
-LOG_WINDOW = 512
-"""Flow-control window of a log stream, in lines. A `LogRequest` grants this many lines, and one with `more` grants an open
-stream that many more. A stalled reader therefore pauses only its own stream.
-"""
-
-
-class LogRequest(Record, tag="log-request"):
-    """Request to stream a task's log to the manager. `request` identifies the stream, and a `tail` of -1 means all lines. With
-    `blocks` the agent sends `LogBlock`s; otherwise it sends one `LogChunk` per line. Older agents ignore `until_ns` and `grep`
-    (see `LogFilter`).
-    """
-
-    request: int
-    task_id: TaskId
-    follow: bool = False
-    tail: int = -1
-    since_ns: int = 0
-    cancel: bool = False
-    more: int = 0
-    blocks: bool = False
-    until_ns: int = 0
-    grep: str = ""
-
-
-class LogLine(Record):
-    """One line of output without its newline; `at` is when it was written, `stream` is stdout or stderr."""
-
-    at: Instant
-    stream: str
-    line: bytes
-
-
-class LogBlock(Record, tag="log-block"):
-    """A batch of a task's log lines, either read from the existing log or written at the same time."""
-
-    request: int
-    lines: tuple[LogLine, ...]
-
-
-class LogChunk(Record, tag="log-chunk"):
-    """One line of a task's log, without its newline. `end` closes the stream, and `error` is set if the stream failed."""
-
-    request: int
-    at_ns: int = 0
-    stream: str = "stdout"
-    line: bytes = b""
-    end: bool = False
-    error: str = ""
-
-
-REMOVES_VOLUMES = "removes-volumes"
-"""Node feature flag: the agent supports `RemoveVolumes`."""
-
-
-class RemoveVolumes(Record, tag="remove-volumes"):
-    """Request to delete unused volumes. Sent only to agents with the `REMOVES_VOLUMES` feature."""
-
-    names: tuple[str, ...]
-
-
-class VolumesRemoved(Record, tag="volumes-removed"):
-    """The agent's confirmation that the volumes which the manager asked it to delete are gone from its node, or never
-    existed.
-    """
-
-    names: tuple[str, ...]
-
-
-OVERLAY_ENCRYPTION_FEATURE = "network:encrypted"
-"""Feature flag by which a node tells managers that it can encrypt overlay traffic. The node advertises its public key as a
-separate flag (`engine.state.nodekeys`).
-"""
-
-ROUTING_MESH_FEATURE = "ports-span-nodes"
-"""Node feature flag: the node takes part in the routing mesh, and its agent supports `NodeMeshPorts`."""
-
-
-INGRESS_FEATURE = "takes-names"
-"""Feature flag by which a node tells managers that it can run the HTTP ingress proxy, and accepts routes for it
-(`NodeIngress`).
-"""
-
-ROUTE_RULES_FEATURE = "route-rules"
-"""Feature flag by which a node tells managers that its ingress proxy enforces the rules of routes."""
-
-INGRESS_ERROR_PREFIX = "it takes no requests for host names"
-"""Prefix of the warning that an ingress node reports when its proxy can't serve requests."""
-
-
-class NetworkBarrier(Record, tag="settle"):
-    """Request to acknowledge once all earlier network and published-port updates have been applied. Sent only to agents that
-    receive cluster-wide network updates.
-    """
-
-    number: int
-
-
-class NetworkBarrierAck(Record, tag="settled"):
-    """The agent's confirmation that it has applied all network updates that the manager sent before its request
-    (`NetworkBarrier`) with this number.
-    """
-
-    number: int
-
-
-class NetworkStatusRequest(QueryRequest, tag="network-question"):
-    """Request for the observed state of the node's networks."""
-
-
-class NetworkReport(QueryResponse, tag="network-report"):
-    """The observed state of the node's networks, in reply to a `NetworkStatusRequest`."""
-
-    networks: tuple[NetworkObservation, ...]
-
-
-EXEC_FEATURE = "runs-commands"
-"""Feature flag by which a node tells managers that its agent can run commands in tasks, like `docker exec`."""
-
-TASK_REQUESTS_FEATURE = "opens-tasks"
-"""Feature flag by which a node tells managers that its agent can run detached commands in tasks, and serve Docker container API
-requests for them, such as file copies and stats.
-"""
-
-COMMAND_WINDOW = 256 * 1024
-"""Flow-control window of an exec session, in bytes, for input and for output."""
-
-
-class CommandRequest(Record, tag="command"):
-    """A manager's request for an agent to run a command in a task, like `docker exec`.
-
-    An empty `user` or `working_dir` means the task's own. `rows` and `columns` give the size of the `terminal`, if there is
-    one. A `detached` command keeps running after the client disconnects. `request` may replace the command with a Docker
-    container API request, such as a file copy; the output is then the response to it.
-    """
-
-    task_id: TaskId
-    argv: tuple[str, ...]
-    number: int = 0
-    env: tuple[str, ...] = ()
-    user: str = ""
-    working_dir: str = ""
-    terminal: bool = False
-    rows: int = 0
-    columns: int = 0
-    detached: bool = False
-    request: str = ""
-    attach: bool = False
-    """Instead of running a command, connect to the standard streams of a prepared task whose spec is `attached`."""
-    port: int = 0
-    """Instead of running a command, connect to this TCP port of the task. Only nodes with LEVEL_7_SPECS know it."""
-
-    def __repr__(self) -> str:
-        return f"CommandRequest(task_id={self.task_id!r}, argv={self.argv[:1]!r})"
-
-
-class CommandInput(Record, tag="command-input"):
-    """A message to a command running in a task: stdin data or its `end`, a terminal resize, flow-control credit for `more`
-    bytes of output, or `cancel`.
-    """
-
-    number: int = 0
-    data: bytes = b""
-    end: bool = False
-    rows: int = 0
-    columns: int = 0
-    more: int = 0
-    cancel: bool = False
-
-    def __repr__(self) -> str:
-        return f"CommandInput(number={self.number}, data=<{len(self.data)} bytes>)"
-
-
-class CommandOutput(Record, tag="command-output"):
-    """Output of a command, or the number of input bytes that it has consumed (`taken`). The last message has `is_over` set,
-    with the exit code (None if there is none) and the error if the command failed to start.
-    """
-
-    number: int
-    stream: str = ""
-    data: bytes = b""
-    taken: int = 0
-    is_over: bool = False
-    exit_code: int | None = None
-    error: str = ""
-
-
-class SwarmMigrationRequest(QueryRequest, tag="swarm-question"):
-    """Request for an agent to run one step of moving stacks from Docker Swarm to stackd."""
-
-    asked: SwarmRequest
-
-
-class SwarmMigrationResponse(QueryResponse, tag="swarm-answer"):
-    """An agent's reply after one step of moving stacks from Docker Swarm to stackd: the stacks' containers and services on its
-    node, or the error if the step failed.
-    """
-
-    view: SwarmView = SwarmView()
-    code: str = ""
-    error: str = ""
-
-
-COLLECTS_IMAGES_FEATURE = "collects-images"
-"""Node feature: the agent understands `RetainedImages`."""
-
-
-class RetainedImages(Record, tag="retained-images"):
-    """A manager's list of the images that a node must not garbage-collect, because services or rollbacks need them. The names
-    are normalized.
-    """
-
-    names: tuple[str, ...]
-
-
-class PrefetchRequest(QueryRequest, tag="pull-image"):
-    """Request to pull an image that a task will soon need, unless the node has it."""
-
-    image: str
-    platform: str = ""
-
-
-class PrefetchResponse(QueryResponse, tag="image-pulled"):
-    error: str = ""
-
-
-class LocalImagesRequest(QueryRequest, tag="local-images"):
-    """Request for the images that the node has under `tags`, and for those that `tasks` run."""
-
-    tags: tuple[str, ...]
-    tasks: tuple[TaskId, ...] = ()
-
-
-class LocalImage(Record):
-    """The image that a node has under a tag. `is_pulled` is False if it was built, loaded or tagged there."""
-
-    tag: str
-    id: str
-    is_pulled: bool
-
-
-class LocalImagesReport(QueryResponse, tag="local-images-found"):
-    """A node's `images`, and the image ID of each task. What the node lacks, or can't read now, is left out."""
-
-    images: tuple[LocalImage, ...] = ()
-    task_images: Pairs = ()
 
 
 BUILD_ATTEMPTS = Query(BuildAttemptsRequest, BuildAttempts, features=(LEVEL_10_SPECS,))

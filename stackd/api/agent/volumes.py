@@ -1,4 +1,4 @@
-"""Volume backup and restore requests that a manager sends to a node's agent, and the agent's progress reports."""
+"""A manager's requests to back up, restore and remove a node's volumes, and the agent's reports."""
 
 from __future__ import annotations
 
@@ -139,3 +139,21 @@ class VolumeReport(Record, tag="volume-report"):
     code: str = ""
     error: str = ""
     hint: str = ""
+
+
+REMOVES_VOLUMES = "removes-volumes"
+"""Node feature flag: the agent supports `RemoveVolumes`."""
+
+
+class RemoveVolumes(Record, tag="remove-volumes"):
+    """Request to delete unused volumes. Sent only to agents with the `REMOVES_VOLUMES` feature."""
+
+    names: tuple[str, ...]
+
+
+class VolumesRemoved(Record, tag="volumes-removed"):
+    """The agent's confirmation that the volumes which the manager asked it to delete are gone from its node, or never
+    existed.
+    """
+
+    names: tuple[str, ...]

@@ -12,8 +12,8 @@ from stackd.agent.agent import Agent
 from stackd.agent.logs.archive import log_task
 from stackd.agent.logs.search import describe_failure
 from stackd.agent.tasks.runner import TaskRunner
-from stackd.api.agent.logs import WARNING, LogFilter, LogSearch, LogSelector, LogTask
-from stackd.api.agent.messages import Assignment, LogRequest
+from stackd.api.agent.logs import WARNING, LogFilter, LogRequest, LogSearch, LogSelector, LogTask
+from stackd.api.agent.messages import Assignment
 from stackd.api.node import (
     LOCAL_LOGS,
     LOCAL_TASKS,

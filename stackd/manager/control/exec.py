@@ -6,7 +6,7 @@ import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 
-from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE, CommandInput, CommandRequest
+from stackd.api.agent.exec import EXEC_FEATURE, TASK_REQUESTS_FEATURE, CommandInput, CommandRequest
 from stackd.api.agent.task_request import read_request
 from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest, check_terminal_size
 from stackd.api.rpc.method import Caller, Empty

@@ -15,8 +15,7 @@ from functools import partial
 from typing import TypeVar
 
 from stackd.api.agent.log_filter import LineBlocks, LineMatcher, read_matching
-from stackd.api.agent.logs import WARNING, LogFilter, LogSelector, LogTask
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import WARNING, LogFilter, LogLine, LogSelector, LogTask
 from stackd.api.control.service import LogsRequest
 from stackd.api.views import LogLineView, rfc3339
 from stackd.base.errors import StackdError, Unavailable

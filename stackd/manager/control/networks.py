@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import msgspec
 
-from stackd.api.agent.messages import NETWORK_STATUS, NetworkStatusRequest
+from stackd.api.agent.messages import NETWORK_STATUS
+from stackd.api.agent.networks import NetworkStatusRequest
 from stackd.api.control import service
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles

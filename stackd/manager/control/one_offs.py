@@ -11,7 +11,7 @@ import secrets
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 
-from stackd.api.agent.messages import CommandRequest
+from stackd.api.agent.exec import CommandRequest
 from stackd.api.agent.task_request import HEAD
 from stackd.api.control.exec import ExecPiece, check_terminal_size
 from stackd.api.control.runs import NOTICE, RUN_COMMAND, RunCommandRequest

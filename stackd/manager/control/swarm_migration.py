@@ -9,7 +9,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from stackd.api.agent.messages import SWARM_STEP, SwarmMigrationRequest
+from stackd.api.agent.messages import SWARM_STEP
+from stackd.api.agent.swarm_migration import SwarmMigrationRequest
 from stackd.api.control.swarm_migration import SWARM, SwarmRequest, SwarmView, SwarmViews
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles

@@ -9,7 +9,7 @@ from collections.abc import AsyncGenerator, Callable
 
 import msgspec
 
-from stackd.api.agent.messages import COMMAND_WINDOW, CommandInput, CommandOutput, CommandRequest
+from stackd.api.agent.exec import COMMAND_WINDOW, CommandInput, CommandOutput, CommandRequest
 from stackd.base.errors import StackdError
 from stackd.manager.dispatcher.requests import PendingRequest, RequestTable
 

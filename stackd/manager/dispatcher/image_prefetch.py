@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 
-from stackd.api.agent.messages import PREFETCH, PrefetchRequest
+from stackd.api.agent.images import PrefetchRequest
+from stackd.api.agent.messages import PREFETCH
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import is_live, spec_of

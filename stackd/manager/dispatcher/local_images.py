@@ -7,7 +7,8 @@ import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from stackd.api.agent.messages import LOCAL_IMAGES, LocalImagesReport, LocalImagesRequest
+from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest
+from stackd.api.agent.messages import LOCAL_IMAGES
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import Pairs

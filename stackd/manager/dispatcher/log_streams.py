@@ -8,8 +8,19 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Sequence
 
-from stackd.api.agent.logs import SEARCH_WINDOW, LogFilter, LogLookup, LogResults, LogSearch, LogSelector
-from stackd.api.agent.messages import LOG_WINDOW, LogBlock, LogChunk, LogLine, LogRequest
+from stackd.api.agent.logs import (
+    LOG_WINDOW,
+    SEARCH_WINDOW,
+    LogBlock,
+    LogChunk,
+    LogFilter,
+    LogLine,
+    LogLookup,
+    LogRequest,
+    LogResults,
+    LogSearch,
+    LogSelector,
+)
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant

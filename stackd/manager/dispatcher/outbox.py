@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterator
 
-from stackd.api.agent.messages import FromManager, LeaseRenewal, NodeConfig, NodeRequest, RemoveVolumes, RetainedImages
+from stackd.api.agent.images import RetainedImages
+from stackd.api.agent.messages import FromManager, LeaseRenewal, NodeConfig, NodeRequest
+from stackd.api.agent.volumes import RemoveVolumes
 
 
 class Outbox:

@@ -5,15 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence, Set
 from typing import Any, NamedTuple, TypeVar
 
-from stackd.api.agent.messages import (
-    CLUSTER_NETWORKS_FEATURE,
-    INGRESS_FEATURE,
-    OVERLAY_FEATURE,
-    ROUTE_RULES_FEATURE,
-    ROUTING_MESH_FEATURE,
-    FromManager,
-    NetworkBarrier,
-)
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, FromManager
+from stackd.api.agent.networks import INGRESS_FEATURE, ROUTE_RULES_FEATURE, ROUTING_MESH_FEATURE, NetworkBarrier
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.state.model import Node
 from stackd.engine.state.values import NodeDescription

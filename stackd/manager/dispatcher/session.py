@@ -10,27 +10,13 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import NoReturn, assert_never
 
-from stackd.api.agent.logs import LogResults
-from stackd.api.agent.messages import (
-    COLLECTS_IMAGES_FEATURE,
-    NETWORK_STATUS,
-    REMOVES_VOLUMES,
-    CommandOutput,
-    FromAgent,
-    FromManager,
-    Heartbeat,
-    Hello,
-    LogBlock,
-    LogChunk,
-    NetworkBarrierAck,
-    NetworkStatusRequest,
-    NodeConfig,
-    TaskReports,
-    VolumesRemoved,
-    Welcome,
-)
+from stackd.api.agent.exec import CommandOutput
+from stackd.api.agent.images import COLLECTS_IMAGES_FEATURE
+from stackd.api.agent.logs import LogBlock, LogChunk, LogResults
+from stackd.api.agent.messages import NETWORK_STATUS, FromAgent, FromManager, Heartbeat, Hello, NodeConfig, TaskReports, Welcome
+from stackd.api.agent.networks import NetworkBarrierAck, NetworkStatusRequest
 from stackd.api.agent.query import QueryResponse
-from stackd.api.agent.volumes import VolumeReport
+from stackd.api.agent.volumes import REMOVES_VOLUMES, VolumeReport, VolumesRemoved
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable, first_error
 from stackd.base.ids import NodeId, TaskId

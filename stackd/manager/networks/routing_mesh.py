@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from stackd.api.agent.messages import ROUTING_MESH_FEATURE
+from stackd.api.agent.networks import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.slots.routes.request_waits import connections_wait
 from stackd.engine.state.model import Cluster, Task

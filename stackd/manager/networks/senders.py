@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from stackd.api.agent.messages import OVERLAY_FEATURE, ROUTING_MESH_FEATURE
+from stackd.api.agent.messages import OVERLAY_FEATURE
+from stackd.api.agent.networks import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId
 from stackd.engine.state.nodes.addresses import address_of, data_path_address_of, reported_addresses
 from stackd.engine.state.status import NodeStatus

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
+from stackd.api.agent.networks import INGRESS_ERROR_PREFIX
 from stackd.api.views.sources import SourceView
 from stackd.base.waiting import CORRECTION, NEW_COMMIT
 from stackd.engine.outcome.revisions import awaits_correction, latest_revision

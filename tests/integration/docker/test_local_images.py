@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from stackd.api.agent.messages import LocalImagesRequest
+from stackd.api.agent.images import LocalImagesRequest
 from stackd.images.reference import kept_name
 from tests.support.builders.docker import a_context
 from tests.support.images.archives import tar_of

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from stackd.agent.executor.process.images import ProcessImages
-from stackd.api.agent.messages import LocalImagesRequest
+from stackd.api.agent.images import LocalImagesRequest
 from stackd.images.archive import load
 from stackd.images.model import parse_platform
 from stackd.images.reference import kept_name

@@ -7,7 +7,8 @@ import itertools
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE, OVERLAY_FEATURE, ROUTE_RULES_FEATURE
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
+from stackd.api.agent.networks import INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.api.views import PlanView
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import HOUR, SECOND

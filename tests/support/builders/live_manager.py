@@ -13,7 +13,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from stackd.api.agent.messages import EXEC_FEATURE, TASK_REQUESTS_FEATURE, LocalImagesReport, LogLine
+from stackd.api.agent.exec import EXEC_FEATURE, TASK_REQUESTS_FEATURE
+from stackd.api.agent.images import LocalImagesReport
+from stackd.api.agent.logs import LogLine
 from stackd.api.control.service import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanRequest
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter

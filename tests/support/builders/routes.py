@@ -6,7 +6,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE, OVERLAY_FEATURE, ROUTE_RULES_FEATURE
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
+from stackd.api.agent.networks import INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import encode, pairs
 from stackd.engine.admit.inputs import IngressChanges, RegisterNode, UpdateCluster, UpdateNode

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from stackd.agent.executor.log_files import LogFiles, LogFormat
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.base.time import SECOND
 from tests.support.builders.agent import an_assignment
 

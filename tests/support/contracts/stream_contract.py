@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from stackd.api.agent.messages import FromAgent, FromManager, Heartbeat, LogChunk, LogRequest, Welcome
+from stackd.api.agent.logs import LogChunk, LogRequest
+from stackd.api.agent.messages import FromAgent, FromManager, Heartbeat, Welcome
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND

@@ -14,7 +14,8 @@ from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.monitor.plan import MonitorPlan, PrivilegesPlan
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
 from stackd.agent.executor.process.exec import ProcessExecSession
-from stackd.api.agent.messages import CommandInput, CommandOutput, CommandRequest, LogLine
+from stackd.api.agent.exec import CommandInput, CommandOutput, CommandRequest
+from stackd.api.agent.logs import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.time import Instant
 from stackd.manager.dispatcher.exec_streams import ExecStreams

@@ -31,7 +31,8 @@ from stackd.agent.executor.host_folders import FolderKind, FoundFolder
 from stackd.agent.executor.lifecycle import anonymous_targets, kept_volume
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.agent.tasks.task_data import volume_names
-from stackd.api.agent.messages import LocalImagesReport, LocalImagesRequest, LogLine
+from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest
+from stackd.api.agent.logs import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault, Unavailable
 from stackd.base.ids import TaskId

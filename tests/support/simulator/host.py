@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from stackd.agent.tasks.lease import LeaseRecord
 from stackd.agent.tasks.state_store import StoredTask
-from stackd.api.agent.messages import REMOVES_VOLUMES
+from stackd.api.agent.volumes import REMOVES_VOLUMES
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import decoder, encode
 from stackd.base.time import Instant

@@ -10,7 +10,8 @@ import msgspec
 import pytest
 
 from stackd.agent.tasks.state_store import StoredTask
-from stackd.api.agent.messages import LOG_WINDOW, Goodbye, Heartbeat, LogChunk, LogRequest
+from stackd.api.agent.logs import LOG_WINDOW, LogChunk, LogRequest
+from stackd.api.agent.messages import Goodbye, Heartbeat
 from stackd.api.rpc.stream import StreamClosed
 from stackd.base.ids import TaskId
 from stackd.base.time import Duration, Instant, seconds

@@ -16,7 +16,7 @@ from stackd.agent.executor.docker.engine.records import ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.short_logs import read_short_log
 from stackd.agent.executor.log_files import LogFiles, LogFormat
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.base.time import Instant
 from stackd.spec.stack import TaskSpec
 

@@ -55,7 +55,7 @@ from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.network.open_requests import finish_requests
 from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
 from stackd.agent.executor.proc_stats import read_kernel_file
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant

@@ -42,7 +42,8 @@ from stackd.agent.executor.docker.secret_files import ContainerFiles, memory_dir
 from stackd.agent.executor.docker.storage import DockerStorage
 from stackd.agent.executor.docker.volumes import DockerVolumes
 from stackd.agent.executor.pid_limit import check_process_limit
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, REMOVES_VOLUMES
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
+from stackd.api.agent.volumes import REMOVES_VOLUMES
 from stackd.api.control.swarm_migration import SWARM_MIGRATION_FEATURE
 from stackd.base.errors import TaskFault
 from stackd.base.ids import TaskId

@@ -25,7 +25,7 @@ from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
-from stackd.api.agent.messages import LocalImagesReport, LocalImagesRequest
+from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
 from stackd.images.model import parse_platform

@@ -21,7 +21,7 @@ from stackd.agent.executor.docker.engine.client import (
 from stackd.agent.executor.docker.engine.container_config import TASK_LABEL
 from stackd.agent.executor.docker.engine.engine import DockerEngine, Lane
 from stackd.agent.executor.docker.engine.errors import translate_errors
-from stackd.api.agent.messages import LocalImage, LocalImagesReport, LocalImagesRequest
+from stackd.api.agent.images import LocalImage, LocalImagesReport, LocalImagesRequest
 from stackd.images.reference import KEPT_REPOSITORY, is_pulled
 
 T = TypeVar("T")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.log_formats import parse_chunks
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 
 SHORT_LOG_BYTES = 1 << 18
 """Size up to which parsing a whole log is faster than waiting for Docker."""

@@ -19,7 +19,8 @@ from stackd.agent.executor.network.address_holders import AddressHolders
 from stackd.agent.executor.network.previous_ports import PreviousPorts
 from stackd.agent.executor.network.proxy_namespace import ProxyNamespace
 from stackd.agent.executor.task_dir import TaskDirectory, TaskRecord
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_ENCRYPTION_FEATURE, OVERLAY_FEATURE
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
+from stackd.api.agent.networks import OVERLAY_ENCRYPTION_FEATURE
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
 from stackd.engine.state.networks.properties import has_managed_addresses

@@ -21,7 +21,7 @@ from stackd.agent.executor import monitor
 from stackd.agent.executor.exec import ExecSession
 from stackd.agent.executor.proc_stats import ResourceUsage, memory_of_host, processes_of, usage_of
 from stackd.agent.executor.process.top import UnusableOptions, list_processes
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.api.agent.task_request import HEAD, TaskRequest, TaskResponseHead
 from stackd.base.errors import TaskFault
 from stackd.base.time import Instant

@@ -61,7 +61,7 @@ from stackd.agent.executor.process.plan.unsupported import (
 )
 from stackd.agent.executor.process.prepare import in_thread, prepare_task
 from stackd.agent.executor.templates import expand_templates
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant

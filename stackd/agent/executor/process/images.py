@@ -16,7 +16,7 @@ from stackd.agent.executor.process.image_cache import ProcessImageCache
 from stackd.agent.executor.process.plan.rootless import image_support_error, may_isolate
 from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
-from stackd.api.agent.messages import LocalImage, LocalImagesReport, LocalImagesRequest
+from stackd.api.agent.images import LocalImage, LocalImagesReport, LocalImagesRequest
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
 from stackd.images.logins import RegistryLogins

@@ -17,7 +17,7 @@ from typing import BinaryIO
 
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.process.monitor_client import MonitorClient
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.base.time import Instant
 
 _READ_BYTES = 1 << 15

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from stackd.api.agent.messages import INGRESS_ERROR_PREFIX
+from stackd.api.agent.networks import INGRESS_ERROR_PREFIX
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.status import NodeStatus

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Set
 from functools import partial
 
-from stackd.api.agent.messages import INGRESS_FEATURE, ROUTE_RULES_FEATURE
+from stackd.api.agent.networks import INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.api.views import IngressSettingsView, NameView, ProblemView, WarningView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.state.model import Certificate, CertificateOrder, Service

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from stackd.agent.executor.exit_status import exit_of
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant
 from stackd.engine.state.task_state import TaskState

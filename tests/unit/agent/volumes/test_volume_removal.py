@@ -6,7 +6,7 @@ from pathlib import Path
 
 from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.volumes.removal import remove_volumes
-from stackd.api.agent.messages import RemoveVolumes, VolumesRemoved
+from stackd.api.agent.volumes import RemoveVolumes, VolumesRemoved
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.errors import TaskFault
 from stackd.spec.stack import Mount, MountType

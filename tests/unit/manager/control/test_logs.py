@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from stackd.api.agent.messages import LOG_WINDOW, LogLine
+from stackd.api.agent.logs import LOG_WINDOW, LogLine
 from stackd.api.control.service import LogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.errors import Unavailable

@@ -7,7 +7,8 @@ from typing import cast
 
 import pytest
 
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, NetworkReport
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
+from stackd.api.agent.networks import NetworkReport
 from stackd.api.control.service import NameRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.ids import NetworkId, NodeId

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stackd.api.agent.messages import LocalImage, LocalImagesReport
+from stackd.api.agent.images import LocalImage, LocalImagesReport
 from stackd.base.ids import NodeId
 from tests.support.builders.live_manager import NODE, LiveManager
 

@@ -9,19 +9,10 @@ import pytest
 
 from stackd.agent.agent import Agent
 from stackd.agent.session.queries import QueryHandlers
-from stackd.api.agent.messages import (
-    NETWORK_STATUS,
-    QUERIES,
-    USAGE,
-    FromAgent,
-    FromManager,
-    Heartbeat,
-    Hello,
-    NetworkReport,
-    NetworkStatusRequest,
-    SwarmMigrationRequest,
-)
+from stackd.api.agent.messages import NETWORK_STATUS, QUERIES, USAGE, FromAgent, FromManager, Heartbeat, Hello
+from stackd.api.agent.networks import NetworkReport, NetworkStatusRequest
 from stackd.api.agent.query import query_handlers
+from stackd.api.agent.swarm_migration import SwarmMigrationRequest
 from stackd.api.agent.usage import UsageReport, UsageRequest
 from stackd.api.control.swarm_migration import SwarmRequest
 from stackd.api.rpc import codec

@@ -10,19 +10,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.agent.logs import LogFilter
-from stackd.api.agent.messages import (
-    LOG_WINDOW,
-    Assignments,
-    Goodbye,
-    Heartbeat,
-    LogBlock,
-    LogChunk,
-    LogLine,
-    LogRequest,
-    TaskReports,
-    Welcome,
-)
+from stackd.api.agent.logs import LOG_WINDOW, LogBlock, LogChunk, LogFilter, LogLine, LogRequest
+from stackd.api.agent.messages import Assignments, Goodbye, Heartbeat, TaskReports, Welcome
 from stackd.api.rpc.stream import StreamClosed, memory_pair
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId, TaskId

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE, OVERLAY_FEATURE
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
+from stackd.api.agent.networks import INGRESS_FEATURE
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import pairs
 from stackd.base.time import DAY, MINUTE, Instant

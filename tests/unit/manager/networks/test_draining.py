@@ -8,15 +8,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from stackd.api.agent.messages import (
-    CLUSTER_NETWORKS_FEATURE,
-    OVERLAY_FEATURE,
-    ROUTING_MESH_FEATURE,
-    Assignments,
-    Hello,
-    NetworkBarrier,
-    NetworkBarrierAck,
-)
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, Assignments, Hello
+from stackd.api.agent.networks import ROUTING_MESH_FEATURE, NetworkBarrier, NetworkBarrierAck
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import MINUTE

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from stackd.api.agent.messages import ROUTING_MESH_FEATURE
+from stackd.api.agent.networks import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.engine.state.model import Cluster, Row

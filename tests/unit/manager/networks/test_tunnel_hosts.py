@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, ROUTING_MESH_FEATURE, NodeConfig
+from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, NodeConfig
+from stackd.api.agent.networks import ROUTING_MESH_FEATURE
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode

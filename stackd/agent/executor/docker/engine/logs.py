@@ -13,7 +13,7 @@ from stackd.agent.executor.docker.engine.client import LogStream
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.log_frames import FRAME_BYTES, Frame
 from stackd.agent.executor.monitor.log_file import LINE_BYTES
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.base.time import Instant
 from stackd.util.timestamps import parse_timestamp
 

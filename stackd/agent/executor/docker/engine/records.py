@@ -9,7 +9,7 @@ from typing import Any
 from stackd.agent.executor.base import ExitStatus, TaskHandle
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, PORTS_LABEL, SHARED, START_GATE_PATH, TASK_LABEL
 from stackd.agent.executor.exit_status import exit_of
-from stackd.api.agent.messages import REMOVES_VOLUMES
+from stackd.api.agent.volumes import REMOVES_VOLUMES
 from stackd.base.ids import TaskId
 from stackd.base.records import Pairs
 from stackd.base.time import SECOND, Instant

@@ -16,7 +16,7 @@ import pytest
 
 from stackd.agent.executor.proc_stats import processes_of, usage_of
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
-from stackd.api.agent.messages import LogLine
+from stackd.api.agent.logs import LogLine
 from stackd.api.agent.task_request import TaskResponseHead, read_request
 from stackd.base.time import Instant
 from tests.support.contracts.task_access_contract import read_response
