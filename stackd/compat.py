@@ -129,6 +129,7 @@ NOW_PACKAGES = {"stackd.api.control": "stackd.api.control.service"}
 
 SPLIT_MODULES = {
     "stackd.api.agent.messages": ("exec", "images", "logs", "networks", "swarm_migration", "volumes"),
+    "stackd.api.control.service": ("cluster_settings", "file_keys", "logs", "methods", "networks", "objects", "volumes"),
 }
 """Modules that were split, with the modules of the same package that have the rest of their names."""
 

@@ -23,7 +23,8 @@ from typing import TYPE_CHECKING
 from stackd import __version__
 from stackd.api.cluster import CLUSTER_METHODS
 from stackd.api.content import CONTENT_METHODS
-from stackd.api.control.service import DOWN, METHODS, DownRequest
+from stackd.api.control.methods import METHODS
+from stackd.api.control.service import DOWN, DownRequest
 from stackd.api.local_images import IMAGE_METHODS
 from stackd.api.node import NODE_METHODS, StopTasksProgress
 from stackd.api.rpc.method import AnyMethod, Caller, Empty

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 
-from stackd.api.control.service import LOGS, LogsRequest
+from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.errors import StackdError
 from stackd.web.cluster_client import ClusterClient

@@ -20,8 +20,11 @@ import msgspec
 
 from stackd.api.control import actions, cluster_file, commits, environment_keys, releases, restores, runs, sign_ins, urls
 from stackd.api.control import service as control
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER, ClusterRequest, IngressRequest
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import READ_DOCKER, WRITE_DOCKER, DockerRequest
+from stackd.api.control.networks import CREATE_NETWORK, NETWORKS, NetworkRequest
+from stackd.api.control.objects import CONFIGS, CREATE_CONFIG, CREATE_SECRET, FileRequest
 from stackd.api.control.revisions import DIFF, DiffRequest
 from stackd.api.control.sources import APPROVE_SOURCE, PUT_SOURCE, ApproveSourceRequest, PutSourceRequest
 from stackd.api.control.why import WHY, WhyRequest
@@ -161,7 +164,7 @@ _OPERATIONS = (
         for one in actions.Action
     ),
     (actions.RUN_ACTION, {"action": actions.Action.RESTART, "stack": "shop", "plan": "a1"}),
-    (control.UPDATE_CLUSTER, {"dashboard": "stackd.example.com"}),
+    (UPDATE_CLUSTER, {"dashboard": "stackd.example.com"}),
     (sign_ins.CREATE_SIGN_IN, {"user": "ci", "stay_seconds": 60.0}),
     (sign_ins.SIGN_INS, {"user": "ci"}),
     (sign_ins.REVOKE_SIGN_INS, {"user": "ci"}),
@@ -181,12 +184,12 @@ _OPERATIONS = (
     (control.SET_STOPPED, {"stopped": True, "stacks": ("shop",), "services": ("hello",)}),
     (control.SET_STOPPED, {"stopped": False, "stacks": ("shop",)}),
     (control.SERVICES, {"revisions": ("1",)}),
-    (control.UPDATE_CLUSTER, {"ingress": control.IngressRequest(default_rule=DEFAULT_RULE, trust=("10.0.0.0/8",))}),
+    (UPDATE_CLUSTER, {"ingress": IngressRequest(default_rule=DEFAULT_RULE, trust=("10.0.0.0/8",))}),
     (urls.URLS, {"stacks": ("shop", "other")}),
 )
 """Methods with the fields of a valid request. A method follows those that prepare the cluster for it."""
 
-_LISTS = (control.STATUS, control.STACKS, control.NODES, control.NETWORKS, control.CONFIGS, environment_keys.ENVIRONMENT_KEYS)
+_LISTS = (control.STATUS, control.STACKS, control.NODES, NETWORKS, CONFIGS, environment_keys.ENVIRONMENT_KEYS)
 REPLICAS_RUN = 50
 """Valid cases with more replicas than this are skipped, because running them would only be slow."""
 
@@ -286,9 +289,9 @@ class Round:
             (control.UPDATE, control.UpdateRequest(name="shop_web", image="web:2", env_add=("B=1",), parallelism=1)),
             (runs.START_RUN, runs.RunRequest(name="shop_report", iteration=1)),
             (runs.STOP_RUN, runs.RunRequest(name="shop_report", iteration=2)),
-            (control.CREATE_NETWORK, control.NetworkRequest(spec=network)),
-            (control.CREATE_CONFIG, control.FileRequest(name="own", data=b"1", stack="other")),
-            (control.UPDATE_CLUSTER, control.ClusterRequest(history=2, address_pools=("10.64.0.0/12",), subnet_bits=24)),
+            (CREATE_NETWORK, NetworkRequest(spec=network)),
+            (CREATE_CONFIG, FileRequest(name="own", data=b"1", stack="other")),
+            (UPDATE_CLUSTER, ClusterRequest(history=2, address_pools=("10.64.0.0/12",), subnet_bits=24)),
         )
         method, request = self._random.choice(commands)
         self.last = request = odd_record(self._random, request)
@@ -325,7 +328,7 @@ class Round:
         requests: tuple[tuple[Unary[Any, Any], Any], ...] = (
             (control.APPLY, control.ApplyRequest(stacks=(self._stack,), files=("shop.yaml",), adopt=True)),
             (control.UPDATE, control.UpdateRequest(name="shop_web", image="web:2")),
-            (control.CREATE_SECRET, control.FileRequest(name=f"shop_{self.accepted}", data=b"1", stack="shop")),
+            (CREATE_SECRET, FileRequest(name=f"shop_{self.accepted}", data=b"1", stack="shop")),
             (WRITE_DOCKER, DockerRequest(method="DELETE", path=("services", "hello"))),
             (READ_DOCKER, DockerRequest(method="GET", path=("services",))),
             (control.STATUS, Empty()),

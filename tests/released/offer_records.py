@@ -47,7 +47,7 @@ WIRES = {
 """The message types that are sent over the network, other than RPC requests and responses."""
 
 METHODS = (
-    "stackd.api.control.service:METHODS",
+    "stackd.api.control.methods:METHODS",
     "stackd.api.cluster:CLUSTER_METHODS",
     "stackd.api.node:NODE_METHODS",
     "stackd.api.content:CONTENT_METHODS",

@@ -57,7 +57,8 @@ def test_python_name_check_reports_a_removed_name_or_a_changed_signature(name):
         "from stackd.api.client import Client; import stackd.api.transport.client as new; assert Client is new.Client",
         "import stackd.api.local; assert stackd.api.local.UNLOCK.name == 'Unlock'",
         "from stackd.api import control, method; assert isinstance(control.NODES, method.Unary)",
-        "from stackd.api.control import *; assert NODES.name == 'Nodes'",
+        "from stackd.api.control import *; assert (NODES.name, LOGS.name) == ('Nodes', 'Logs')",
+        "from stackd.api.control.service import *; assert {NODES.name, LOGS.name} < {method.name for method in METHODS}",
         "from stackd.api.control import Caller, why; assert why.__name__ == 'stackd.api.control.why'",
     ],
 )

@@ -1,72 +1,35 @@
-"""The Control service, `stackd.v1.Control`: methods, requests and responses for stacks, services and related objects."""
+"""Control service methods that deploy, list, change and remove stacks and services, and that show the state of the cluster."""
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 
-from stackd.api.control.actions import ACTION_METHODS
-from stackd.api.control.backups import BACKUP_METHODS
-from stackd.api.control.build_logs import BUILD_LOG_METHODS
-from stackd.api.control.builders import BUILDER_METHODS
-from stackd.api.control.builds import BUILD_METHODS
-from stackd.api.control.cluster_file import CLUSTER_FILE_METHODS
-from stackd.api.control.commits import COMMIT_METHODS
-from stackd.api.control.dashboard import DASHBOARD_METHODS
-from stackd.api.control.docker_api import DOCKER_METHODS
-from stackd.api.control.environment_keys import ENVIRONMENT_KEY_METHODS
-from stackd.api.control.exec import EXEC_METHODS
-from stackd.api.control.images import PUSHED_IMAGE_METHODS
-from stackd.api.control.ingress import INGRESS_METHODS
-from stackd.api.control.plans import PLAN_METHODS
-from stackd.api.control.registries import REGISTRY_METHODS
-from stackd.api.control.releases import RELEASE_METHODS
-from stackd.api.control.restores import RESTORE_METHODS
-from stackd.api.control.revisions import REVISION_METHODS, RevisionView
-from stackd.api.control.runs import RUN_METHODS
+from stackd.api.control.revisions import RevisionView
 from stackd.api.control.scopes import (
     DEPLOYMENT,
     LISTING,
-    NAMED_CONFIG,
-    NAMED_OBJECT,
-    NAMED_VOLUME,
-    OBJECT_USERS,
     SOURCE_SYNC,
     STACK_EVENTS,
     STACKS_AND_SERVICES,
 )
-from stackd.api.control.sign_ins import SIGN_IN_METHODS
-from stackd.api.control.sources import SOURCE_METHODS
-from stackd.api.control.stats import STATS_METHODS
-from stackd.api.control.swarm_migration import SWARM_METHODS
-from stackd.api.control.urls import URL_METHODS
-from stackd.api.control.why import WHY_METHODS
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
-from stackd.api.rpc.scope import CHECKED_BY_HANDLER, CHECKED_ON_ADMISSION, FILTERED, NAMED_SERVICE, NAMED_STACK, PUBLIC
+from stackd.api.rpc.scope import FILTERED, NAMED_SERVICE, NAMED_STACK, PUBLIC
 from stackd.api.views import (
     CallerView,
-    ClusterView,
-    ConfigView,
     EventView,
-    FileKeyView,
-    LogLineView,
-    NetworkKeysView,
-    NetworkNodeView,
-    NetworkView,
     NodeView,
     PlanView,
-    SecretView,
     ServiceView,
     StackView,
     StatusView,
     TaskView,
-    VolumeView,
     WarningView,
 )
 from stackd.engine.state.values import UserRole, VolumeLocation
 from stackd.spec.diff.key_positions import KeyPosition
-from stackd.spec.stack import ExternalKind, NetworkSpec, StackSpec
+from stackd.spec.stack import StackSpec
 
 
 class StackOrigin(Message, frozen=True, kw_only=True):
@@ -231,191 +194,6 @@ class Nodes(Message, frozen=True, kw_only=True):
     items: tuple[NodeView, ...]
 
 
-class IngressRequest(Message, frozen=True, kw_only=True):
-    """Changes to the settings of the ingress proxies. `trust` and `distrust` add and remove trusted proxy networks.
-    `middlewares` are middleware definitions in the form of Traefik labels, and replace the cluster's current ones. None leaves
-    a setting unchanged.
-    """
-
-    trust: tuple[str, ...] = ()
-    distrust: tuple[str, ...] = ()
-    access_log: bool | None = None
-    header_limit: int | None = None
-    middlewares: dict[str, str] | None = None
-    default_rule: str | None = None
-
-
-class ClusterRequest(Message, frozen=True, kw_only=True):
-    """Request to update the cluster's settings. None leaves a setting unchanged.
-
-    - `address_pools` (IPv4 CIDR) and the prefix length `subnet_bits` apply to subnets allocated from now on.
-    - `disallow` is removed from the host access permitted to stack files, and then `allow` is added. Each entry is an absolute
-      path, or "host" for everything.
-    - `acme_email` enables ACME certificates for public host names ("" disables them), from the server at `acme_directory` (""
-      for the default). `acme_roots` (PEM) are the CA roots trusted for that server.
-    - `acme_eab_kid` and `acme_eab_key` (base64url) bind the ACME account to an existing account at the CA.
-    - `acme_challenge` is the challenge type. For dns-01, the managers run the program `acme_hook` ("" for none) to update DNS.
-    - `acme_dns` is a DNS provider ("" for none) to use instead of a hook, with its options in the secret `acme_dns_secret`.
-    - `backup_to` is the backup target for the cluster state, or "" for none.
-    - `docker_settings` are stored only for Docker clients.
-    - `audit_days` is the retention of the audit log.
-    - `notify` names the secrets that hold the cluster-wide notification targets.
-    - `pushed_image_retention_seconds` is the age at which unneeded pushed images are removed, or 0 to keep them.
-    - `log_retention_seconds` and `log_max_bytes` limit the logs of removed tasks on each node.
-    - `path_mtu` limits the size of the tasks' packets between nodes, with their encapsulation; 0 removes the limit.
-    - `encrypt_traffic` sends all of the tasks' traffic between nodes through WireGuard.
-    """
-
-    history: int | None = None
-    rebalance: int | None = None
-    address_pools: tuple[str, ...] | None = None
-    subnet_bits: int | None = None
-    allow: tuple[str, ...] = ()
-    disallow: tuple[str, ...] = ()
-    acme_email: str | None = None
-    acme_directory: str = ""
-    acme_roots: bytes = b""
-    backup_to: str | None = None
-    backup_schedule: str | None = None
-    docker_settings: str | None = None
-    acme_challenge: str | None = None
-    acme_hook: str | None = None
-    audit_days: int | None = None
-    acme_eab_kid: str = ""
-    acme_eab_key: str = ""
-    notify: tuple[str, ...] | None = None
-    pushed_image_retention_seconds: int | None = None
-    log_retention_seconds: int | None = None
-    log_max_bytes: int | None = None
-    ingress: IngressRequest | None = None
-    acme_dns: str | None = None
-    acme_dns_secret: str = ""
-    name: str | None = None
-    dashboard: str | None = None
-    path_mtu: int | None = None
-    encrypt_traffic: bool | None = None
-
-    def __repr__(self) -> str:
-        return "ClusterRequest()"
-
-
-class Networks(Message, frozen=True, kw_only=True):
-    items: tuple[NetworkView, ...]
-
-
-class NetworkNodes(Message, frozen=True, kw_only=True):
-    items: tuple[NetworkNodeView, ...]
-
-
-class Volumes(Message, frozen=True, kw_only=True):
-    items: tuple[VolumeView, ...]
-    selects_copies: bool = False
-    """False from managers before version 1.2, which would ignore the `node` of a release, a restore or a move."""
-
-
-class ReleaseVolumeRequest(Message, frozen=True, kw_only=True):
-    """Request to unpin a volume's services from the node that has its data, so that they can start elsewhere: without the data,
-    or with the copy on the node `to` (name or ID). `node` limits that to the users of one node's copy.
-    """
-
-    name: str
-    to: str = ""
-    node: str = ""
-
-
-class RemoveVolumeRequest(Message, frozen=True, kw_only=True):
-    """Request to delete the copy of a volume on a node (name or ID, or "" if there is only one copy)."""
-
-    name: str
-    node: str = ""
-
-
-class Configs(Message, frozen=True, kw_only=True):
-    items: tuple[ConfigView, ...]
-
-
-class ConfigDetail(Message, frozen=True, kw_only=True):
-    """A config with its content."""
-
-    config: ConfigView
-    data: bytes
-
-
-class Secrets(Message, frozen=True, kw_only=True):
-    items: tuple[SecretView, ...]
-
-
-class FileKeys(Message, frozen=True, kw_only=True):
-    """The cluster's age keys, which decrypt SOPS files in git sources. New files are encrypted to the first key."""
-
-    items: tuple[FileKeyView, ...]
-
-
-class AddFileKeyRequest(Message, frozen=True, kw_only=True):
-    """Request to add an age private key, or to generate one if `identity` is "". With `only_first`, do nothing if a key
-    exists.
-    """
-
-    identity: str = ""
-    only_first: bool = False
-
-    def __repr__(self) -> str:
-        return f"AddFileKeyRequest(only_first={self.only_first})"
-
-
-class OpenFileKeyRequest(Message, frozen=True, kw_only=True):
-    """Request to decrypt the data key of a SOPS file. `messages` has the encrypted key for each of the file's recipients."""
-
-    messages: tuple[str, ...]
-
-
-class OpenedFileKey(Message, frozen=True, kw_only=True):
-    """The decrypted data key of a SOPS file. The repr omits it."""
-
-    key: bytes
-
-    def __repr__(self) -> str:
-        return "OpenedFileKey()"
-
-
-class NetworkRequest(Message, frozen=True, kw_only=True):
-    """Request to create a network."""
-
-    spec: NetworkSpec
-
-
-class FileRequest(Message, frozen=True, kw_only=True):
-    """Request to create a config or secret. The repr omits the content."""
-
-    name: str
-    data: bytes
-    labels: dict[str, str] = msgspec.field(default_factory=dict)
-    template: str = ""
-    stack: str = ""
-
-    def __repr__(self) -> str:
-        return f"FileRequest(name={self.name!r}, data=<{len(self.data)} bytes>)"
-
-
-class ContentRequest(Message, frozen=True, kw_only=True):
-    """Request to replace the content of a config or secret. The repr omits the content."""
-
-    kind: ExternalKind
-    name: str
-    data: bytes
-
-    def __repr__(self) -> str:
-        return f"ContentRequest(kind={self.kind!r}, name={self.name!r}, data=<{len(self.data)} bytes>)"
-
-
-class RemoveRequest(Message, frozen=True, kw_only=True):
-    """Request to remove an unused network, config or secret."""
-
-    kind: ExternalKind
-    name: str
-    override: bool = False
-
-
 class NameRequest(Message, frozen=True, kw_only=True):
     name: str
     override: bool = False
@@ -466,29 +244,6 @@ class UpdateRequest(Message, frozen=True, kw_only=True):
     as_written: bool = False
 
 
-LogLines = LogLineView | tuple[LogLineView, ...]
-"""One log line or a batch. Older daemons always send single lines."""
-
-
-class LogsRequest(Message, frozen=True, kw_only=True):
-    """Request for the logs of a service, stack or task, merged across nodes. `tail` is per task, and -1 means all lines. With
-    `blocks`, each message is a list of lines instead of one line. With `by_id`, lines identify tasks and nodes by ID.
-
-    Tasks that were removed are included, unless `skip_removed` or `by_id` is set. `grep` is a regular expression in RE2 syntax.
-    Send `grep` and `until_ns` with `SEARCH_LOGS`, because older managers would ignore them in `LOGS`.
-    """
-
-    name: str
-    follow: bool = False
-    tail: int = -1
-    since_ns: int = 0
-    blocks: bool = False
-    by_id: bool = False
-    until_ns: int = 0
-    grep: str = ""
-    skip_removed: bool = False
-
-
 class DownRequest(Message, frozen=True, kw_only=True):
     """Request to stop the daemon. With `remove`, all tasks and stacks are first removed from this single-node cluster."""
 
@@ -534,58 +289,6 @@ ROLLBACK = Unary("Control.Rollback", NameRequest, ServiceView, needs=DEPLOYER, s
 REMOVE_SERVICE = Unary("Control.RemoveService", NameRequest, Empty, needs=DEPLOYER, scope=NAMED_SERVICE)
 REMOVE_STACK = Unary("Control.RemoveStack", NameRequest, Empty, needs=DEPLOYER, scope=NAMED_STACK)
 NODES = Unary("Control.Nodes", Empty, Nodes, needs=VIEWER)
-UPDATE_CLUSTER = Unary("Control.UpdateCluster", ClusterRequest, ClusterView)
-NETWORKS = Unary("Control.Networks", Empty, Networks, needs=VIEWER, scope=FILTERED)
-NETWORK_NODES = Unary("Control.NetworkNodes", NameRequest, NetworkNodes, needs=VIEWER)
-NETWORK_KEYS = Unary("Control.NetworkKeys", Empty, NetworkKeysView, needs=VIEWER)
-RENEW_NETWORK_KEYS = Unary("Control.RenewNetworkKeys", Empty, NetworkKeysView)
-VOLUMES = Unary("Control.Volumes", Empty, Volumes, needs=VIEWER, scope=FILTERED)
-RELEASE_VOLUME = Unary("Control.ReleaseVolume", ReleaseVolumeRequest, Empty, needs=DEPLOYER, scope=NAMED_VOLUME)
-REMOVE_VOLUME = Unary("Control.RemoveVolume", RemoveVolumeRequest, Empty, needs=DEPLOYER, scope=NAMED_VOLUME)
-CONFIGS = Unary("Control.Configs", Empty, Configs, needs=VIEWER, scope=FILTERED)
-SECRETS = Unary("Control.Secrets", Empty, Secrets, needs=VIEWER, scope=FILTERED)
-INSPECT_CONFIG = Unary("Control.InspectConfig", NameRequest, ConfigDetail, needs=VIEWER, scope=NAMED_CONFIG)
-CREATE_NETWORK = Unary("Control.CreateNetwork", NetworkRequest, NetworkView, needs=DEPLOYER, scope=CHECKED_ON_ADMISSION)
-CREATE_CONFIG = Unary("Control.CreateConfig", FileRequest, ConfigView, needs=DEPLOYER, scope=CHECKED_ON_ADMISSION)
-CREATE_SECRET = Unary("Control.CreateSecret", FileRequest, SecretView, needs=DEPLOYER, scope=CHECKED_ON_ADMISSION)
-UPDATE_CONTENT = Unary("Control.UpdateContent", ContentRequest, Services, needs=DEPLOYER, scope=OBJECT_USERS)
-FILE_KEYS = Unary("Control.FileKeys", Empty, FileKeys, needs=VIEWER, scope=PUBLIC)
-ADD_FILE_KEY = Unary("Control.AddFileKey", AddFileKeyRequest, FileKeys)
-OPEN_FILE_KEY = Unary("Control.OpenFileKey", OpenFileKeyRequest, OpenedFileKey)
-REMOVE_OBJECT = Unary("Control.RemoveObject", RemoveRequest, Empty, needs=DEPLOYER, scope=NAMED_OBJECT)
-LOGS: Streaming[LogsRequest, LogLines] = Streaming(
-    "Control.Logs", LogsRequest, cast(Any, LogLines), needs=VIEWER, scope=CHECKED_BY_HANDLER
-)
-SEARCH_LOGS: Streaming[LogsRequest, LogLines] = Streaming(
-    "Control.SearchLogs", LogsRequest, cast(Any, LogLines), needs=VIEWER, scope=CHECKED_BY_HANDLER
-)
 DOWN = Streaming("Control.Down", DownRequest, DownProgress, local=True)
 
-METHODS = (
-    *methods_in(globals()),
-    *SOURCE_METHODS,
-    *REVISION_METHODS,
-    *RELEASE_METHODS,
-    *PLAN_METHODS,
-    *ACTION_METHODS,
-    *CLUSTER_FILE_METHODS,
-    *ENVIRONMENT_KEY_METHODS,
-    *COMMIT_METHODS,
-    *BUILD_METHODS,
-    *REGISTRY_METHODS,
-    *INGRESS_METHODS,
-    *PUSHED_IMAGE_METHODS,
-    *DOCKER_METHODS,
-    *EXEC_METHODS,
-    *RUN_METHODS,
-    *WHY_METHODS,
-    *URL_METHODS,
-    *BUILDER_METHODS,
-    *BUILD_LOG_METHODS,
-    *STATS_METHODS,
-    *DASHBOARD_METHODS,
-    *SIGN_IN_METHODS,
-    *BACKUP_METHODS,
-    *RESTORE_METHODS,
-    *SWARM_METHODS,
-)
+SERVICE_METHODS = methods_in(globals())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from stackd.api.control.service import ConfigDetail
+from stackd.api.control.objects import ConfigDetail
 from stackd.api.views import AttachmentView, ConfigView, NetworkNodeView, NetworkView, SecretView, VolumeView
 from stackd.base.formatting import format_binary_size
 from stackd.base.time import Instant

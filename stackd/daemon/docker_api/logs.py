@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote_plus
 
-from stackd.api.control.service import LogsRequest
+from stackd.api.control.logs import LogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.errors import StackdError
 from stackd.base.numbers import INT64_MAX, whole_number

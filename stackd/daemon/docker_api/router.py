@@ -19,7 +19,7 @@ import msgspec
 from stackd.api.agent.task_request import TaskRequest, is_task_request
 from stackd.api.cluster import UPDATE_NODE
 from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER, WRITE_DOCKER, DockerRequest, DockerResponse
-from stackd.api.control.service import LOGS
+from stackd.api.control.logs import LOGS
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import Refused, StackdError, Unavailable

@@ -26,7 +26,7 @@ from stackd.api.cluster import (
     RotateRootRequest,
     UpdateNodeRequest,
 )
-from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER, ClusterRequest
 from stackd.api.node import (
     INIT_CLUSTER,
     JOIN_CLUSTER,

@@ -18,7 +18,7 @@ from typing import Any
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
 from stackd.api.cluster import CHECK_MEMBERSHIP, CLUSTER_METHODS
 from stackd.api.content import CONTENT_METHODS, FREE_CONTENTS, HOLD_CONTENTS
-from stackd.api.control.service import METHODS
+from stackd.api.control.methods import METHODS
 from stackd.api.dashboard_relay import RELAY_DASHBOARD
 from stackd.api.rpc.method import A, Q, Unary
 from stackd.api.rpc.metrics import CallObserver

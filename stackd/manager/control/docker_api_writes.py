@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from stackd.api.control.docker_api import DockerRequest, DockerResponse
-from stackd.api.control.service import FileRequest
+from stackd.api.control.objects import FileRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import StackdError
 from stackd.base.ids import SpecDigest

@@ -12,7 +12,7 @@ from contextlib import aclosing, suppress
 
 import msgspec
 
-from stackd.api.control.service import LogsRequest
+from stackd.api.control.logs import LogsRequest
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant

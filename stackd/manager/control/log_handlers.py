@@ -10,7 +10,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from stackd.api.agent.log_filter import LineMatcher
-from stackd.api.control import service
+from stackd.api.control.logs import LOGS, SEARCH_LOGS, LogLines, LogsRequest
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.base.time import SECOND
@@ -39,19 +39,19 @@ class LogHandlers:
     def _view(self) -> View:
         return self._writer.view
 
-    @handles(service.LOGS)
-    async def logs(self, request: service.LogsRequest, caller: Caller) -> AsyncIterator[service.LogLines]:
+    @handles(LOGS)
+    async def logs(self, request: LogsRequest, caller: Caller) -> AsyncIterator[LogLines]:
         async with aclosing(self._responses(request, caller)) as responses:
             async for response in responses:
                 yield response
 
-    @handles(service.SEARCH_LOGS)
-    async def search_logs(self, request: service.LogsRequest, caller: Caller) -> AsyncIterator[service.LogLines]:
+    @handles(SEARCH_LOGS)
+    async def search_logs(self, request: LogsRequest, caller: Caller) -> AsyncIterator[LogLines]:
         async with aclosing(self._responses(request, caller)) as responses:
             async for response in responses:
                 yield response
 
-    async def _responses(self, request: service.LogsRequest, caller: Caller) -> AsyncGenerator[service.LogLines, None]:
+    async def _responses(self, request: LogsRequest, caller: Caller) -> AsyncGenerator[LogLines, None]:
         LineMatcher(line_filter(request))  # refuse an invalid pattern once, instead of with a warning from each node
         target = await self._find_target(request, caller)
         check_may_read_output(self._view, caller, name := target.selector.stack)
@@ -65,7 +65,7 @@ class LogHandlers:
                 for line in block:
                     yield line
 
-    async def _find_target(self, request: service.LogsRequest, caller: Caller) -> LogTarget:
+    async def _find_target(self, request: LogsRequest, caller: Caller) -> LogTarget:
         """Resolve the name in a logs request to a service, stack or task.
 
         The result always belongs to one stack. Raises NotFound, or Refused if the caller is limited to other stacks.
@@ -81,7 +81,7 @@ class LogHandlers:
             raise unknown_target(self._view, request.name, found, may_read)
         return found
 
-    async def _blocks(self, target: LogTarget, request: service.LogsRequest) -> AsyncGenerator[Block, None]:
+    async def _blocks(self, target: LogTarget, request: LogsRequest) -> AsyncGenerator[Block, None]:
         view, selector = self._view, target.selector
         tasks = [] if target.is_removed else [task for task in target.tasks(view) if task.node_id]
         removed = target.is_removed or (_wants_removed(request) and not selector.task)
@@ -111,6 +111,6 @@ class LogHandlers:
         await self._writer.applied.wait_past(index)
 
 
-def _wants_removed(request: service.LogsRequest) -> bool:
+def _wants_removed(request: LogsRequest) -> bool:
     """Return True if a request includes removed tasks. Docker's clients look up each task's ID, and fail if it is unknown."""
     return not (request.by_id or request.skip_removed)

@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from stackd.api.agent.log_filter import LineBlocks, LineMatcher, read_matching
 from stackd.api.agent.logs import WARNING, LogFilter, LogLine, LogSelector, LogTask
-from stackd.api.control.service import LogsRequest
+from stackd.api.control.logs import LogsRequest
 from stackd.api.views import LogLineView, rfc3339
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId

@@ -13,6 +13,7 @@ import msgspec
 from stackd.api.agent.messages import NETWORK_STATUS
 from stackd.api.agent.networks import NetworkStatusRequest
 from stackd.api.control import service
+from stackd.api.control.networks import NETWORK_NODES, NetworkNodes
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
 from stackd.api.views import NetworkNodeView
@@ -46,8 +47,8 @@ class NetworkHandlers:
         self._get_view = view
         self._session_of = session_of
 
-    @handles(service.NETWORK_NODES)
-    async def network_nodes(self, request: service.NameRequest, caller: Caller) -> service.NetworkNodes:
+    @handles(NETWORK_NODES)
+    async def network_nodes(self, request: service.NameRequest, caller: Caller) -> NetworkNodes:
         """Return the status of a network on each node that has tasks on it, or of all networks if no name is given."""
         view = self._get_view()
         if request.name and request.name not in view.networks:
@@ -59,7 +60,7 @@ class NetworkHandlers:
         items = sorted(
             _with_blocked_paths(view, (one for several in found for one in several)), key=lambda one: (one.network, one.node)
         )
-        return service.NetworkNodes(items=tuple(items))
+        return NetworkNodes(items=tuple(items))
 
     async def _check_node(self, node: NodeId, name: str) -> list[NetworkNodeView]:
         """Check a node's networks, reporting only the faults that persist in a second check."""

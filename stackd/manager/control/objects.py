@@ -10,6 +10,22 @@ from functools import partial
 from typing import TypeVar
 
 from stackd.api.control import service as control
+from stackd.api.control.networks import CREATE_NETWORK, NETWORK_KEYS, NETWORKS, RENEW_NETWORK_KEYS, NetworkRequest, Networks
+from stackd.api.control.objects import (
+    CONFIGS,
+    CREATE_CONFIG,
+    CREATE_SECRET,
+    INSPECT_CONFIG,
+    REMOVE_OBJECT,
+    SECRETS,
+    UPDATE_CONTENT,
+    ConfigDetail,
+    Configs,
+    ContentRequest,
+    FileRequest,
+    RemoveRequest,
+    Secrets,
+)
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import ConfigView, NetworkKeysView, NetworkView, SecretView, SubnetView, rfc3339
@@ -52,22 +68,22 @@ class ObjectHandlers:
     def _view(self) -> View:
         return self._show().view
 
-    @handles(control.NETWORKS)
-    async def networks(self, request: Empty, caller: Caller) -> control.Networks:
+    @handles(NETWORKS)
+    async def networks(self, request: Empty, caller: Caller) -> Networks:
         view, users = self._view, ObjectUsage(self._view, ExternalKind.NETWORK)
-        return control.Networks(
+        return Networks(
             items=self._listed(view.networks.values(), NetworkView, lambda row: network_view(view, row, users, caller))
         )
 
-    @handles(control.CONFIGS)
-    async def configs(self, request: Empty, caller: Caller) -> control.Configs:
+    @handles(CONFIGS)
+    async def configs(self, request: Empty, caller: Caller) -> Configs:
         view, users = self._view, ObjectUsage(self._view, ExternalKind.CONFIG)
-        return control.Configs(items=self._listed(view.configs.values(), ConfigView, lambda row: config_view(view, row, users)))
+        return Configs(items=self._listed(view.configs.values(), ConfigView, lambda row: config_view(view, row, users)))
 
-    @handles(control.SECRETS)
-    async def secrets(self, request: Empty, caller: Caller) -> control.Secrets:
+    @handles(SECRETS)
+    async def secrets(self, request: Empty, caller: Caller) -> Secrets:
         users = ObjectUsage(self._view, ExternalKind.SECRET)
-        return control.Secrets(
+        return Secrets(
             items=self._listed(self._view.secrets.values(), SecretView, lambda row: secret_view(self._view, row, users))
         )
 
@@ -76,49 +92,47 @@ class ObjectHandlers:
         show = self._show()
         return tuple(show.named(row, kind, partial(build, row)) for row in _by_name(rows))
 
-    @handles(control.INSPECT_CONFIG)
-    async def inspect_config(self, request: control.NameRequest, caller: Caller) -> control.ConfigDetail:
+    @handles(INSPECT_CONFIG)
+    async def inspect_config(self, request: control.NameRequest, caller: Caller) -> ConfigDetail:
         row = self._view.configs.get(request.name)
         blob = self._view.blobs.get(row.digest) if row is not None else None
         if row is None or blob is None:
             raise NotFound("object.unknown", f'no config named "{request.name}"', hint="run `stackd config ls` to list configs")
-        return control.ConfigDetail(
-            config=config_view(self._view, row, ObjectUsage(self._view, ExternalKind.CONFIG)), data=blob.data
-        )
+        return ConfigDetail(config=config_view(self._view, row, ObjectUsage(self._view, ExternalKind.CONFIG)), data=blob.data)
 
-    @handles(control.CREATE_NETWORK)
-    async def create_network(self, request: control.NetworkRequest, caller: Caller) -> NetworkView:
+    @handles(CREATE_NETWORK)
+    async def create_network(self, request: NetworkRequest, caller: Caller) -> NetworkView:
         await self._command(CreateNetwork(spec=request.spec, principal=caller.principal, role=caller.role))
         row = self._view.networks.get(request.spec.name)
         assert row is not None
         return network_view(self._view, row, ObjectUsage(self._view, ExternalKind.NETWORK), caller)
 
-    @handles(control.NETWORK_KEYS)
+    @handles(NETWORK_KEYS)
     async def network_keys(self, request: Empty, caller: Caller) -> NetworkKeysView:
         return network_keys_view(self._view)
 
-    @handles(control.RENEW_NETWORK_KEYS)
+    @handles(RENEW_NETWORK_KEYS)
     async def renew_network_keys(self, request: Empty, caller: Caller) -> NetworkKeysView:
         await self._command(RenewNetworkKeys(principal=caller.principal))
         return network_keys_view(self._view)
 
-    @handles(control.CREATE_CONFIG)
-    async def create_config(self, request: control.FileRequest, caller: Caller) -> ConfigView:
+    @handles(CREATE_CONFIG)
+    async def create_config(self, request: FileRequest, caller: Caller) -> ConfigView:
         _check_size(ExternalKind.CONFIG, request.data, MAX_CONFIG_BYTES)
         await self._create(ExternalKind.CONFIG, request, caller)
         row = self._view.configs.get(request.name)
         assert row is not None
         return config_view(self._view, row, ObjectUsage(self._view, ExternalKind.CONFIG))
 
-    @handles(control.CREATE_SECRET)
-    async def create_secret(self, request: control.FileRequest, caller: Caller) -> SecretView:
+    @handles(CREATE_SECRET)
+    async def create_secret(self, request: FileRequest, caller: Caller) -> SecretView:
         _check_size(ExternalKind.SECRET, request.data, MAX_SECRET_BYTES)
         await self._create(ExternalKind.SECRET, request, caller)
         row = self._view.secrets.get(request.name)
         assert row is not None
         return secret_view(self._view, row, ObjectUsage(self._view, ExternalKind.SECRET))
 
-    async def _create(self, kind: ExternalKind, request: control.FileRequest, caller: Caller) -> None:
+    async def _create(self, kind: ExternalKind, request: FileRequest, caller: Caller) -> None:
         blob = self._blob(kind, request.data)
         file = FileManifest(name=request.name, digest=blob.digest, labels=pairs(request.labels), template=request.template)
         await self._command(
@@ -126,8 +140,8 @@ class ObjectHandlers:
             CreateFile(kind=kind, file=file, principal=caller.principal, role=caller.role, stack=request.stack),
         )
 
-    @handles(control.UPDATE_CONTENT)
-    async def update_content(self, request: control.ContentRequest, caller: Caller) -> control.Services:
+    @handles(UPDATE_CONTENT)
+    async def update_content(self, request: ContentRequest, caller: Caller) -> control.Services:
         """Replace the content of a config or secret, and return the services that are updated as a result."""
         kind, data = request.kind, request.data
         if kind is ExternalKind.NETWORK:
@@ -151,8 +165,8 @@ class ObjectHandlers:
             return Blob(digest=digest, data=data)
         return Blob(digest=digest, data=self._sealer.seal_blob(data, digest), sealed=True)
 
-    @handles(control.REMOVE_OBJECT)
-    async def remove_object(self, request: control.RemoveRequest, caller: Caller) -> Empty:
+    @handles(REMOVE_OBJECT)
+    async def remove_object(self, request: RemoveRequest, caller: Caller) -> Empty:
         command = RemoveObject(kind=request.kind, name=request.name, principal=caller.principal, override=request.override)
         await self._command(command)
         return Empty()

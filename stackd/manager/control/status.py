@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 import msgspec
 
 from stackd.api.control import service
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER, ClusterRequest
 from stackd.api.control.commits import SYNC_STACKS, SyncStacksRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
@@ -166,8 +167,8 @@ class StatusHandlers:
         nodes = sorted(self._view.nodes.values(), key=lambda node: node_name(self._view, node.id))
         return service.Nodes(items=tuple(self._show.node(node, self._identity.node_id) for node in nodes))
 
-    @handles(service.UPDATE_CLUSTER)
-    async def update_cluster(self, request: service.ClusterRequest, caller: Caller) -> ClusterView:
+    @handles(UPDATE_CLUSTER)
+    async def update_cluster(self, request: ClusterRequest, caller: Caller) -> ClusterView:
         backup, retention = self._cluster_backup(request), request.pushed_image_retention_seconds
         command = UpdateCluster(
             principal=caller.principal,
@@ -199,7 +200,7 @@ class StatusHandlers:
         await self._writer.execute(command)
         return views.cluster_view(self._view)
 
-    def _cluster_backup(self, request: service.ClusterRequest) -> BackupSettings | None:
+    def _cluster_backup(self, request: ClusterRequest) -> BackupSettings | None:
         """Return the new settings for cluster state backups, or None if the request sets none."""
         if request.backup_to == "" or (request.backup_to is None and request.backup_schedule is None):
             return None

@@ -8,7 +8,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable
 
-from stackd.api.control import service
 from stackd.api.control.environment_keys import (
     ADD_ENVIRONMENT_KEY,
     BIND_KEY,
@@ -17,6 +16,15 @@ from stackd.api.control.environment_keys import (
     BindKeyRequest,
     EnvironmentKeys,
     EnvironmentKeyView,
+)
+from stackd.api.control.file_keys import (
+    ADD_FILE_KEY,
+    FILE_KEYS,
+    OPEN_FILE_KEY,
+    AddFileKeyRequest,
+    FileKeys,
+    OpenedFileKey,
+    OpenFileKeyRequest,
 )
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
@@ -51,19 +59,19 @@ class SopsKeyHandlers:
         self._command = command
         self._sealer = sealer
 
-    @handles(service.FILE_KEYS)
-    async def file_keys(self, request: Empty, caller: Caller) -> service.FileKeys:
-        return service.FileKeys(items=_views(file_keys(self._view())))
+    @handles(FILE_KEYS)
+    async def file_keys(self, request: Empty, caller: Caller) -> FileKeys:
+        return FileKeys(items=_views(file_keys(self._view())))
 
-    @handles(service.ADD_FILE_KEY)
-    async def add_file_key(self, request: service.AddFileKeyRequest, caller: Caller) -> service.FileKeys:
+    @handles(ADD_FILE_KEY)
+    async def add_file_key(self, request: AddFileKeyRequest, caller: Caller) -> FileKeys:
         """Generate or import an age key. Raises StackdError("security.age.key") for an invalid identity."""
         key = self._new_key(request.identity)
         await self._command(AddFileKey(key=key, principal=caller.principal, only_first=request.only_first))
         return await self.file_keys(Empty(), caller)
 
-    @handles(service.OPEN_FILE_KEY)
-    async def open_file_key(self, request: service.OpenFileKeyRequest, caller: Caller) -> service.OpenedFileKey:
+    @handles(OPEN_FILE_KEY)
+    async def open_file_key(self, request: OpenFileKeyRequest, caller: Caller) -> OpenedFileKey:
         who, view = KeyUser.of(caller), self._view()
         keys = (*who.keys_in(view), *(declaration(view).recovery_keys if who.is_admin else ()))
         key = age.decrypt(request.messages, identities(keys, self._sealer))
@@ -71,7 +79,7 @@ class SopsKeyHandlers:
             hint = "run `stackd secret keygen --show` to print the cluster's keys"
             raise Refused("secret.file.no_key", "cannot decrypt the file: the cluster has none of its keys", hint=hint)
         log.info("decrypted the data key of a SOPS file: who=%s", caller.principal)
-        return service.OpenedFileKey(key=key)
+        return OpenedFileKey(key=key)
 
     @handles(ENVIRONMENT_KEYS)
     async def environment_keys(self, request: Empty, caller: Caller) -> EnvironmentKeys:

@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from stackd.api.control import ingress
-from stackd.api.control.service import ClusterRequest, IngressRequest
+from stackd.api.control.cluster_settings import ClusterRequest, IngressRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from stackd.api.control.service import (
+from stackd.api.control.volumes import (
     RELEASE_VOLUME,
     REMOVE_VOLUME,
     VOLUMES,

@@ -14,11 +14,11 @@ from typing import Any
 
 import pytest
 
+from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.service import (
     DOWN,
     EVENTS,
     INSPECT,
-    LOGS,
     NODES,
     REMOVE_STACK,
     SERVICES,
@@ -30,7 +30,6 @@ from stackd.api.control.service import (
     DownRequest,
     EventsRequest,
     ListRequest,
-    LogsRequest,
     NameRequest,
     Nodes,
     Services,

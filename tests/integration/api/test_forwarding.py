@@ -13,9 +13,9 @@ import grpc.aio
 import msgspec
 import pytest
 
+from stackd.api.control.methods import METHODS
 from stackd.api.control.service import (
     EVENTS,
-    METHODS,
     REMOVE_SERVICE,
     SERVICES,
     VERSION,

@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from stackd.api.control.service import METHODS, NODES, Nodes
+from stackd.api.control.methods import METHODS
+from stackd.api.control.service import NODES, Nodes
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter, handlers_of, handles
 from stackd.api.transport import remote_channel

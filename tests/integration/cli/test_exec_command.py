@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from stackd.api.control.service import METHODS
+from stackd.api.control.methods import METHODS
 from stackd.api.transport.server import serve_unix
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
 from tests.support.builders.live_manager import ANN, LiveManager

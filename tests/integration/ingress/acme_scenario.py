@@ -18,7 +18,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.api.control.service import ClusterRequest
+from stackd.api.control.cluster_settings import ClusterRequest
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs

@@ -12,6 +12,7 @@ import pytest
 
 from stackd.api.control import registries, service, sources
 from stackd.api.control.cluster_file import RecoveryKeyRequest
+from stackd.api.control.objects import UPDATE_CONTENT, ContentRequest
 from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import StackdError
@@ -201,7 +202,7 @@ class History:
 
 
 def secret_update(text):
-    return service.UPDATE_CONTENT, service.ContentRequest(kind=ExternalKind.SECRET, name="key", data=text.encode())
+    return UPDATE_CONTENT, ContentRequest(kind=ExternalKind.SECRET, name="key", data=text.encode())
 
 
 @pytest.mark.parametrize("seed", range(12))

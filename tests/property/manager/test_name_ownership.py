@@ -7,7 +7,8 @@ from socket import inet_ntoa
 
 import pytest
 
-from stackd.api.control.service import APPLY, CREATE_NETWORK, ApplyRequest, NetworkRequest
+from stackd.api.control.networks import CREATE_NETWORK, NetworkRequest
+from stackd.api.control.service import APPLY, ApplyRequest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY
 from stackd.engine.admit.inputs import PutUser, RaiseLevel

@@ -9,8 +9,9 @@ import random
 import pytest
 from msgspec.structs import replace
 
+from stackd.api.control.objects import CREATE_SECRET, FileRequest
 from stackd.api.control.plans import PlanSourceRequest
-from stackd.api.control.service import APPLY, CREATE_SECRET, PLAN, ApplyRequest, FileRequest, PlanRequest
+from stackd.api.control.service import APPLY, PLAN, ApplyRequest, PlanRequest
 from stackd.base.errors import StackdError
 from stackd.cli.commands.read_stacks import read_stacks
 from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, public_plan

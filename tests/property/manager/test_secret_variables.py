@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.api.control.environment_keys import ADD_ENVIRONMENT_KEY, AddEnvironmentKeyRequest
-from stackd.api.control.service import ADD_FILE_KEY, AddFileKeyRequest
+from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
 from stackd.base.errors import StackdError
 from stackd.engine.state.nodes.features import SPEC_FEATURES
 from tests.property.manager.posted_output_support import MISUSES, PLANTED, USES, a_secret

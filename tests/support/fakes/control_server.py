@@ -8,7 +8,7 @@ import threading
 from pathlib import Path
 from typing import Any
 
-from stackd.api.control.service import METHODS
+from stackd.api.control.methods import METHODS
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.transport.server import serve_unix

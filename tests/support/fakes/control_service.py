@@ -26,55 +26,54 @@ from stackd.api.cluster import (
     UnlockKeyResponse,
     Users,
 )
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER
 from stackd.api.control.commits import COMMIT_RESULT
+from stackd.api.control.logs import LOGS
+from stackd.api.control.networks import CREATE_NETWORK, NETWORKS, Networks
+from stackd.api.control.objects import (
+    CONFIGS,
+    CREATE_CONFIG,
+    CREATE_SECRET,
+    INSPECT_CONFIG,
+    SECRETS,
+    ConfigDetail,
+    Configs,
+    Secrets,
+)
 from stackd.api.control.plans import PLAN_METHODS
 from stackd.api.control.revisions import RevisionChangeView, RevisionView
 from stackd.api.control.service import (
     APPLY,
-    CONFIGS,
-    CREATE_CONFIG,
-    CREATE_NETWORK,
-    CREATE_SECRET,
     DOWN,
     EVENTS,
     HISTORY,
     INSPECT,
-    INSPECT_CONFIG,
-    LOGS,
-    NETWORKS,
     NODES,
     PAUSE,
     PLAN,
     REMOVE_SERVICE,
     ROLLBACK,
     SCALE,
-    SECRETS,
     SERVICES,
     STACKS,
     STATUS,
     SYNC,
     TASKS,
     UPDATE,
-    UPDATE_CLUSTER,
     VERSION,
-    VOLUMES,
     WATCH,
     ApplyResponse,
-    ConfigDetail,
-    Configs,
     DownProgress,
     ListRequest,
-    Networks,
     Nodes,
     Revisions,
-    Secrets,
     ServiceDetail,
     Services,
     Stacks,
     Tasks,
     VersionResponse,
-    Volumes,
 )
+from stackd.api.control.volumes import VOLUMES, Volumes
 from stackd.api.node import LocalNodeView
 from stackd.api.rpc import codec
 from stackd.api.rpc.method import A, AnyMethod, Empty, Q, Streaming, Unary

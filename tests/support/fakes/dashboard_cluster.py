@@ -9,9 +9,10 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE
 from stackd.api.control.releases import RELEASES, ReleaseList
-from stackd.api.control.service import HISTORY, LOGS, SCALE, WHO, LogsRequest, Revisions, ScaleRequest
+from stackd.api.control.service import HISTORY, SCALE, WHO, Revisions, ScaleRequest
 from stackd.api.control.sources import APPROVE_SOURCE
 from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, HostStatsList, StatsHistory
 from stackd.api.control.urls import URLS

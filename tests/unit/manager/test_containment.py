@@ -17,6 +17,9 @@ import pytest
 from stackd.api.agent.messages import Assignments, Welcome
 from stackd.api.control import service as control
 from stackd.api.control.dashboard import WATCH_DASHBOARD
+from stackd.api.control.networks import CREATE_NETWORK, NETWORKS, NetworkRequest
+from stackd.api.control.objects import CONFIGS, CREATE_CONFIG, CREATE_SECRET, SECRETS, FileRequest
+from stackd.api.control.volumes import VOLUMES
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.rpc.stream import memory_pair
@@ -286,10 +289,10 @@ def test_exception_in_a_network_update_keeps_the_agent_session_and_is_retried(mo
 @pytest.mark.parametrize(
     ("method", "builder"),
     [
-        (control.SECRETS, "control.objects.secret_view"),
-        (control.CONFIGS, "control.objects.config_view"),
-        (control.NETWORKS, "control.objects.network_view"),
-        (control.VOLUMES, "views.contained.volume_view"),
+        (SECRETS, "control.objects.secret_view"),
+        (CONFIGS, "control.objects.config_view"),
+        (NETWORKS, "control.objects.network_view"),
+        (VOLUMES, "views.contained.volume_view"),
     ],
 )
 def test_exception_while_listing_one_object_affects_only_that_object(
@@ -302,9 +305,9 @@ def test_exception_while_listing_one_object_affects_only_that_object(
 
     async def story(manager: LiveManager) -> None:
         for name in ("bad", "good"):
-            await manager.calls.call(control.CREATE_SECRET, control.FileRequest(name=name, data=b"x"), ANN)
-            await manager.calls.call(control.CREATE_CONFIG, control.FileRequest(name=name, data=b"x"), ANN)
-            await manager.calls.call(control.CREATE_NETWORK, control.NetworkRequest(spec=NetworkSpec(name=name)), ANN)
+            await manager.calls.call(CREATE_SECRET, FileRequest(name=name, data=b"x"), ANN)
+            await manager.calls.call(CREATE_CONFIG, FileRequest(name=name, data=b"x"), ANN)
+            await manager.calls.call(CREATE_NETWORK, NetworkRequest(spec=NetworkSpec(name=name)), ANN)
         volumes = tuple(Volume(name=name, node_id=NODE) for name in ("bad", "good"))
         manager.writer.store.apply(manager.writer.store.index + 1, encode(Transaction(now=manager.view.now, puts=volumes)))
         monkeypatch.setattr(f"stackd.manager.{builder}", build_or_fail)

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER, ClusterRequest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.inputs import JudgeCanary, RaiseLevel

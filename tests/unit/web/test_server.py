@@ -15,7 +15,8 @@ from typing import Any
 import pytest
 
 from stackd.api.control.dashboard import WATCH_DASHBOARD, DashboardDelta
-from stackd.api.control.service import LOGS, SYNC, WHO, SyncRequest
+from stackd.api.control.logs import LOGS
+from stackd.api.control.service import SYNC, WHO, SyncRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.transport.client import Client

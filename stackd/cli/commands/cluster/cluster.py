@@ -8,7 +8,7 @@ import click
 import msgspec
 
 from stackd.api.cluster import CHANGE_CERTIFICATES, CLUSTER_INFO, SET_AUTOLOCK, AutolockRequest, ChangeCertificatesRequest
-from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest, IngressRequest
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER, ClusterRequest, IngressRequest
 from stackd.api.node import LOCAL_NODE
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ClusterInfoView

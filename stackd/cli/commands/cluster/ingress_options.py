@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from stackd.api.control.service import IngressRequest
+from stackd.api.control.cluster_settings import IngressRequest
 from stackd.base.errors import StackdError
 from stackd.cli.commands.key_options import key_option
 from stackd.spec.cluster_file.keys import SETTINGS

@@ -12,7 +12,8 @@ import msgspec
 from stackd.api.cluster import REMOVE_NODE, UPDATE_NODE, RemoveNodeRequest, UpdateNodeRequest, ambiguous_node_error
 from stackd.api.control.cluster_file import BIND_NODE, PLAN_LABELS, BindNodeRequest, PlanLabelsRequest
 from stackd.api.control.plans import PLAN_NODE_LOSS, PlanNodeLossRequest
-from stackd.api.control.service import NODES, TASKS, VERSION, VOLUMES, ListRequest
+from stackd.api.control.service import NODES, TASKS, VERSION, ListRequest
+from stackd.api.control.volumes import VOLUMES
 from stackd.api.node import LOCAL_NODE
 from stackd.api.rpc.method import Empty
 from stackd.api.views import NodeView

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 import click
 
 from stackd.api.control.builders import CHECK_BUILDERS, CheckBuildersRequest
-from stackd.api.control.service import NETWORK_NODES, NODES, SERVICES, STATUS, VERSION, ListRequest, NameRequest
+from stackd.api.control.networks import NETWORK_NODES
+from stackd.api.control.service import NODES, SERVICES, STATUS, VERSION, ListRequest, NameRequest
 from stackd.api.node import LOCAL_NODE, LOCAL_TASKS, LocalTasksRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.transport.paths import default_data_dir, socket_path

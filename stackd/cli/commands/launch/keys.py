@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from stackd.api.control.service import ADD_FILE_KEY, AddFileKeyRequest
+from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
 from stackd.api.transport.destination import selection_file
 from stackd.base.errors import Refused
 from stackd.cli.commands.launch.draft import Draft

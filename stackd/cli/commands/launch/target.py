@@ -9,8 +9,9 @@ from dataclasses import dataclass, field
 import click
 
 from stackd.api.cluster import CLUSTER_INFO
-from stackd.api.control.service import NODES, STACKS, VOLUMES, WHO
+from stackd.api.control.service import NODES, STACKS, WHO
 from stackd.api.control.sources import SOURCES
+from stackd.api.control.volumes import VOLUMES
 from stackd.api.rpc.method import Empty
 from stackd.api.transport.contexts import context_path, encode_context, load_context
 from stackd.api.transport.destination import context_names, saved_context

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 import click
 
-from stackd.api.control.service import CONFIGS, REMOVE_OBJECT, SECRETS, UPDATE_CONTENT, ContentRequest, RemoveRequest
+from stackd.api.control.objects import CONFIGS, REMOVE_OBJECT, SECRETS, UPDATE_CONTENT, ContentRequest, RemoveRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ConfigView, SecretView
 from stackd.base.errors import NotFound

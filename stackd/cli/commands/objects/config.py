@@ -6,7 +6,8 @@ import base64
 
 import click
 
-from stackd.api.control.service import CONFIGS, CREATE_CONFIG, INSPECT_CONFIG, FileRequest, NameRequest
+from stackd.api.control.objects import CONFIGS, CREATE_CONFIG, INSPECT_CONFIG, FileRequest
+from stackd.api.control.service import NameRequest
 from stackd.api.rpc.method import Empty
 from stackd.cli.commands.objects.arguments import (
     label_option,

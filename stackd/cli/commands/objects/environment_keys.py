@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import click
 
 from stackd.api.control.environment_keys import BIND_KEY, ENVIRONMENT_KEYS, BindKeyRequest, EnvironmentKeys, EnvironmentKeyView
-from stackd.api.control.service import FILE_KEYS
+from stackd.api.control.file_keys import FILE_KEYS
 from stackd.api.rpc.method import Empty
 from stackd.api.views import FileKeyView
 from stackd.base.errors import Refused, StackdError

@@ -5,15 +5,15 @@ from __future__ import annotations
 import click
 import msgspec
 
-from stackd.api.control.service import (
+from stackd.api.control.networks import (
     CREATE_NETWORK,
     NETWORK_KEYS,
     NETWORK_NODES,
     NETWORKS,
     RENEW_NETWORK_KEYS,
-    NameRequest,
     NetworkRequest,
 )
+from stackd.api.control.service import NameRequest
 from stackd.api.node import ATTACH, DETACH, AttachRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import NetworkKeysView

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from stackd.api.control.service import CREATE_SECRET, SECRETS, FileRequest
+from stackd.api.control.objects import CREATE_SECRET, SECRETS, FileRequest
 from stackd.api.rpc.method import Empty
 from stackd.cli.commands.objects.arguments import (
     find_by_name_or_id,

@@ -11,7 +11,7 @@ from stackd.api.control.environment_keys import (
     ADD_ENVIRONMENT_KEY,
     AddEnvironmentKeyRequest,
 )
-from stackd.api.control.service import ADD_FILE_KEY, AddFileKeyRequest
+from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
 from stackd.api.views import FileKeyView
 from stackd.base.errors import StackdError
 from stackd.cli.commands.objects.arguments import read_file_or_stdin

@@ -22,7 +22,7 @@ from types import FrameType
 
 import click
 
-from stackd.api.control.service import OPEN_FILE_KEY, OpenFileKeyRequest
+from stackd.api.control.file_keys import OPEN_FILE_KEY, OpenFileKeyRequest
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.objects.environment_keys import current_key, public_keys
 from stackd.cli.core.invocation import Invocation

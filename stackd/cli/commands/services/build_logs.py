@@ -16,7 +16,8 @@ from stackd.api.control.build_logs import (
     BuildLogsRequest,
     BuildLogView,
 )
-from stackd.api.control.service import STATUS, LogsRequest
+from stackd.api.control.logs import LogsRequest
+from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.api.views import LogLineView
 from stackd.base.control_characters import escape_line

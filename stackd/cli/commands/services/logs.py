@@ -12,7 +12,7 @@ from itertools import groupby, islice
 import click
 import msgspec
 
-from stackd.api.control.service import LOGS, SEARCH_LOGS, LogsRequest
+from stackd.api.control.logs import LOGS, SEARCH_LOGS, LogsRequest
 from stackd.api.node import LOCAL_LOGS, LocalLogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.control_characters import escape_line

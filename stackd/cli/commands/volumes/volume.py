@@ -19,16 +19,8 @@ from stackd.api.control.backups import (
     RestoreRequest,
     SnapshotsRequest,
 )
-from stackd.api.control.service import (
-    RELEASE_VOLUME,
-    REMOVE_VOLUME,
-    SERVICES,
-    STATUS,
-    VOLUMES,
-    ListRequest,
-    ReleaseVolumeRequest,
-    RemoveVolumeRequest,
-)
+from stackd.api.control.service import SERVICES, STATUS, ListRequest
+from stackd.api.control.volumes import RELEASE_VOLUME, REMOVE_VOLUME, VOLUMES, ReleaseVolumeRequest, RemoveVolumeRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import BackupView
 from stackd.base.errors import NotFound, Refused

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from stackd.api.control.service import ClusterRequest
+from stackd.api.control.cluster_settings import ClusterRequest
 from stackd.api.control.sources import PutSourceRequest
 from stackd.api.views import WarningView
 from stackd.backup.repository import VARIABLES, Repository

@@ -11,7 +11,8 @@ import pytest
 
 from stackd.api.cluster import CLUSTER_METHODS
 from stackd.api.content import CONTENT_METHODS
-from stackd.api.control.service import DOWN, METHODS, SERVICES, VERSION, DownRequest, ListRequest, VersionResponse
+from stackd.api.control.methods import METHODS
+from stackd.api.control.service import DOWN, SERVICES, VERSION, DownRequest, ListRequest, VersionResponse
 from stackd.api.node import NODE_METHODS
 from stackd.api.rpc.method import Empty
 from stackd.api.rpc.router import Handlers, RpcRouter, handlers_of

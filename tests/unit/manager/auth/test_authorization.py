@@ -12,7 +12,8 @@ from cryptography.x509.oid import NameOID
 
 from stackd.api.cluster import BECOME_MANAGER, CLUSTER_METHODS, JOIN_TOKEN, RENEW
 from stackd.api.content import CONTENT_METHODS
-from stackd.api.control.service import APPLY, DOWN, EVENTS, METHODS, STATUS
+from stackd.api.control.methods import METHODS
+from stackd.api.control.service import APPLY, DOWN, EVENTS, STATUS
 from stackd.api.rpc.method import AnyMethod, Caller
 from stackd.api.transport import forwarding
 from stackd.api.transport.mtls import Peer

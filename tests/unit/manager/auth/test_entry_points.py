@@ -14,19 +14,11 @@ import pytest
 
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import RECORD_ENGINE_REQUEST
+from stackd.api.control.logs import LOGS, LogsRequest
+from stackd.api.control.networks import NETWORKS
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.releases import RELEASES, ReleasesRequest
-from stackd.api.control.service import (
-    EVENTS,
-    HISTORY,
-    INSPECT,
-    LOGS,
-    NETWORKS,
-    EventsRequest,
-    HistoryRequest,
-    LogsRequest,
-    NameRequest,
-)
+from stackd.api.control.service import EVENTS, HISTORY, INSPECT, EventsRequest, HistoryRequest, NameRequest
 from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, StatsHistoryRequest
 from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.why import WHY, WhyRequest

@@ -3,6 +3,15 @@
 import pytest
 
 from stackd.api.control import service as control
+from stackd.api.control.objects import (
+    CREATE_SECRET,
+    REMOVE_OBJECT,
+    SECRETS,
+    UPDATE_CONTENT,
+    ContentRequest,
+    FileRequest,
+    RemoveRequest,
+)
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
@@ -17,9 +26,9 @@ from tests.unit.manager.auth.source_secrets_support import DEPLOYER, adopt, usin
 from tests.unit.manager.auth.stack_limits_support import docker
 
 NAME = "shop_key"
-CREATE = control.CREATE_SECRET, control.FileRequest(name=NAME, data=b"first")
-UPDATE = control.UPDATE_CONTENT, control.ContentRequest(kind=ExternalKind.SECRET, name=NAME, data=b"other")
-REMOVE = control.REMOVE_OBJECT, control.RemoveRequest(kind=ExternalKind.SECRET, name=NAME)
+CREATE = CREATE_SECRET, FileRequest(name=NAME, data=b"first")
+UPDATE = UPDATE_CONTENT, ContentRequest(kind=ExternalKind.SECRET, name=NAME, data=b"other")
+REMOVE = REMOVE_OBJECT, RemoveRequest(kind=ExternalKind.SECRET, name=NAME)
 NOTIFY = UpdateCluster(principal=SYSTEM, notify=(NAME,))
 
 
@@ -53,7 +62,7 @@ def test_deployer_cannot_update_remove_or_recreate_it_and_the_listing_says_why(s
             with refused():
                 await live.calls.call(*call, DEPLOYER)
         assert live.view.secrets.get(NAME) == before
-        listed = (await live.calls.call(control.SECRETS, Empty(), DEPLOYER)).items
+        listed = (await live.calls.call(SECRETS, Empty(), DEPLOYER)).items
         assert f"cluster setting {setting}" in secret_table(listed, live.view.now, wide=False)
 
         await live.calls.call(*UPDATE, ANN)

@@ -13,7 +13,22 @@ from stackd.api.control import backups, images, runs, sources, stats
 from stackd.api.control import service as control
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
 from stackd.api.control.dashboard import WATCH_DASHBOARD
+from stackd.api.control.logs import LOGS, SEARCH_LOGS, LogsRequest
+from stackd.api.control.networks import CREATE_NETWORK, NETWORKS, NetworkRequest
+from stackd.api.control.objects import (
+    CONFIGS,
+    CREATE_CONFIG,
+    CREATE_SECRET,
+    INSPECT_CONFIG,
+    REMOVE_OBJECT,
+    SECRETS,
+    UPDATE_CONTENT,
+    ContentRequest,
+    FileRequest,
+    RemoveRequest,
+)
 from stackd.api.control.urls import URLS, UrlsRequest
+from stackd.api.control.volumes import RELEASE_VOLUME, REMOVE_VOLUME, VOLUMES, ReleaseVolumeRequest, RemoveVolumeRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Caller, Empty, Streaming
 from stackd.api.rpc.router import handlers_of
@@ -56,9 +71,9 @@ class Scene:
         await live.submit(RaiseLevel(level=FEATURE_LEVEL))
         await live.submit(PutUser(name="ci", role=UserRole.DEPLOYER, principal=SYSTEM, limit=LIMIT))
         for name in ("shared", "blog_manual", "shop_manual"):
-            await live.calls.call(control.CREATE_SECRET, control.FileRequest(name=name, data=b"1"), ANN)
-            await live.calls.call(control.CREATE_CONFIG, control.FileRequest(name=name, data=b"1"), ANN)
-            await live.calls.call(control.CREATE_NETWORK, control.NetworkRequest(spec=NetworkSpec(name=name)), ANN)
+            await live.calls.call(CREATE_SECRET, FileRequest(name=name, data=b"1"), ANN)
+            await live.calls.call(CREATE_CONFIG, FileRequest(name=name, data=b"1"), ANN)
+            await live.calls.call(CREATE_NETWORK, NetworkRequest(spec=NetworkSpec(name=name)), ANN)
         for name in ("blog", "shop"):
             stack = a_stack(
                 name, {"volumes": {"data": {}}}, volumes=["data:/data"], environment={"A": name}, **route(f"{name}.test")
@@ -110,17 +125,17 @@ def requests_about(scene: Scene, stack: str) -> list[tuple[Any, Any]]:
     task = scene.live.view.tasks_of_service(service.id)[0]
     named = control.NameRequest(name=service.name)
     return [
-        *((control.LOGS, control.LogsRequest(name=name)) for name in (service.name, service.id, task.id, task.id[:8])),
+        *((LOGS, LogsRequest(name=name)) for name in (service.name, service.id, task.id, task.id[:8])),
         *((WHY, WhyRequest(name=name)) for name in (service.name, f"{service.name}.1", task.id)),
         *((method, control.ListRequest(stack=stack)) for method in (control.SERVICES, control.TASKS, control.WATCH)),
         (control.TASKS, control.ListRequest(service=service.id)),
         (control.EVENTS, control.EventsRequest(stack=stack)),
         (control.INSPECT, named),
-        (control.SEARCH_LOGS, control.LogsRequest(name=stack, grep="a")),
+        (SEARCH_LOGS, LogsRequest(name=stack, grep="a")),
         (stats.STATS, stats.StatsRequest(services=(service.name,))),
         (stats.STATS_HISTORY, stats.StatsHistoryRequest(stack=stack)),
         *((method, runs.RunRequest(name=service.name)) for method in (runs.START_RUN, runs.STOP_RUN)),
-        (control.INSPECT_CONFIG, control.NameRequest(name=manual)),
+        (INSPECT_CONFIG, control.NameRequest(name=manual)),
         (control.PLAN, control.PlanRequest(stacks=(a_stack(stack),), files=("x.yaml",))),
         docker("POST", f"services/{service.id[:8]}/update", {}, version="0"),
         (control.SCALE, control.ScaleRequest(name=service.name, replicas=1)),
@@ -130,8 +145,8 @@ def requests_about(scene: Scene, stack: str) -> list[tuple[Any, Any]]:
         (control.SET_STOPPED, control.SetStoppedRequest(stopped=False, stacks=(service.stack,))),
         (control.PAUSE, control.PauseRequest(name=service.name)),
         (control.ROLLBACK, named),
-        (control.UPDATE_CONTENT, control.ContentRequest(kind=ExternalKind.SECRET, name=manual, data=b"1")),
-        (control.REMOVE_OBJECT, control.RemoveRequest(kind=ExternalKind.CONFIG, name=manual)),
+        (UPDATE_CONTENT, ContentRequest(kind=ExternalKind.SECRET, name=manual, data=b"1")),
+        (REMOVE_OBJECT, RemoveRequest(kind=ExternalKind.CONFIG, name=manual)),
         docker("POST", f"secrets/{stack}_key/update", {}, version="0"),
         docker("DELETE", f"networks/{scene.live.view.networks[manual].id}"),
         (backups.BACK_UP_VOLUME, backups.BackupRequest(volume=volume)),
@@ -140,8 +155,8 @@ def requests_about(scene: Scene, stack: str) -> list[tuple[Any, Any]]:
         (backups.RESTORE_VOLUME, backups.RestoreRequest(volume="shop_data", name=f"{stack}_copy")),
         (backups.RESUME_BACKUPS, backups.ResumeBackupsRequest(volume=volume)),
         (backups.MOVE_VOLUME, backups.MoveRequest(volume=volume, to="host1")),
-        (control.RELEASE_VOLUME, control.ReleaseVolumeRequest(name=volume)),
-        (control.REMOVE_VOLUME, control.RemoveVolumeRequest(name=volume)),
+        (RELEASE_VOLUME, ReleaseVolumeRequest(name=volume)),
+        (REMOVE_VOLUME, RemoveVolumeRequest(name=volume)),
         (control.APPLY, control.ApplyRequest(stacks=(a_stack(stack),), files=("x.yaml",))),
         (control.REMOVE_SERVICE, named),
         docker("DELETE", f"services/{service.name}"),
@@ -168,7 +183,7 @@ def test_lists_show_a_restricted_user_only_objects_of_its_own_stacks() -> None:
         await scene.live.deploy_from_source(a_stack("blog-api"), source="blog-git")
         await scene.push("blog:2", ANN)
         await scene.push("shop:2")
-        lists = (control.STATUS, control.STACKS, control.NETWORKS, control.CONFIGS, control.SECRETS, control.VOLUMES)
+        lists = (control.STATUS, control.STACKS, NETWORKS, CONFIGS, SECRETS, VOLUMES)
         requests: list[tuple[Any, Any]] = [(method, Empty()) for method in (*lists, images.PUSHED_IMAGES, WATCH_DASHBOARD)]
         requests += [(method, control.ListRequest()) for method in (control.SERVICES, control.TASKS, control.WATCH)]
         requests += [(control.SERVICES, control.ListRequest(names=("shop_web", "blog_web")))]
@@ -259,8 +274,8 @@ def test_object_that_an_admin_has_given_to_a_stack_stays_usable_but_cannot_be_ch
     async def scenario(scene: Scene) -> None:
         await scene.live.apply(a_stack("shop", **external("secrets", "shared")))
         assert await scene.apply(a_stack("shop-pr-1", **external("secrets", "shared"))) == ""
-        change = control.ContentRequest(kind=ExternalKind.SECRET, name="shared", data=b"2")
-        assert await scene.code(control.UPDATE_CONTENT, change) == DENIED
+        change = ContentRequest(kind=ExternalKind.SECRET, name="shared", data=b"2")
+        assert await scene.code(UPDATE_CONTENT, change) == DENIED
         assert await scene.apply(with_secret(a_stack("shop-pr-1"), "shared"), adopt=True) == LIMITED
 
     in_scene(scenario)
@@ -316,8 +331,8 @@ def test_restricted_users_new_objects_must_belong_to_or_be_named_after_one_of_it
 
         names = (("shop_a", "shop"), ("shop_b", ""), ("blog_a", "shop"), ("shop_c", "blog"))
         assert [await scene.code(*service(*one)) for one in names] == ["", LIMITED, LIMITED, LIMITED]
-        files = [control.FileRequest(name=name, data=b"1", stack=stack) for name, stack in (*names, ("plain", ""))]
-        assert [await scene.code(control.CREATE_SECRET, one) for one in files] == ["", "", LIMITED, LIMITED, LIMITED]
+        files = [FileRequest(name=name, data=b"1", stack=stack) for name, stack in (*names, ("plain", ""))]
+        assert [await scene.code(CREATE_SECRET, one) for one in files] == ["", "", LIMITED, LIMITED, LIMITED]
 
     in_scene(scenario)
 

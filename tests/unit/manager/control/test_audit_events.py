@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from stackd.api.control.service import EVENTS, SYNC, UPDATE_CLUSTER, ClusterRequest, EventsRequest, SyncRequest
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER, ClusterRequest
+from stackd.api.control.service import EVENTS, SYNC, EventsRequest, SyncRequest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, RecordAction
 from stackd.engine.state.draft import EVENTS_MAX

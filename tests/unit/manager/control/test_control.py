@@ -8,11 +8,11 @@ from itertools import pairwise
 import msgspec
 import pytest
 
+from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.service import (
     DOWN,
     EVENTS,
     INSPECT,
-    LOGS,
     NODES,
     PLAN,
     REMOVE_SERVICE,
@@ -30,7 +30,6 @@ from stackd.api.control.service import (
     DownRequest,
     EventsRequest,
     ListRequest,
-    LogsRequest,
     NameRequest,
     PlanRequest,
     ScaleRequest,

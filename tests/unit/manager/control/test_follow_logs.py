@@ -8,7 +8,7 @@ from contextlib import aclosing
 
 import pytest
 
-from stackd.api.control.service import LogsRequest
+from stackd.api.control.logs import LogsRequest
 from stackd.base.errors import NotFound, Unavailable
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState

@@ -9,7 +9,7 @@ import pytest
 from stackd.agent.logs.archive import LogArchive
 from stackd.agent.logs.search import NodeLogs
 from stackd.agent.logs.streams import LogStreams
-from stackd.api.control.service import LogsRequest
+from stackd.api.control.logs import LogsRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import NotFound, Refused, Unavailable
 from stackd.base.time import SECOND

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 
 from stackd.api.agent.logs import LOG_WINDOW, LogLine
-from stackd.api.control.service import LogsRequest
+from stackd.api.control.logs import LogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.errors import Unavailable
 from stackd.engine.state.model import Task

@@ -5,24 +5,21 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.api.control.service import (
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER, ClusterRequest
+from stackd.api.control.networks import CREATE_NETWORK, NETWORKS, NetworkRequest
+from stackd.api.control.objects import (
     CONFIGS,
     CREATE_CONFIG,
-    CREATE_NETWORK,
     CREATE_SECRET,
     INSPECT_CONFIG,
-    NETWORKS,
     REMOVE_OBJECT,
     SECRETS,
-    UPDATE_CLUSTER,
     UPDATE_CONTENT,
-    ClusterRequest,
     ContentRequest,
     FileRequest,
-    NameRequest,
-    NetworkRequest,
     RemoveRequest,
 )
+from stackd.api.control.service import NameRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Refused
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES

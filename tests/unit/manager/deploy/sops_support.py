@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from stackd.api.control.service import (
-    ADD_FILE_KEY,
-    AddFileKeyRequest,
-)
+from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.spec.stack import StackSpec

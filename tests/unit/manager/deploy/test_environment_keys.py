@@ -11,7 +11,8 @@ from stackd.api.control.environment_keys import (
     AddEnvironmentKeyRequest,
     BindKeyRequest,
 )
-from stackd.api.control.service import ADD_FILE_KEY, APPLY, PLAN, AddFileKeyRequest, ApplyRequest, PlanRequest
+from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
+from stackd.api.control.service import APPLY, PLAN, ApplyRequest, PlanRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, RemoveSource, RemoveUser

@@ -2,7 +2,8 @@
 
 import pytest
 
-from stackd.api.control.service import ADD_FILE_KEY, APPLY, AddFileKeyRequest, ApplyRequest
+from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
+from stackd.api.control.service import APPLY, ApplyRequest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import HOUR
 from stackd.engine.admit.inputs import RaiseLevel

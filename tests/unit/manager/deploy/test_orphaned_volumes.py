@@ -8,7 +8,8 @@ import msgspec
 import pytest
 
 from stackd.api.control.revisions import PREVIEW_ROLLBACK, RollbackRevisionRequest
-from stackd.api.control.service import STATUS, VOLUMES
+from stackd.api.control.service import STATUS
+from stackd.api.control.volumes import VOLUMES
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused
 from stackd.gitops.settings.file import NO_SETTINGS

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from stackd.api.control.objects import CREATE_SECRET, FileRequest
 from stackd.api.control.revisions import DIFF, PREVIEW_ROLLBACK, ROLLBACK_REVISION, DiffRequest, RollbackRevisionRequest
-from stackd.api.control.service import CREATE_SECRET, HISTORY, STATUS, FileRequest, HistoryRequest
+from stackd.api.control.service import HISTORY, STATUS, HistoryRequest
 from stackd.api.control.sources import (
     APPROVE_SOURCE,
     PUT_SOURCE,

@@ -4,13 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.api.control.service import (
-    FILE_KEYS,
-    OPEN_FILE_KEY,
-    PLAN,
-    OpenFileKeyRequest,
-    PlanRequest,
-)
+from stackd.api.control.file_keys import FILE_KEYS, OPEN_FILE_KEY, OpenFileKeyRequest
+from stackd.api.control.service import PLAN, PlanRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
 from stackd.base.time import HOUR

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from stackd.api.control.service import ClusterRequest
+from stackd.api.control.cluster_settings import ClusterRequest
 from stackd.base.errors import Refused
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutCertificates, UpdateCluster

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.api.control.service import UPDATE_CLUSTER, ClusterRequest
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER, ClusterRequest
 from stackd.base.errors import Refused
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel

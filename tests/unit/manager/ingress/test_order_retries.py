@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.control.service import ClusterRequest
+from stackd.api.control.cluster_settings import ClusterRequest
 from stackd.base.time import HOUR, MINUTE
 from stackd.engine.admit.inputs import RegisterNode, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL, CertificateOrder

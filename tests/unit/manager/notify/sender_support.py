@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from stackd.api.control.service import CREATE_SECRET, FileRequest
+from stackd.api.control.objects import CREATE_SECRET, FileRequest
 from stackd.base.errors import Retry, StackdError
 from stackd.engine.admit.inputs import ReportNode
 from stackd.engine.state.values import NodeState

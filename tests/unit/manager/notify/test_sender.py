@@ -6,7 +6,9 @@ import asyncio
 
 import pytest
 
-from stackd.api.control.service import CREATE_SECRET, STATUS, UPDATE_CLUSTER, ClusterRequest, FileRequest
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER, ClusterRequest
+from stackd.api.control.objects import CREATE_SECRET, FileRequest
+from stackd.api.control.service import STATUS
 from stackd.api.control.sources import SEND_TEST_NOTIFICATION, NotificationTestRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import NotFound, Problem, StackdError

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from stackd.api.control.logs import LOGS, SEARCH_LOGS, LogsRequest
 from stackd.api.control.runs import FOLLOW_RUN, RunRequest
-from stackd.api.control.service import LOGS, SEARCH_LOGS, LogsRequest
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import ReportRehearsal, ReportTasks, StartRehearsal
 from stackd.engine.state.model.data_operations import RehearsalState

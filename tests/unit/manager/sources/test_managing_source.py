@@ -6,6 +6,7 @@ import pytest
 
 from stackd.api.control import service, sources
 from stackd.api.control.actions import PLAN_ACTION, Action, ActionRequest
+from stackd.api.control.objects import REMOVE_OBJECT, RemoveRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import StackdError
 from stackd.engine.admit import inputs
@@ -41,7 +42,7 @@ def test_a_return_to_a_signed_commit_needs_a_new_approval():
         (sources.SUSPEND_SOURCE, sources.SuspendSourceRequest(name="cluster", span_ns=1)),
         (sources.RESUME_SOURCE, sources.ResumeSourceRequest(name="cluster")),
         (PLAN_ACTION, ActionRequest(action=Action.RESUME_SOURCE, source="cluster")),
-        (service.REMOVE_OBJECT, service.RemoveRequest(kind=ExternalKind.NETWORK, name="edge")),
+        (REMOVE_OBJECT, RemoveRequest(kind=ExternalKind.NETWORK, name="edge")),
     ],
 )
 def test_a_deployer_cannot_overrule_an_admin(method, request_):

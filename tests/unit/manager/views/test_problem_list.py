@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.api.control.service import CREATE_SECRET, FileRequest
+from stackd.api.control.objects import CREATE_SECRET, FileRequest
 from stackd.api.views import StatusView, rfc3339
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import HOUR, MINUTE, SECOND, Instant

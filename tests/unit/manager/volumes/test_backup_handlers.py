@@ -33,7 +33,7 @@ from stackd.api.control.backups import (
     ResumeBackupsRequest,
     TargetRequest,
 )
-from stackd.api.control.service import RELEASE_VOLUME, VOLUMES, ReleaseVolumeRequest
+from stackd.api.control.volumes import RELEASE_VOLUME, VOLUMES, ReleaseVolumeRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId

@@ -20,7 +20,8 @@ from stackd.api.cluster import (
     RotateRootRequest,
     UserRequest,
 )
-from stackd.api.control.service import ClusterRequest, EventsRequest
+from stackd.api.control.cluster_settings import ClusterRequest
+from stackd.api.control.service import EventsRequest
 from stackd.api.node import (
     JOIN_CLUSTER,
     LOCAL_NODE,

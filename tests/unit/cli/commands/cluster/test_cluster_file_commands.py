@@ -8,7 +8,7 @@ import pytest
 
 from stackd.api.control.cluster_file import EXPORT_CLUSTER, SET_RECOVERY_KEY, ExportedFiles
 from stackd.api.control.environment_keys import ENVIRONMENT_KEYS, EnvironmentKeys
-from stackd.api.control.service import FILE_KEYS, FileKeys
+from stackd.api.control.file_keys import FILE_KEYS, FileKeys
 from stackd.api.rpc.method import Empty
 from stackd.api.views import FileKeyView
 from stackd.cli.commands.cluster.cluster import update

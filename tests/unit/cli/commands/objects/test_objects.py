@@ -5,15 +5,10 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from stackd.api.control.service import (
-    UPDATE_CONTENT,
-    ClusterRequest,
-    ContentRequest,
-    FileRequest,
-    NetworkRequest,
-    RemoveRequest,
-    Services,
-)
+from stackd.api.control.cluster_settings import ClusterRequest
+from stackd.api.control.networks import NetworkRequest
+from stackd.api.control.objects import UPDATE_CONTENT, ContentRequest, FileRequest, RemoveRequest
+from stackd.api.control.service import Services
 from stackd.spec.stack import ExternalKind, NetworkSpec, Pool
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_cluster, a_config, a_network, a_secret, a_service, some_settings

@@ -14,7 +14,7 @@ from stackd.api.control.environment_keys import (
     EnvironmentKeys,
     EnvironmentKeyView,
 )
-from stackd.api.control.service import ADD_FILE_KEY, FILE_KEYS, OPEN_FILE_KEY, AddFileKeyRequest, FileKeys, OpenedFileKey
+from stackd.api.control.file_keys import ADD_FILE_KEY, FILE_KEYS, OPEN_FILE_KEY, AddFileKeyRequest, FileKeys, OpenedFileKey
 from stackd.api.views import FileKeyView
 from stackd.base.errors import Unavailable
 from stackd.security import age

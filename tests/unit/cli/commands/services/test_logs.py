@@ -2,7 +2,7 @@
 
 import pytest
 
-from stackd.api.control.service import SEARCH_LOGS, LogsRequest
+from stackd.api.control.logs import SEARCH_LOGS, LogsRequest
 from stackd.base.errors import StackdError
 from stackd.base.time import DAY
 from tests.support.fakes.cli_runner import NOW

@@ -6,7 +6,8 @@ from msgspec.structs import replace
 from stackd.api import cluster
 from stackd.api.cluster import REMOVE_USER, UserRequest
 from stackd.api.control.cluster_file import DRIFT, PLAN_UNDO_DRIFT, UNDO_DRIFT, DriftView, UndoPlan
-from stackd.api.control.service import METHODS, STATUS, SYNC
+from stackd.api.control.methods import METHODS
+from stackd.api.control.service import STATUS, SYNC
 from stackd.api.rpc.method import Empty, methods_in
 from stackd.api.transport.client import Client
 from stackd.api.views import KNOW, EntryPlanView, ProblemView

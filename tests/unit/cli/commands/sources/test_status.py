@@ -9,7 +9,8 @@ from datetime import UTC, datetime
 import msgspec
 import pytest
 
-from stackd.api.control.service import LOGS, EventsRequest, LogsRequest, SyncRequest
+from stackd.api.control.logs import LOGS, LogsRequest
+from stackd.api.control.service import EventsRequest, SyncRequest
 from stackd.api.control.urls import URLS, Urls, UrlView
 from stackd.api.views import HoldView, LogLineView, WarningView
 from stackd.base.errors import Unavailable

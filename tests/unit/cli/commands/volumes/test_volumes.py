@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from stackd.api.control.service import ReleaseVolumeRequest, RemoveVolumeRequest
+from stackd.api.control.volumes import ReleaseVolumeRequest, RemoveVolumeRequest
 from stackd.api.views import VolumeView
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_node

@@ -6,7 +6,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.control.service import CREATE_SECRET, FileRequest
+from stackd.api.control.objects import CREATE_SECRET, FileRequest
 from stackd.engine.admit.inputs import ReportTasks
 from stackd.engine.state.task_state import TaskState
 from tests.support.builders.live_manager import ANN, NODE

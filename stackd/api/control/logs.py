@@ -1,0 +1,42 @@
+"""Control service methods that stream and search the logs of tasks."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from stackd.api.rpc.method import Message, Streaming, methods_in
+from stackd.api.rpc.scope import CHECKED_BY_HANDLER
+from stackd.api.views import LogLineView
+from stackd.engine.state.values import UserRole
+
+LogLines = LogLineView | tuple[LogLineView, ...]
+"""One log line or a batch. Older daemons always send single lines."""
+
+
+class LogsRequest(Message, frozen=True, kw_only=True):
+    """Request for the logs of a service, stack or task, merged across nodes. `tail` is per task, and -1 means all lines. With
+    `blocks`, each message is a list of lines instead of one line. With `by_id`, lines identify tasks and nodes by ID.
+
+    Tasks that were removed are included, unless `skip_removed` or `by_id` is set. `grep` is a regular expression in RE2 syntax.
+    Send `grep` and `until_ns` with `SEARCH_LOGS`, because older managers would ignore them in `LOGS`.
+    """
+
+    name: str
+    follow: bool = False
+    tail: int = -1
+    since_ns: int = 0
+    blocks: bool = False
+    by_id: bool = False
+    until_ns: int = 0
+    grep: str = ""
+    skip_removed: bool = False
+
+
+LOGS: Streaming[LogsRequest, LogLines] = Streaming(
+    "Control.Logs", LogsRequest, cast(Any, LogLines), needs=UserRole.VIEWER, scope=CHECKED_BY_HANDLER
+)
+SEARCH_LOGS: Streaming[LogsRequest, LogLines] = Streaming(
+    "Control.SearchLogs", LogsRequest, cast(Any, LogLines), needs=UserRole.VIEWER, scope=CHECKED_BY_HANDLER
+)
+
+LOG_METHODS = methods_in(globals())
