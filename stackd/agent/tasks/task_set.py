@@ -8,9 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import ChainMap, Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import asynccontextmanager
+from collections import ChainMap
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 
 import msgspec
@@ -26,8 +25,9 @@ from stackd.agent.tasks.runner import RETRY_FIRST_SECONDS, RETRY_MAX_SECONDS, Ta
 from stackd.agent.tasks.shared_networks import SharedNetworks
 from stackd.agent.tasks.state_store import StoredTask, TaskStateStore
 from stackd.agent.tasks.stop_order import StopOrder
-from stackd.agent.tasks.task_data import check_data, data_names, find_data, may_get_volume
+from stackd.agent.tasks.task_data import check_data, data_names, find_data
 from stackd.agent.tasks.volume_inventory import VolumeInventory
+from stackd.agent.tasks.volume_locks import VolumeLocks
 from stackd.api.agent.messages import Assignment, Assignments, FileContent
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, SpecDigest, TaskId
@@ -35,7 +35,6 @@ from stackd.base.time import Clock, Instant
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.values import PushedImage
-from stackd.engine.state.volumes.backup_folders import reaches_folder
 from stackd.spec.stack import ContainerSpec, NetworkSpec, TaskSpec
 from stackd.util.retry import Backoff
 
@@ -45,9 +44,6 @@ ADOPTION_SECONDS = 10.0
 """Time that a restarted agent waits for its saved tasks to be looked up on the host before it connects to a manager. The
 lookups continue afterwards.
 """
-
-Stacks = tuple[str, ...] | None
-"""The stacks whose tasks are meant, or None for all."""
 
 
 class OutOfSequence(StackdError):
@@ -95,15 +91,12 @@ class TaskSet:
         self._saved_contents: dict[BlobDigest, bytes] = {}
         self._saved_networks: dict[str, NetworkSpec] = {}
         """From before the agent's start, for the tasks that may run without a leader."""
-        self.inventory = VolumeInventory(executor.volumes, store, lambda name: bool(self.users_of(name)))
         self._spared: list[TaskId] = []
         """Tasks that the manager doesn't know, but that keep running because their copy of a volume may be the right one."""
-        self._volume_locks: Counter[tuple[str, Stacks]] = Counter()
-        self._leaving: list[str] = []
-        self._interrupted_moves: list[str] = []
-        """Volumes whose move was interrupted. They stay locked until a manager sends a complete set of assignments."""
         self._status_changed = asyncio.Event()
         """Set whenever a task's status changes."""
+        self.volume_locks = VolumeLocks(self._runners, store, self._status_changed)
+        self.inventory = VolumeInventory(executor.volumes, store, lambda name: bool(self.volume_locks.users_of(name)))
         self._sequence = 0
         self._fenced = False
         self._is_host_stopping = False
@@ -144,59 +137,6 @@ class TaskSet:
         """Run a finished task again, in a new container. That is called off if a leader returns before the old one is gone."""
         runner.set_restarting(not self._is_host_stopping)
         runner.reconsider()
-
-    def users_of(self, volume: str, stacks: Stacks = None) -> list[TaskRunner]:
-        """Return the state machines of this node's tasks that use a volume and are in a state from PREPARING to RUNNING."""
-        return [
-            runner
-            for runner in self._runners.values()
-            if TaskState.PREPARING <= runner.status.state <= TaskState.RUNNING
-            and _uses(runner, volume)
-            and _is_among(runner, stacks)
-        ]
-
-    @asynccontextmanager
-    async def lock_volume(self, volume: str, stacks: Stacks = None) -> AsyncIterator[None]:
-        """Prevent tasks from starting to use the volume inside the block."""
-        self._volume_locks[volume, stacks] += 1
-        self._wake_runners()
-        try:
-            yield
-        finally:
-            self._volume_locks -= Counter([(volume, stacks)])
-            self._wake_runners()
-
-    @asynccontextmanager
-    async def lock_for_move(self, volume: str) -> AsyncIterator[None]:
-        """Lock a volume inside the block while it moves to another node. Raises OSError.
-
-        If the session or the agent ends inside the block, the outcome of the move is unknown. The volume then stays locked
-        until a manager sends a complete set of assignments.
-        """
-        self._save_leaving(volume)
-        async with self.lock_volume(volume):
-            try:
-                yield
-            except asyncio.CancelledError:
-                self._lock_until_resync(volume)
-                raise
-            finally:
-                self._leaving.remove(volume)
-        self._save_leaving()
-
-    def _lock_until_resync(self, volume: str) -> None:
-        self._volume_locks[volume, None] += 1
-        self._interrupted_moves.append(volume)
-
-    def _save_leaving(self, *volumes: str) -> None:
-        self._store.save_leaving((*self._interrupted_moves, *self._leaving, *volumes))
-        self._leaving.extend(volumes)
-
-    async def wait_unused(self, volume: str, stacks: Stacks = None) -> None:
-        """Wait until no task uses the volume."""
-        while self.users_of(volume, stacks):
-            self._status_changed.clear()
-            await self._status_changed.wait()
 
     @property
     def has_tasks_to_fence(self) -> bool:
@@ -239,8 +179,7 @@ class TaskSet:
 
     async def restore(self) -> None:
         """Load the tasks that a previous agent process saved, and wait until each has been looked up on the host."""
-        for volume in self._store.load_leaving():
-            self._lock_until_resync(volume)
+        self.volume_locks.restore()
         for stored in self._store.load():
             self._start_runner(stored)
         try:
@@ -294,11 +233,8 @@ class TaskSet:
             self._networks.pop(name, None)
         if message.files or message.networks:
             self._wake_runners()
-        if message.complete and self._interrupted_moves:
-            self._volume_locks -= Counter((volume, None) for volume in self._interrupted_moves)
-            self._interrupted_moves.clear()
-            self._save_leaving()
-            self._wake_runners()
+        if message.complete:
+            self.volume_locks.end_interrupted_moves()
         if message.complete and not self._swept:
             self._swept = True
             self._group.create_task(self._sweep(), name="sweep")
@@ -370,7 +306,7 @@ class TaskSet:
         node = Surroundings(
             missing_inputs=partial(missing_inputs, stored.spec, context),
             is_slot_busy=partial(self._is_slot_busy, stored.assignment),
-            is_volume_locked=partial(self._uses_locked_volume, progress),
+            is_volume_locked=partial(self.volume_locks.uses_locked_volume, progress),
             has_lost_network=partial(self._shared_networks.is_lost, stored.assignment.network_task),
             is_network_in_use=partial(self._shared_networks.is_in_use, stored.assignment.id),
             is_slot_taken=partial(self._is_slot_taken, stored.assignment),
@@ -430,10 +366,6 @@ class TaskSet:
         unfinished = (runner for runner in self._by_slot[assignment.slot].values() if not is_terminal(runner.status.state))
         return any(runner.assignment.service_id == assignment.service_id for runner in unfinished)
 
-    def _uses_locked_volume(self, task: TaskProgress) -> bool:
-        locked = (name for name, stacks in self._volume_locks if _is_among(task, stacks))
-        return any(_uses(task, name) or may_get_volume(task, name) for name in locked)
-
     def _on_status(self, status: TaskStatus) -> None:
         self._status_changed.set()
         self._report(status)
@@ -491,11 +423,3 @@ def _leftover(task_id: TaskId, node_id: NodeId) -> StoredTask:
         status=status,
     )
     return StoredTask(assignment=assignment, spec=TaskSpec(container=ContainerSpec(image="")), status=status)
-
-
-def _uses(task: TaskRunner | TaskProgress, data: str) -> bool:
-    return data in data_names(task.assignment, task.spec, task.status) or reaches_folder(task.spec, data)
-
-
-def _is_among(task: TaskRunner | TaskProgress, stacks: Stacks) -> bool:
-    return stacks is None or task.assignment.stack in stacks

@@ -86,7 +86,8 @@ class VolumeBackupRunner:
     ) -> None:
         self._data_dir = data_dir
         self._volumes = volumes
-        self._tasks = tasks
+        self._locks = tasks.volume_locks
+        self._inventory = tasks.inventory
         self._paused_tasks = paused_tasks
         self._hostname = hostname
         self._busy: set[str] = set()
@@ -102,13 +103,13 @@ class VolumeBackupRunner:
             if order.before:
                 report("running the pre-backup command")
                 await self._run_pre_backup_command(order)
-                await self._tasks.inventory.check([order.volume])  # its disk may have gone meanwhile
+                await self._inventory.check([order.volume])  # its disk may have gone meanwhile
                 made = await read((*tags, CONSISTENT_TAG), order.parent, low_priority=True, on_progress=on_progress)
                 return _result(made, 0, 0.0)
             first = await read(tags, order.parent, low_priority=True, on_progress=on_progress)
             if not first.changed:
                 return _result(first, 0, 0.0)
-            await self._tasks.inventory.check([order.volume])  # its disk may have gone meanwhile
+            await self._inventory.check([order.volume])  # its disk may have gone meanwhile
             begun = time.monotonic()
             async with self._quiesced(order, report):
                 try:
@@ -133,19 +134,19 @@ class VolumeBackupRunner:
         """Back up a volume so that another node can restore it, waiting for its tasks to stop before the final pass, and yield
         the result.
 
-        No local task uses the volume inside the block, or after the block is interrupted (see `TaskSet.lock_for_move`).
+        No local task uses the volume inside the block, or after the block is interrupted (see `VolumeLocks.lock_for_move`).
         """
         with self._exclusive(order.volume):
             folder, tags = await self._folder(order.volume), (f"{NODE_TAG_PREFIX}{self._hostname()}", *order.tags)
             on_progress = _progress_callback(report, "reading the volume")
             first = await restic.back_up(folder, order.label, tags, order.parent, low_priority=True, on_progress=on_progress)
             begun = time.monotonic()
-            async with self._tasks.lock_volume(order.volume):
+            async with self._locks.lock_volume(order.volume):
                 report("waiting for the volume's tasks to stop", stops=True)
-                await self._tasks.wait_unused(order.volume)
+                await self._locks.wait_unused(order.volume)
                 with restic.urgently():
                     second = await restic.back_up(folder, order.label, (*tags, CONSISTENT_TAG), first.snapshot)
-                async with self._tasks.lock_for_move(order.volume):  # without the result, no manager can have moved it
+                async with self._locks.lock_for_move(order.volume):  # without the result, no manager can have moved it
                     yield _result(second, first.added_bytes, time.monotonic() - begun)
 
     @asynccontextmanager
@@ -154,13 +155,13 @@ class VolumeBackupRunner:
             if not is_folder(order.volume):
                 yield await self._folder(order.volume)
                 return
-            await self._tasks.inventory.check([order.volume])
+            await self._inventory.check([order.volume])
             with closing(await asyncio.to_thread(HostFolder, order.volume, order.access, self._data_dir)) as folder:
                 yield folder.path
 
     async def _folder(self, volume: str) -> Path:
         """Return the directory to back up. Raises StackdError if it doesn't hold the data that the cluster has recorded."""
-        await self._tasks.inventory.check([volume])
+        await self._inventory.check([volume])
         folder = await self._volumes.volume_folder(volume)
         if folder is None:
             raise StackdError("backup.volume.missing", f"this node has no volume {volume}")
@@ -169,13 +170,13 @@ class VolumeBackupRunner:
     @asynccontextmanager
     async def _quiesced(self, order: BackUp, report: ReportProgress) -> AsyncIterator[None]:
         """Pause or stop the tasks that use the volume, so that nothing writes to it inside the block."""
-        async with self._tasks.lock_volume(order.volume, order.held_stacks):
+        async with self._locks.lock_volume(order.volume, order.held_stacks):
             if order.stops:
                 report("waiting for the volume's tasks to stop", stops=True)
-                await self._tasks.wait_unused(order.volume, order.held_stacks)
+                await self._locks.wait_unused(order.volume, order.held_stacks)
                 yield
                 return
-            users = self._tasks.users_of(order.volume, order.held_stacks)
+            users = self._locks.users_of(order.volume, order.held_stacks)
             if any(runner.status.state is TaskState.STARTING for runner in users):
                 reason = "a task that uses the volume is still starting"
                 raise StackdError("backup.volume.busy", reason, retry=Retry.LATER)
@@ -184,7 +185,7 @@ class VolumeBackupRunner:
                 yield
 
     async def _run_pre_backup_command(self, order: BackUp) -> None:
-        users = filter(_runs, self._tasks.users_of(order.volume, order.held_stacks))
+        users = filter(_runs, self._locks.users_of(order.volume, order.held_stacks))
         if (access := order.access) is not None:  # other stacks may mount a host folder too
             users = filter(lambda one: one.assignment.service_id == access.service, users)
         runner = min(users, key=lambda one: one.assignment.desired is TaskState.COMPLETE, default=None)  # jobs last
@@ -259,10 +260,10 @@ class VolumeBackupRunner:
 
     @asynccontextmanager
     async def _unused(self, volume: str, report: ReportProgress) -> AsyncIterator[None]:
-        async with self._tasks.lock_volume(volume):
-            if self._tasks.users_of(volume):
+        async with self._locks.lock_volume(volume):
+            if self._locks.users_of(volume):
                 report("waiting for the volume's tasks to stop", stops=True)
-                await self._tasks.wait_unused(volume)
+                await self._locks.wait_unused(volume)
             yield
 
     async def _use_download(self, download: _Download, order: Restore, report: ReportProgress) -> bool:
@@ -286,7 +287,7 @@ class VolumeBackupRunner:
         folder = await self._volumes.volume_folder(volume)
         if folder is None:
             return
-        if not folder.with_name(_STAGING).exists() or any(folder.iterdir()) or self._tasks.users_of(volume):
+        if not folder.with_name(_STAGING).exists() or any(folder.iterdir()) or self._locks.users_of(volume):
             hint = (
                 "choose another name; or, to delete that volume's data, stop the services that use it, "
                 f"run `stackd volume release {volume}` and `stackd volume rm {volume}`, and restore again"

@@ -35,6 +35,7 @@ class FakeNode:
             assignment=SimpleNamespace(desired=TaskState.RUNNING, id=TaskId("t1")),
         )
         self._workers = [worker]
+        self.volume_locks = self
         self.inventory = VolumeInventory(self, MemoryTaskStates(), bool)
         self.keeper = VolumeBackupRunner(
             self, self, PausedTasks(MemoryTaskStates(), lambda _: worker), lambda: "east", place / "own"
@@ -56,7 +57,7 @@ class FakeNode:
 
     find_folder = staticmethod(find_folder)
 
-    # Task set interface.
+    # Volume lock interface.
 
     def users_of(self, volume: str, stacks: object = None) -> list[Any]:
         return self._workers

@@ -19,10 +19,10 @@ def test_new_task_waits_until_its_volume_is_unlocked() -> None:
         first = an_assignment("t1", spec=DATABASE)
         tasks.apply(assignments(1, first, specs=[DATABASE]))
         await until(lambda: states.get("t1") is TaskState.RUNNING)
-        async with tasks.lock_volume("shop_data"):
+        async with tasks.volume_locks.lock_volume("shop_data"):
             following = an_assignment("t2", spec=DATABASE)
             tasks.apply(assignments(2, desiring(first, TaskState.SHUTDOWN), following))
-            await tasks.wait_unused("shop_data")
+            await tasks.volume_locks.wait_unused("shop_data")
             assert states["t1"] is TaskState.SHUTDOWN
             await asyncio.sleep(60)
             assert states["t2"] is TaskState.ACCEPTED
@@ -33,20 +33,20 @@ def test_new_task_waits_until_its_volume_is_unlocked() -> None:
 
 def test_a_lock_for_some_stacks_neither_blocks_nor_awaits_the_others() -> None:
     async def story(tasks: TaskSet, states: dict[str, TaskState]) -> None:
-        async with tasks.lock_volume("shop_data", ("blog",)):
+        async with tasks.volume_locks.lock_volume("shop_data", ("blog",)):
             task = an_assignment("t1", spec=DATABASE)
             tasks.apply(assignments(1, task, specs=[DATABASE]))
             await until(lambda: states.get("t1") is TaskState.RUNNING)
-            assert not tasks.users_of("shop_data", ("blog",))
-            assert tasks.users_of("shop_data", (task.stack,))
-            await tasks.wait_unused("shop_data", ("blog",))
+            assert not tasks.volume_locks.users_of("shop_data", ("blog",))
+            assert tasks.volume_locks.users_of("shop_data", (task.stack,))
+            await tasks.volume_locks.wait_unused("shop_data", ("blog",))
 
     run_with_task_set(story)
 
 
 def test_volume_stays_locked_after_an_interrupted_move_until_a_manager_resends_all_assignments() -> None:
     async def until_it_is_over(tasks: TaskSet) -> None:
-        async with tasks.lock_for_move("shop_data"):
+        async with tasks.volume_locks.lock_for_move("shop_data"):
             await asyncio.Event().wait()
 
     async def starts_after_resync(tasks: TaskSet, states: dict[str, TaskState]) -> None:
@@ -74,7 +74,7 @@ def test_volume_stays_locked_after_an_interrupted_move_until_a_manager_resends_a
 
 def test_finished_volume_move_is_removed_from_the_state_store() -> None:
     async def story(tasks: TaskSet, states: dict[str, TaskState]) -> None:
-        async with tasks.lock_for_move("shop_data"):
+        async with tasks.volume_locks.lock_for_move("shop_data"):
             assert host.states.load_leaving() == ("shop_data",)
         assert host.states.load_leaving() == ()
 
