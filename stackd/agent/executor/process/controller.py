@@ -8,7 +8,6 @@ operation is idempotent, even across daemon restarts.
 from __future__ import annotations
 
 import asyncio
-import errno
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
@@ -36,37 +35,32 @@ from stackd.agent.executor.health import HealthStatus, HealthTracker, ResolvedHe
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.lifecycle import anonymous_targets, kills_unhealthy, with_kept_volumes
 from stackd.agent.executor.log_files import LogFiles, LogFormat
-from stackd.agent.executor.monitor.plan import MonitorPlan
-from stackd.agent.executor.network.listeners import IN_FLIGHT_SECONDS, awaited_ports, has_clients, open_ports, wait_listening
-from stackd.agent.executor.network.open_requests import finish_requests
 from stackd.agent.executor.network.port_checks import find_unusable_port
-from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
 from stackd.agent.executor.process.attach import ProcessAttachment
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
-from stackd.agent.executor.process.exec import ProcessExecSession, cgroup_procs_files, environment_of
+from stackd.agent.executor.process.exec import ProcessExecSession
+from stackd.agent.executor.process.exec_plan import plan_command
 from stackd.agent.executor.process.freezer import freeze, thaw
-from stackd.agent.executor.process.host import ProcessHost, check_port_free, port_fault
+from stackd.agent.executor.process.host import ProcessHost, port_fault
 from stackd.agent.executor.process.logs import read_log
 from stackd.agent.executor.process.monitor_client import MonitorClient, MonitorGone, ended_within
 from stackd.agent.executor.process.older_tasks import confine_older_task
-from stackd.agent.executor.process.plan.build import hostname_of, resolve_privileges, task_environment
 from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
 from stackd.agent.executor.process.plan.rootless import check_rootless, image_support_error, with_host_network
 from stackd.agent.executor.process.plan.unsupported import (
     check_command,
     check_supported,
-    host_network,
     runs_image,
     with_assigned_executor,
 )
 from stackd.agent.executor.process.prepare import in_thread, prepare_task
+from stackd.agent.executor.process.task_ports import TaskPorts
 from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.logs import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.status import ListeningSocket
-from stackd.images.model import Image
 from stackd.spec.stack import ContainerSpec
 from stackd.spec.template.templating import uses_task_port
 from stackd.util.retry import first_of
@@ -74,7 +68,6 @@ from stackd.util.retry import first_of
 KILL_SECONDS = 15.0
 """Time to wait for a task to exit after SIGKILL. A task that takes longer is stuck in the kernel, and the stop is retried."""
 
-DRAIN_POLL_SECONDS = 0.02
 
 _CGROUP_REMOVE_TIMEOUT_SECONDS = 3.0
 """Time to wait for a cgroup to become removable after its last process was killed."""
@@ -89,6 +82,7 @@ class ProcessController:
         self._host = host
         self._context = with_assigned_executor(context)
         self._directory = host.directory(context.id)
+        self._ports = TaskPorts(host, self._context)
         self._cached_monitor: MonitorClient | None = None
         self._cause = ""
         self._startup: Startup | None = None
@@ -106,7 +100,7 @@ class ProcessController:
     async def adopt(self, *, has_ended: bool = False) -> AdoptedTask | None:
         ended = self._directory.exit()
         if ended is not None:
-            await self._withdraw_ports()
+            await self._ports.withdraw()
             return AdoptedTask(TaskHandle(), running=False, exit=ended)
         monitor = self._monitor()
         if monitor is None and self._directory.started():
@@ -198,17 +192,15 @@ class ProcessController:
                 await self._until_healthy(monitor, self._check, on_oom_kills)
             finally:
                 self._startup = None
-        elif self._gets_connections:
-            await self._until_ready(pid)
+        elif self._ports.gets_connections:
+            await self._ports.wait_ready(pid)
         if until_listening is not None:
             await first_of(
                 until_listening(handle, is_healthy=self._check is not None), self._watch_memory(monitor, on_oom_kills)
             )
             if not monitor.running:
                 raise TaskExitedError(await self._exit())
-        if self._is_published:
-            await in_thread(lambda: self._host.open_ports(self._context.id))
-        await in_thread(lambda: self._host.announce(self._context.id))
+        await self._ports.open()
         return handle
 
     async def startup(self) -> Startup | None:
@@ -222,17 +214,10 @@ class ProcessController:
         self._host.lift_process_limit(self._context.id)
 
     def bound_port(self, pid: int, port: int) -> int | None:
-        is_assigned = self._is_published and not self._has_own_network
-        is_declared = any(one.target == port for one in self._context.spec.ports)
-        return min(self._targets(), default=port) if is_assigned and is_declared else port
+        return self._ports.bound_port(port)
 
     def listeners(self, pid: int) -> tuple[ListeningSocket, ...] | None:
-        if self._has_own_network:
-            return own_sockets(pid)
-        assigned = min(self._targets(), default=0) if self._is_published else 0
-        return host_sockets(
-            {port.target: assigned or port.target for port in self._context.spec.ports if port.protocol == "tcp"}
-        )
+        return self._ports.listeners(pid)
 
     async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
         monitor = self._monitor()
@@ -263,12 +248,14 @@ class ProcessController:
                 await self.resume()  # a paused task cannot handle the stop signal
             await in_thread(lambda: self._host.resolver.hide(self._context.id))
             await self._host.networks.wait_for_batch()
-            await self._drain_connections(monitor, may_finish)
+            if self._ports.gets_connections:
+                _, pid = await self._query_status(monitor)
+                await self._ports.drain(monitor, pid, may_finish)
             grace = self._container.stop_grace_ns / SECOND
             await self._terminate(monitor, f"stop {stop_signal(self._container.stop_signal)} {grace}", grace + KILL_SECONDS)
         if self._directory.started():
             return await self._exit()
-        await self._withdraw_ports()
+        await self._ports.withdraw()
         return None
 
     async def keep_stopped(self, is_replaced: Callable[[], bool]) -> None:
@@ -304,45 +291,14 @@ class ProcessController:
         return LogFiles(self._directory.path / "log", LogFormat.LINES)
 
     async def run(self, command: ExecCommand) -> ExecSession:
-        pid, image = await self.pid(), self._host.images.claimed(self._directory.path)
+        pid = await self.pid()
         if not pid:
             raise TaskFault("agent.command.not_running", "the task is not running")
-        isolated = self._host.isolated or image is not None
-        home = "/" if isolated else str(self._directory.path / "home")
-        container = self._container
-        if image is not None:
-            own = self._image_environment(image, terminal=command.terminal)
-        else:  # a different user gets its own HOME
-            own = tuple(entry for entry in environment_of(pid) if not (command.user and entry.startswith("HOME=")))
-            own += ("TERM=xterm",) if command.terminal else ()
-        plan = MonitorPlan(
-            argv=command.argv,
-            env=(*own, *command.env),
-            working_dir=command.working_dir or container.working_dir or home,
-            isolated=isolated,
-            user=command.user or container.user,
-            limit_groups=cgroup_procs_files(pid) if self._host.isolated else (),
-            outer_groups=cgroup_procs_files(pid) if not self._host.isolated and self._host.has_cgroup(self._context.id) else (),
-            rights=await in_thread(lambda: resolve_privileges(container, isolated=isolated, has_image=image is not None)),
-            terminal=command.terminal,
-            rootless=not self._host.isolated,
-            detached=command.detached,
-        )
+        plan = await plan_command(self._host, self._context, self._container, command, pid)
         return await ProcessExecSession.begin(pid, plan, command.rows, command.columns)
 
     async def attach(self, rows: int, columns: int) -> ExecSession:
         return await ProcessAttachment.begin(self._directory.path, rows, columns)
-
-    def _image_environment(self, image: Image, *, terminal: bool) -> tuple[str, ...]:
-        """Return the environment for a command in a task with an image. It comes from the spec, because the main process may
-        have changed or overwritten its own.
-        """
-        node, record = self._host.describe(), self._directory.record()
-        relayed = (record.relayed or ()) if record is not None and not self._host.isolated else ()
-        context = expand_templates(self._context, node, port=relayed[0].target if relayed else 0)
-        hostname = hostname_of(context if self._host.isolated else with_host_network(context, ""), node)
-        container = msgspec.structs.replace(with_image_defaults(context.spec.container, image.settings), tty=terminal)
-        return task_environment(container, hostname, on_host=False)
 
     async def pause(self) -> None:
         pid = await self.pid()
@@ -392,7 +348,7 @@ class ProcessController:
         runs.
         """
         try:
-            await self._acquire_ports(monitor)
+            await self._ports.acquire(monitor)
             reply, _, rest = (await monitor.request("start")).partition(" ")
         except MonitorGone:
             await self._raise_task_ended(monitor)
@@ -400,54 +356,9 @@ class ProcessController:
             return int(rest.split()[-1])  # if it was running already, the response is the status, which ends with the PID
         if reply == "failed":
             await monitor.ended()
-            await self._withdraw_ports()
+            await self._ports.withdraw()
             raise TaskFault("agent.process.exec", rest)
         return (await self._query_status(monitor))[1]  # a concurrent call already started the task
-
-    @property
-    def _has_own_network(self) -> bool:
-        return self._host.isolated and not host_network(self._context.spec)
-
-    @property
-    def _is_published(self) -> bool:
-        """Return True if stackd forwards published ports to the task. Otherwise the task binds any host ports itself."""
-        return bool(self._context.spec.ports) and (
-            self._has_own_network or (not self._host.isolated and uses_task_port(self._context.spec))
-        )
-
-    @property
-    def _gets_connections(self) -> bool:
-        """Return True if stackd routes connections to the task, from published ports or virtual IPs."""
-        return self._is_published or (self._has_own_network and bool(self._context.assignment.attachments))
-
-    def _targets(self) -> set[int]:
-        """Return the TCP target ports of the task's published ports."""
-        record = self._directory.record()
-        ports = (*record.ports, *(record.relayed or ())) if record is not None else ()
-        return {port.target for port in ports if port.protocol == "tcp"}
-
-    async def _acquire_ports(self, monitor: MonitorClient) -> None:
-        if not self._is_published:
-            for port in () if self._has_own_network else self._context.spec.ports:
-                check_port_free(port)
-            return
-        async with self._host.port_lock:
-            await self._reserve_ports(monitor)
-        await in_thread(lambda: self._host.close_ports(self._context.id))
-
-    async def _reserve_ports(self, monitor: MonitorClient) -> None:
-        """Reserve the task's published ports. Raises TaskFault if a port is unavailable."""
-        shared = await in_thread(lambda: self._host.reserve_ports(self._context.id))
-        reply, *rest = (await monitor.request("reserve")).split(" ")
-        if reply != "unusable":
-            return
-        name, number = rest
-        if name in shared and int(number) == errno.EADDRINUSE:
-            return  # a monitor from an older release holds the shared port, and those bind it exclusively
-        await self._withdraw_ports()
-        raise port_fault(
-            next(port for port in self._context.spec.ports if f"{port.published}/{port.protocol}" == name), int(number)
-        )
 
     async def _raise_task_ended(self, monitor: MonitorClient) -> NoReturn:
         """Raise TaskExitedError with the task's exit status, after the process that supervises the task disconnected during the
@@ -455,19 +366,6 @@ class ProcessController:
         """
         await monitor.ended()
         raise TaskExitedError(await self._exit())
-
-    async def _until_ready(self, pid: int) -> None:
-        """Wait a limited time until a task without a health check listens on its ports. The wait is skipped if no other replica
-        can serve clients in the meantime.
-        """
-        has_company = await in_thread(lambda: self._host.shares_ports(self._context.id))
-        others, before = [], frozenset[int]()
-        if self._has_own_network:
-            others = await in_thread(lambda: [open_ports(other) for other in self._host.replica_pids(self._context.id)])
-            before = self._host.networks.previous_ports(self._context.assignment.service)
-        wanted = awaited_ports(self._targets(), others, before, has_replicas=has_company)
-        if wanted:
-            await wait_listening(pid, extra_ports=wanted)
 
     # Health
 
@@ -515,26 +413,6 @@ class ProcessController:
 
     # Stopping
 
-    async def _drain_connections(self, monitor: MonitorClient, may_finish: Callable[[], bool]) -> None:
-        """Stop routing new connections to the task, and give open connections the drain time to finish."""
-        if not self._gets_connections:
-            return
-        _, pid = await self._query_status(monitor)
-        listening = open_ports(pid) if self._has_own_network and pid else set()
-        # Record first: a starting replica learns the ports from this task only while it accepts connections.
-        self._host.networks.record_ports(self._context.assignment.service, listening)
-        await in_thread(lambda: self._host.close_ports(self._context.id))
-        targets = self._targets() | listening
-        timeout_seconds = self._context.spec.drain_time_ns / SECOND
-        deadline = time.monotonic() + timeout_seconds
-        if targets and await ended_within(monitor, min(timeout_seconds, IN_FLIGHT_SECONDS)):
-            return
-        while pid and has_clients(pid, targets) and time.monotonic() < deadline:
-            if await ended_within(monitor, DRAIN_POLL_SECONDS):
-                return
-        if pid:
-            await finish_requests(pid, targets, may_finish)
-
     async def _terminate(self, monitor: MonitorClient, request: str, timeout_seconds: float) -> None:
         """Send a stop or kill `request` to the process that supervises the task, and kill that process if it doesn't exit in
         time.
@@ -558,7 +436,7 @@ class ProcessController:
     async def _exit(self) -> ExitStatus:
         """Release the ports of an exited task and return its exit status."""
         ended = self._directory.exit() or await self._record_lost()
-        await self._withdraw_ports()
+        await self._ports.withdraw()
         if self._cause:
             return exit_of(ended.code, at=ended.at, cause=self._cause)
         if ended == exit_of(KILLED_CODE, at=ended.at):  # its monitor knows no cause
@@ -570,14 +448,8 @@ class ProcessController:
         record the task as killed.
         """
         ended = self._directory.exit() or self._directory.write_lost(Instant(time.time_ns()))
-        await self._withdraw_ports()
+        await self._ports.withdraw()
         return ended
-
-    async def _withdraw_ports(self) -> None:
-        """Release an exited task's published ports and DNS names, so that its replacement can use them. Its other resources
-        stay until it is removed.
-        """
-        await in_thread(lambda: self._host.withdraw_ports(self._context.id))
 
     # Status
 
