@@ -24,7 +24,6 @@ from stackd.agent.executor.base import (
     OnChecking,
     Startup,
     TaskContext,
-    TaskExitedError,
     TaskHandle,
     UntilListening,
     before_program,
@@ -34,23 +33,22 @@ from stackd.agent.executor.docker.container import TaskContainer
 from stackd.agent.executor.docker.container_log import ContainerLog
 from stackd.agent.executor.docker.creation import ContainerCreation
 from stackd.agent.executor.docker.dropped_limits import dropped_limits
-from stackd.agent.executor.docker.early_checks import CheckPauses, passes_early
 from stackd.agent.executor.docker.engine.attach import DockerAttachment
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_api import ContainerResponse
 from stackd.agent.executor.docker.engine.errors import translate_errors
-from stackd.agent.executor.docker.engine.events import WatchedContainer
 from stackd.agent.executor.docker.engine.exec import DockerExec
-from stackd.agent.executor.docker.engine.records import UNKNOWN_CODE, ContainerInfo
+from stackd.agent.executor.docker.engine.records import ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.docker.prestart import BRIEF_WAIT_SECONDS, may_wait_briefly
 from stackd.agent.executor.docker.revival import keep_stopped
 from stackd.agent.executor.docker.start_checks import check_ports
 from stackd.agent.executor.docker.volume_options import mismatched_volumes
+from stackd.agent.executor.docker.waiter import GONE, ContainerWaiter
 from stackd.agent.executor.exec import ExecCommand, ExecSession
-from stackd.agent.executor.exit_status import CHECK_CHARACTERS, KILLED_CODE, describe_failed_check, exit_of
+from stackd.agent.executor.exit_status import describe_failed_check
 from stackd.agent.executor.health import resolve_health_check
-from stackd.agent.executor.lifecycle import kept_volume, kills_unhealthy
+from stackd.agent.executor.lifecycle import kept_volume
 from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.network.open_requests import finish_requests
 from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
@@ -59,18 +57,10 @@ from stackd.api.agent.logs import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant
-from stackd.base.truncation import truncate_middle
-from stackd.engine.state.routes.listening import IMAGE_PORT, reachable_ports
+from stackd.engine.state.routes.listening import reachable_ports
 from stackd.engine.state.status import ListeningSocket
-from stackd.engine.state.task_state import TaskState
 
 log = logging.getLogger(__name__)
-
-OOM_SECONDS = 0.2
-"""Time to wait for Docker's `oom` event after a container has exited."""
-
-
-_GONE = exit_of(UNKNOWN_CODE, at=Instant(0), cause="the container no longer exists")
 
 
 class DockerController:
@@ -82,11 +72,7 @@ class DockerController:
         self._context = context
         self._container = TaskContainer(host, context.id)
         self._creation = ContainerCreation(host, context, self._container)
-        self._stop_reason = ""
-        """The reason why stackd stopped the container, which is added to its exit error."""
-        self._is_stopping = context.assignment.desired > TaskState.COMPLETE
-        self._oom_kills = 0
-        """Number of out-of-memory kills that have been reported."""
+        self._waiter = ContainerWaiter(host, context, self._container, self.stop, self.listeners)
         self._unannounced: ContainerInfo | None = None
         """The container, if it was adopted and Docker can't tell whether it was ready by then."""
         self._prestart_task: asyncio.Task[None] | None = None
@@ -115,7 +101,9 @@ class DockerController:
                 self._unannounced = container
         if not container.ended:
             return AdoptedTask(self._handle_of(container), running=True)
-        return AdoptedTask(container.handle, False, await self._judge(container.exit, self._host.watch.track(container.id)))
+        return AdoptedTask(
+            container.handle, False, await self._waiter.judge_exit(container.exit, self._host.watch.track(container.id))
+        )
 
     async def check_ports(self, others: LocalTasks) -> None:
         await check_ports(self._host, self._context, others)
@@ -202,13 +190,17 @@ class DockerController:
         if container.health:
             if on_checking is not None and (check := resolve_health_check(container.check)) is not None:
                 on_checking(check.first_interval_ns)
-            is_early = await self._wait_ready(self._host.watch.track(container.id), on_oom_kills, early_ports, early=early)
+            is_early = await self._waiter.wait_healthy(
+                self._host.watch.track(container.id), on_oom_kills, early_ports, early=early
+            )
         else:
             await self._host.container_networks.wait_ready(self._context, container.pid)
         if until_listening is not None:
             listening = until_listening(container.handle, is_healthy=bool(container.health))
             with self._host.container_networks.hiding_at_exit(self._context.id):  # it may be serving early
-                await self._wait_for_probe(self._host.watch.track(container.id), on_oom_kills, listening, or_healthy=False)
+                await self._waiter.wait_for_probe(
+                    self._host.watch.track(container.id), on_oom_kills, listening, or_healthy=False
+                )
         await self._open(container)
         return replace(self._handle_of(container), is_early=is_early)
 
@@ -326,38 +318,11 @@ class DockerController:
 
     async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
         if not self._container.id and await self._container.find() is None:
-            return _GONE
+            return GONE
         if self._unannounced is not None:
             await self._open(self._unannounced)
         with self._host.container_networks.hiding_at_exit(self._context.id):
-            return await self._until_ended(on_oom_kills)
-
-    async def _until_ended(self, on_oom_kills: Callable[[int], None] | None) -> ExitStatus:
-        watched = self._host.watch.track(self._container.id)
-        while True:
-            change = watched.next_change()
-            self._report_oom_kills(watched, on_oom_kills)
-            try:
-                if await self._container.has_ended(watched):
-                    await self._wait_for_oom_event(watched)
-                    return await self._exit(watched)
-                if watched.health == "unhealthy" and kills_unhealthy(self._context):
-                    return await self._stop_unhealthy(watched)
-            except TaskFault:
-                if self._engine.available:
-                    raise
-            await change.wait()
-
-    def _report_oom_kills(self, watched: WatchedContainer, report: Callable[[int], None] | None) -> None:
-        if report is not None and watched.oom_kills > self._oom_kills:
-            report(watched.oom_kills - self._oom_kills)
-            self._oom_kills = watched.oom_kills
-
-    async def _wait_for_oom_event(self, watched: WatchedContainer) -> None:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(OOM_SECONDS):
-                while watched.exit_code == KILLED_CODE and self._context.spec.limits.memory_bytes and not watched.oom:
-                    await watched.next_change().wait()
+            return await self._waiter.wait_ended(on_oom_kills)
 
     async def stop(self, may_finish: Callable[[], bool] = bool) -> ExitStatus | None:
         await self._wait_pending()
@@ -368,7 +333,7 @@ class DockerController:
             return None
         watched = self._host.watch.track(container.id)
         if not await self._container.has_ended(watched):
-            self._is_stopping = True
+            self._waiter.is_stopping = True
             drain_seconds = self._context.spec.drain_time_ns / SECOND
             await self._host.ports.stop_forwarding(self._context.id)
             await self._host.container_networks.drain(self._context.id, container.pid, drain_seconds)
@@ -378,7 +343,7 @@ class DockerController:
             grace_seconds = self._context.spec.container.stop_grace_ns / SECOND
             await self._container.signal(watched, container.stop_signal, grace_seconds)
         await self._container.kill(watched)
-        return await self._exit(watched)
+        return await self._waiter.collect_exit(watched)
 
     async def _kill_prestarted(self, container: ContainerInfo | None) -> None:
         """Kill a container that was started early with its program blocked, and is no longer needed."""
@@ -464,100 +429,3 @@ class DockerController:
         if self._prestart_task is not None and not self._prestart_task.done():
             await asyncio.wait([self._prestart_task])
         await self._container.wait_pending()
-
-    async def _wait_ready(
-        self,
-        watched: WatchedContainer,
-        on_oom_kills: Callable[[int], None] | None,
-        early_ports: tuple[int, ...],
-        *,
-        early: bool,
-    ) -> bool:
-        """Wait until a health check passes, and return True if it was an early one. Raises TaskExitedError."""
-        check = self._context.spec.container.healthcheck
-        start_interval = check.start_interval_ns / SECOND if check is not None else 0.0
-        if early or start_interval:
-            pauses = CheckPauses(lambda: bool(reachable_ports(self.listeners(watched.pid))))
-            probe = passes_early(
-                self._engine, self._container, start_interval, partial(self._is_reachable, early_ports), pauses
-            )
-            await self._wait_for_probe(watched, on_oom_kills, probe, or_healthy=True)
-        else:
-            await self._wait_until(watched, on_oom_kills, lambda: watched.health == "healthy")
-        return watched.health != "healthy"
-
-    def _is_reachable(self, ports: tuple[int, ...], container: ContainerInfo) -> bool:
-        """Return True if a container listens on all `ports`, and not only on a loopback address."""
-        if not ports:
-            return True
-        wanted = {container.handle.image_port if port == IMAGE_PORT else port for port in ports}
-        return wanted <= reachable_ports(self.listeners(container.pid))
-
-    async def _wait_for_probe(
-        self,
-        watched: WatchedContainer,
-        on_oom_kills: Callable[[int], None] | None,
-        probe: Coroutine[None, None, bool],
-        *,
-        or_healthy: bool,
-    ) -> None:
-        """Wait until stackd's own `probe` returns True or, with `or_healthy`, Docker's check passes. Raises TaskExitedError."""
-        probing = asyncio.create_task(probe)
-        probing.add_done_callback(lambda _: watched.notify())
-        try:
-            await self._wait_until(
-                watched,
-                on_oom_kills,
-                lambda: (or_healthy and watched.health == "healthy") or (probing.done() and probing.result()),
-            )
-        finally:
-            probing.cancel()
-
-    async def _wait_until(
-        self, watched: WatchedContainer, on_oom_kills: Callable[[int], None] | None, is_ready: Callable[[], bool]
-    ) -> None:
-        """Wait until a starting container `is_ready`. Raises TaskExitedError if it exits or becomes unhealthy first."""
-        while True:
-            change = watched.next_change()
-            self._report_oom_kills(watched, on_oom_kills)
-            if await self._container.has_ended(watched):
-                await self._wait_for_oom_event(watched)
-                raise TaskExitedError(await self._exit(watched))
-            if watched.health == "unhealthy" and kills_unhealthy(self._context):
-                raise TaskExitedError(await self._stop_unhealthy(watched))
-            if is_ready():
-                return
-            await change.wait()
-
-    async def _stop_unhealthy(self, watched: WatchedContainer) -> ExitStatus:
-        """Stop an unhealthy container. The exit error includes the last health check output, which would otherwise be lost."""
-        container = await self._container.refresh(watched)
-        probe = truncate_middle(container.last_probe, CHECK_CHARACTERS) if container is not None else ""
-        self._stop_reason = f"unhealthy container: {probe}" if probe else "unhealthy container"
-        await self.stop()
-        return await self._exit(watched)
-
-    async def _exit(self, watched: WatchedContainer) -> ExitStatus:
-        """Release the container's ports and DNS names, and return its exit status.
-
-        Docker sends the exit code about 50 ms before its cleanup ends, and inspect blocks until then. So the container is
-        inspected only if its ports must be free or it may have been OOM-killed.
-        """
-        await self._host.ports.release(self._context.id)
-        await self._host.container_networks.withdraw(self._context.id)
-        code, spec = watched.exit_code, self._context.spec
-        lookup = code is None or bool(spec.ports) or (code == KILLED_CODE and spec.limits.memory_bytes > 0)
-        container = await self._container.refresh(watched) if lookup and not watched.gone else None
-        if container is not None:
-            cause = container.error or self._stop_reason
-            ended = exit_of(container.exit_code, at=container.finished_at, oom=container.oom or watched.oom, cause=cause)
-            return await self._judge(ended, watched)
-        if code is None:
-            return _GONE
-        return await self._judge(exit_of(code, at=watched.ended_at, oom=watched.oom, cause=self._stop_reason), watched)
-
-    async def _judge(self, ended: ExitStatus, watched: WatchedContainer) -> ExitStatus:
-        """Turn an exit into an interruption if something other than stackd has stopped the container."""
-        if ended.oom or self._is_stopping or not await self._container.was_told_to_stop(watched):
-            return ended
-        return exit_of(ended.code, at=ended.at, cause="stopped by Docker Engine or the host", is_interrupted=True)
