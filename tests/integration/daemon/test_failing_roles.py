@@ -13,7 +13,7 @@ from stackd.api.node import INIT_CLUSTER, InitRequest
 from stackd.api.transport.client import Client
 from stackd.api.transport.paths import socket_path
 from stackd.base.errors import StackdError, Unavailable
-from stackd.daemon.local_api import node
+from stackd.daemon.local_api import cluster_init
 from stackd.daemon.main import Node
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.listen_addresses import check_free
@@ -54,7 +54,7 @@ def test_cluster_init_reports_why_the_manager_role_failed_to_start(tmp_path: Pat
             blocker.listen()
 
         blocker.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        monkeypatch.setattr(node, "check_free", check)
+        monkeypatch.setattr(cluster_init, "check_free", check)
         codes = asyncio.run(codes_of_init(tmp_path, f"127.0.0.1:{base}"))
     assert codes == ("api.listen.failed", "api.listen.failed")
 
