@@ -129,14 +129,14 @@ class Node:
             """Return the registry login for an image. A manager has all logins, and a worker only those that its tasks need."""
             if is_manager(supervisor.role):
                 return supervisor.role.manager.login_for(image)
-            return supervisor.executor.images.logins.find(image) if supervisor.executor is not None else None
+            return supervisor.runtime.executor.images.logins.find(image) if supervisor.runtime.executor is not None else None
 
         dashboard = self._new_dashboard()
         images = ImageHandlers(
             supervisor.data_dir,
             login_for,
-            lambda: supervisor.executor.images.collector if supervisor.executor else None,
-            lambda: supervisor.agent,
+            lambda: supervisor.runtime.executor.images.collector if supervisor.runtime.executor else None,
+            lambda: supervisor.runtime.agent,
         )
         own = RpcRouter(
             handlers_of(
@@ -161,8 +161,8 @@ class Node:
             await self._stopping.wait()
             reporting.cancel()
             trimming.cancel()
-            if supervisor.agent is not None:
-                await supervisor.agent.announce_stop()
+            if supervisor.runtime.agent is not None:
+                await supervisor.runtime.agent.announce_stop()
 
     def _new_dashboard(self) -> DashboardListener | NoDashboard:
         if not self._options.page_address:

@@ -81,7 +81,7 @@ async def serving_docker(supervisor: Supervisor, options: UpOptions, owner: Call
     task = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name=f"task@{socket.gethostname()}"))
     task_api = new_api(lambda _: task, own=own, allows_browsers=True)
     local = serve_unix(docker_socket_path(options.data_dir), local_api.handle, limits=LIMITS)
-    async with _serving_tasks(supervisor.api_socket, task_api), local:
+    async with _serving_tasks(supervisor.runtime.api_socket, task_api), local:
         if not (address := options.docker_address):
             yield
             return

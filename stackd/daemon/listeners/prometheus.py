@@ -156,10 +156,10 @@ async def scrape(metrics: Metrics, node: Supervisor) -> bytes:
     gauges, role = Gauges(), node.current_role
     gauges.by("stackd_node_role", "Always 1; the node's role is a label.", "role", [(role.state if role else "changing", 1)])
     repairs = CounterMetricFamily("stackd_networks_mended", "Number of repairs to this node's network configuration.")
-    repairs.add_metric([], node.network_repairs)
+    repairs.add_metric([], node.runtime.network_repairs)
     gauges.families.append(repairs)
     text = "Time from receiving a route change until the ingress proxy serves it, over the last 1,000 changes."
-    served = [(str(quantile), node.ingress_apply_seconds(quantile)) for quantile in (0.5, 0.99)]
+    served = [(str(quantile), node.runtime.ingress_apply_seconds(quantile)) for quantile in (0.5, 0.99)]
     gauges.by("stackd_names_apply_seconds", text, "quantile", served)
     if isinstance(role, ManagerRole):
         try:

@@ -36,14 +36,14 @@ async def join_cluster(supervisor: Supervisor, request: JoinClusterRequest, repo
         raise in_cluster("run `stackd cluster leave` to leave that cluster first")
     identity, response, key = await _be_admitted(supervisor, request, report)
     supervisor.data_dir.save_membership(
-        supervisor.with_executor(identity),
+        supervisor.runtime.with_executor(identity),
         response.certificate,
         key,
         response.roots,
         supervisor.clock.now(),
     )
     report("joined, connecting to the leader")
-    await switch_role(supervisor, lambda: supervisor.welcomed.is_set() and _has_its_role(supervisor))
+    await switch_role(supervisor, lambda: supervisor.runtime.welcomed.is_set() and _has_its_role(supervisor))
     if isinstance(role := supervisor.current_role, WorkerRole) and role.promotion_error:
         text = f"this node has joined, but cannot become a manager: {role.promotion_error}"
         raise Unavailable(

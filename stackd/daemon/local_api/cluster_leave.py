@@ -36,7 +36,7 @@ async def leave_cluster(supervisor: Supervisor, request: LeaveClusterRequest, re
 
 async def _request_leave(supervisor: Supervisor, role: base.Role) -> None:
     """Ask the cluster to remove this node. Raises the cluster's refusal, or Unavailable."""
-    membership = supervisor.membership
+    membership = supervisor.runtime.membership
     if membership is None:
         raise Refused(
             "node.demote.last",

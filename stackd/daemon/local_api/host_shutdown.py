@@ -20,7 +20,7 @@ class HostShutdownHandlers:
 
         Yield two messages: first the running tasks, then those that didn't stop in time.
         """
-        agent = self._supervisor.agent
+        agent = self._supervisor.runtime.agent
         if agent is not None:
             yield StopTasksProgress(running=await agent.running_tasks())
         yield StopTasksProgress(running=await agent.stop_for_host() if agent is not None else (), done=True)

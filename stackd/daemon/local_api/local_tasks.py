@@ -41,9 +41,9 @@ class LocalTaskHandlers:
 
     @property
     def _agent(self) -> Agent:
-        if self._supervisor.agent is None:
+        if self._supervisor.runtime.agent is None:
             raise NO_CLUSTER.with_traceback(None)
-        return self._supervisor.agent
+        return self._supervisor.runtime.agent
 
     @handles(LOCAL_TASKS)
     async def tasks(self, request: LocalTasksRequest, caller: Caller) -> LocalTasks:

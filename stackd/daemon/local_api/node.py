@@ -79,10 +79,10 @@ class NodeHandlers:
         )
 
     def _problems(self) -> tuple[ProblemView, ...]:
-        if (description := self._supervisor.description) is None:
+        if (description := self._supervisor.runtime.description) is None:
             return ()
         problems = tuple(local_problems(description))
-        if self._supervisor.warns_of_clear_text:
+        if self._supervisor.runtime.warns_of_clear_text:
             return (*problems, clear_text_problem())
         return problems
 
@@ -90,7 +90,7 @@ class NodeHandlers:
         """Describe what keeps this node from working normally, for its status output, or return "". A missing Raft leader takes
         precedence, because it causes all other problems.
         """
-        membership = self._supervisor.membership
+        membership = self._supervisor.runtime.membership
         if membership is not None and membership.manager_client.is_removed:
             return "a cluster to join: the managers report that this node was removed"
         if is_manager(role) and not role.manager.managers.leader:
@@ -102,7 +102,7 @@ class NodeHandlers:
                 reached = sum(member.is_connected for member in members)
                 which = f", but not {missed}" if missed else ""
                 return f"a leader: it can reach {reached} of {len(members)} managers, including itself{which}"
-        return role.message or self._supervisor.agent_message
+        return role.message or self._supervisor.runtime.agent_message
 
     @handles(INIT_CLUSTER)
     async def init(self, request: InitRequest, caller: Caller) -> LocalNodeView:
@@ -127,14 +127,14 @@ class NodeHandlers:
         """Preview or allow the takeover of existing Compose containers (`apply --in-place`). Raises
         Refused("daemon.in_place").
         """
-        return await plan_adoption(self._supervisor.executor, request)
+        return await plan_adoption(self._supervisor.runtime.executor, request)
 
     @handles(RELEASE)
     async def release(self, request: ReleaseRequest, caller: Caller) -> ReleaseView:
         """Hand the containers that stackd took over for a stack back to Docker Compose (`stackd release`). Raises
         Refused("daemon.in_place").
         """
-        return await release(self._supervisor.executor, request)
+        return await release(self._supervisor.runtime.executor, request)
 
     @handles(ATTACH)
     async def attach(self, request: AttachRequest, caller: Caller) -> AttachmentView:

@@ -48,7 +48,7 @@ class NodeAttachments:
     @property
     def containers(self) -> AttachedContainers | None:
         """Return the node's attached containers, or None unless it runs tasks with Docker."""
-        executor = self._supervisor.executor
+        executor = self._supervisor.runtime.executor
         return _docker(self._supervisor).attached_containers if executor is not None and executor.name == "docker" else None
 
     @property
@@ -113,14 +113,14 @@ async def _call_cluster(supervisor: Supervisor, method: Unary[Q, A], request: Q,
     """Make an RPC call to the cluster's managers. A worker calls a manager with its own node certificate, and a manager makes
     the call as `caller`.
     """
-    role, membership = supervisor.role, supervisor.membership
+    role, membership = supervisor.role, supervisor.runtime.membership
     if role.state == WORKER and membership is not None:
         return await membership.manager_client.call(method, request)
     return await role.calls.call(method, request, caller)
 
 
 def _docker(supervisor: Supervisor) -> DockerExecutor:
-    executor = supervisor.executor
+    executor = supervisor.runtime.executor
     if executor is None:
         raise NO_CLUSTER.with_traceback(None)
     if executor.name != "docker":

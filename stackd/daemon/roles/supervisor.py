@@ -1,8 +1,8 @@
 """The supervisor, which runs the role that the node's data directory and certificate specify.
 
 The supervisor doesn't choose roles. A command (`local_api/node.py`), a renewed certificate or an ended role changes the data
-directory, and the supervisor reads the next role from there, so a restart at any point resumes correctly. The agent runs from
-when the node has an identity until it leaves the cluster, and role changes don't affect tasks.
+directory, and the supervisor reads the next role from there, so a restart at any point resumes correctly. The agent belongs to
+no role (`runtime.py`), so role changes don't affect tasks.
 """
 
 from __future__ import annotations
@@ -11,43 +11,24 @@ import asyncio
 import logging
 import os
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from stackd import __version__
-from stackd.agent.agent import Agent
-from stackd.agent.executor.base import Executor
-from stackd.agent.executor.network.proxy_namespace import proxy_dir
-from stackd.agent.host_monitor import HostMonitor
-from stackd.agent.offline.mode import OfflineSettings
-from stackd.agent.options import HostOptions, MembershipHooks
-from stackd.agent.routing_mesh import RoutingMeshNode
-from stackd.agent.tasks.api_socket import FilesWithApiSocket, TaskApiSocket
-from stackd.agent.tasks.mounted_files import FetchedFiles
-from stackd.agent.tasks.state_store import FileTaskStateStore
-from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, NodeConfig
+from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.control.service import VersionResponse
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.addresses import ManagerAddress
-from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
-from stackd.content.fetcher import ContentChunk, ContentFetcher
-from stackd.content.store import ContentStore
+from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.executors import (
-    DOCKER,
-    build_executor,
-    choose_executor,
-    docker_host,
-    executor_dir,
-    executor_warnings,
     import_executor,
 )
 from stackd.daemon.options import UpOptions
-from stackd.daemon.roles.address_watch import AddressWatch
 from stackd.daemon.roles.base import (
     ALONE,
     IDLE,
@@ -59,25 +40,19 @@ from stackd.daemon.roles.base import (
     Role,
     WaitingRole,
 )
-from stackd.daemon.roles.certificate_renewal import CertificateRenewer
-from stackd.daemon.roles.dashboard_relay import ManagerChannels
 from stackd.daemon.roles.listen_addresses import (
     Addresses,
     is_local_address,
     remember_local_address,
     update_addresses,
 )
-from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.manager_code import is_manager, load_manager_code
-from stackd.daemon.roles.proxy_sockets import create_sockets
+from stackd.daemon.roles.runtime import NodeRuntime
 from stackd.daemon.roles.worker import WorkerRole
-from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir, NodeMode
-from stackd.daemon.state.identity import Identity, new_identity
-from stackd.engine.state.values import NodeCertificate, NodeDescription
+from stackd.daemon.state.identity import new_identity
 from stackd.engine.state.values import Role as NodeRole
 from stackd.manager.core.watermark import Watermark
-from stackd.net.constants import use_vxlan_port
 from stackd.security.keyring import NodeKeys
 from stackd.util.build_commit import build_commit
 
@@ -87,17 +62,6 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _LOCKED = ("security.key.locked", "security.key.wrong_unlock_key")
-
-
-class ClusterMembership:
-    """The objects that a node needs in a multi-node cluster: its TLS certificate, the background task that renews it, and its
-    client for calling managers.
-    """
-
-    def __init__(self, credentials: Credentials, manager_client: ManagerClient, renewal: CertificateRenewer) -> None:
-        self.credentials = credentials
-        self.manager_client = manager_client
-        self.renewal = renewal
 
 
 class Supervisor:
@@ -115,30 +79,14 @@ class Supervisor:
         """The manager's unlock key, if known. It is kept so that role changes don't require entering it again."""
         self.current_role: Role | None = None
         """The current role, or None during a role change."""
-        self.membership: ClusterMembership | None = None
         self._stop_daemon = stop
         self._metrics = metrics
         self._changes = Watermark()
         self._switch_requested = asyncio.Event()
         self._stopping = False
-        self._leaving = False
+        self.is_leaving = False
         self._between_roles: Callable[[], None] | None = None
-        self._tasks = FileTaskStateStore(data_dir.path / "agent")
-        self._addresses = AddressWatch(data_dir, self._is_leader)
-        self._agent: Agent | None = None
-        self.contents = ContentFetcher(ContentStore(data_dir.contents), self._fetch)
-        """Downloads large files that are stored outside Raft, such as image archives, from the managers to this node."""
-        self.api_socket = TaskApiSocket(data_dir.path)
-        self.executor: Executor | None = None
-        """The component that runs this node's tasks, with or without Docker, or None while the node is in no cluster."""
-        self._background_tasks: list[asyncio.Task[None]] = []
-        """The asyncio tasks that run the node's agent and renew its certificate. They keep running when the node is promoted or
-        demoted.
-        """
-        self.warns_of_clear_text = False
-        """True if the leader has said that this node's traffic crosses public networks unencrypted."""
-        self.welcomed = asyncio.Event()
-        """Set once a manager has sent this node its configuration."""
+        self.runtime = NodeRuntime(options, data_dir, self.clock, self.entropy, self)
         self._failure: StackdError | None = None
         """The error that ended the loop which runs the node as a manager or worker, or None while that loop is running."""
 
@@ -186,7 +134,7 @@ class Supervisor:
 
     def leave_cluster(self) -> None:
         """Leave the cluster, removing all tasks and cluster data from this host."""
-        self._leaving = True
+        self.is_leaving = True
         self._switch_requested.set()
 
     def stop(self) -> None:
@@ -194,50 +142,11 @@ class Supervisor:
         self._stopping = True
         self._switch_requested.set()
 
-    async def wait_idle(self) -> None:
-        """Wait until no task is left on this host."""
-        if self._agent is not None:
-            await self._agent.wait_idle()
-
-    @property
-    def agent(self) -> Agent | None:
-        """Return the node's agent, or None while the node is in no cluster."""
-        return self._agent
-
-    @property
-    def agent_message(self) -> str:
-        """Return a description of what the node's agent is waiting for, or ""."""
-        return self._agent.message if self._agent is not None else ""
-
-    @property
-    def description(self) -> NodeDescription | None:
-        """Return the agent's latest description of this node, or None if the node is in no cluster."""
-        return self._agent.description if self._agent is not None else None
-
-    def with_executor(self, identity: Identity) -> Identity:
-        """Return the node's settings, `identity`, with the way that it runs tasks (docker or process) and its Docker address
-        filled in. Raises Refused("daemon.executor.changed").
-        """
-        known = self.data_dir.saved_identity
-        executor = choose_executor(self.options, known, tasks_known=bool(self._tasks.load()))
-        host = docker_host(self.options, known) if executor == DOCKER else ""
-        is_explicit = self.options.executor == executor or (known is not None and known.is_executor_explicit)
-        return msgspec.structs.replace(identity, executor=executor, docker_host=host, is_executor_explicit=is_explicit)
-
     def create_cluster(self, data_path_port: int = 0) -> None:
         """Initialize the data directory as a single-node cluster. Propagates errors from creating the keys and the log."""
-        identity = self.with_executor(self.data_dir.saved_identity or new_identity(self.entropy, ""))
+        identity = self.runtime.with_executor(self.data_dir.saved_identity or new_identity(self.entropy, ""))
         self.data_dir.save(msgspec.structs.replace(identity, data_path_port=data_path_port))
         self.data_dir.open_log(self.data_dir.open_keys())
-
-    @property
-    def network_repairs(self) -> int:
-        """Return the number of times that the agent has had to repair this node's network configuration."""
-        return self._agent.repair_count if self._agent is not None else 0
-
-    def ingress_apply_seconds(self, share: float) -> float:
-        """Return the given quantile of the time taken to apply recent ingress route changes, in seconds."""
-        return self._agent.ingress_latency_seconds(share) if self._agent is not None else 0.0
 
     # The role loop
 
@@ -270,13 +179,14 @@ class Supervisor:
         async with asyncio.TaskGroup() as group:
             while not self._stopping:
                 self._switch_requested.clear()
-                if self._leaving:
-                    await self._remove_cluster_data()
+                if self.is_leaving:
+                    await self.runtime.remove_cluster_data()
+                    self.is_leaving = False
                 if action := self._between_roles:
                     self._between_roles = None
                     await asyncio.to_thread(action)
                 async with self._next_role() as role:
-                    self._start_background_tasks(group)
+                    self.runtime.start_background_tasks(group)
                     self.current_role = role
                     await self._wait_until_ready(role)
                     self._changes.advance(self._changes.index + 1)
@@ -290,9 +200,7 @@ class Supervisor:
                     self.unlock_key = role.unlock_key
                 if over and is_manager(role):
                     self.data_dir.remove_manager_state()
-            for task in self._background_tasks:
-                task.cancel()
-            await self.contents.close()
+            await self.runtime.close()
 
     def _apply_address_options(self) -> None:
         """Save the listen, advertise and manager addresses from the command line, if the node is in a cluster. A manager later
@@ -306,7 +214,7 @@ class Supervisor:
             return
         former = Addresses(ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise))
         now = update_addresses(former, self.options.listen, self.options.advertise)
-        managers = tuple(dict.fromkeys((*self._configured_managers(), *identity.managers)))
+        managers = tuple(dict.fromkeys((*self.runtime.configured_managers(), *identity.managers)))
         self.data_dir.save(
             msgspec.structs.replace(identity, listen=str(now.listen), advertise=str(now.advertise), managers=managers)
         )
@@ -335,15 +243,18 @@ class Supervisor:
             case NodeMode.IDLE:
                 yield WaitingRole(IDLE, NO_CLUSTER, self._non_manager_router(NO_CLUSTER))
             case NodeMode.WORKER:
-                data_dir.save(self.with_executor(data_dir.identity))
+                data_dir.save(self.runtime.with_executor(data_dir.identity))
                 calls = self._non_manager_router(NOT_A_MANAGER, data_dir.identity.node_id)
-                yield WorkerRole(data_dir, self._ensure_membership().manager_client, calls)
+                yield WorkerRole(data_dir, self.runtime.ensure_membership().manager_client, calls)
             case NodeMode.ALONE | NodeMode.MANAGER:
-                data_dir.save(self.with_executor(data_dir.identity))
+                data_dir.save(self.runtime.with_executor(data_dir.identity))
                 if (keys := self._keys()) is None:
                     calls = self._non_manager_router(IS_LOCKED, data_dir.identity.node_id)
                     yield WaitingRole(
-                        LOCKED, IS_LOCKED, calls, self._ensure_membership().manager_client if data_dir.credentials else None
+                        LOCKED,
+                        IS_LOCKED,
+                        calls,
+                        self.runtime.ensure_membership().manager_client if data_dir.credentials else None,
                     )
                     return
                 async with self._run_manager(keys) as role:
@@ -358,11 +269,11 @@ class Supervisor:
         network = None
         if self.data_dir.credentials is not None:
             remember_local_address(self.data_dir)
-            identity, membership = self.data_dir.identity, self._ensure_membership()
+            identity, membership = self.data_dir.identity, self.runtime.ensure_membership()
             address, advertised = ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise)
             network = ManagerNetwork(membership.credentials, membership.manager_client, address, advertised)
-        controls = ControlFactory(self.options, self.wait_idle, self._stop_daemon, self._metrics)
-        async with run_manager(self.data_dir, keys, network, self.clock, controls, self.contents) as role:
+        controls = ControlFactory(self.options, self.runtime.wait_idle, self._stop_daemon, self._metrics)
+        async with run_manager(self.data_dir, keys, network, self.clock, controls, self.runtime.contents) as role:
             yield role
 
     def _non_manager_router(self, why: Refused, node_id: str = "") -> RpcRouter:
@@ -386,23 +297,6 @@ class Supervisor:
                 raise
             return None
 
-    def _configured_managers(self) -> tuple[str, ...]:
-        """Return the manager addresses given on the command line."""
-        return tuple(str(ManagerAddress.parse(address)) for address in self.options.managers)
-
-    def _ensure_membership(self) -> ClusterMembership:
-        """Return the node's certificate, its renewer and the manager client, creating them on first use. The node must have a
-        certificate.
-        """
-        credentials = self.data_dir.credentials
-        assert credentials is not None
-        if self.membership is None or self.membership.credentials is not credentials:
-            manager_client = ManagerClient(self.data_dir, credentials, self._configured_managers())
-            renewed, alone = self._certificate_renewed, self._renew_alone
-            renewal = CertificateRenewer(self.data_dir, credentials, manager_client, self.clock, self.entropy, renewed, alone)
-            self.membership = ClusterMembership(credentials, manager_client, renewal)
-        return self.membership
-
     async def _wait_until_ready(self, role: Role) -> None:
         """Wait until a single-node cluster has registered its own node, because no task can be scheduled before that."""
         if role.state == ALONE and is_manager(role):
@@ -423,131 +317,16 @@ class Supervisor:
             turned.cancel()
             over.cancel()
 
-    # The agent and the certificate
+    # Interface for the runtime
 
-    def _hook_secret(self, source: str) -> str:
-        return self._agent.hook_secret(source) if self._agent is not None else ""
-
-    def _start_background_tasks(self, group: asyncio.TaskGroup) -> None:
-        """Start the agent and certificate renewal once they are needed. They keep running across role changes."""
-        names = {task.get_name() for task in self._background_tasks}
-        if self.membership is not None and "renewal" not in names:
-            self._background_tasks.append(group.create_task(self.membership.renewal.run(), name="renewal"))
-            self._background_tasks.append(group.create_task(self._addresses.run(), name="addresses"))
-        if self.data_dir.mode is not NodeMode.IDLE and "agent" not in names:
-            identity = self.data_dir.identity
-            use_vxlan_port(identity.data_path_port)
-            self.executor = build_executor(identity, self.data_dir.path)
-            self.executor.images.pushed.connect(self.contents, self._is_manager)
-            channels = ManagerChannels(identity.node_id, lambda: self.current_role, self._manager_client)
-            sockets = create_sockets(proxy_dir(executor_dir(identity, self.data_dir.path)), channels, self._hook_secret)
-            self._agent = Agent(
-                identity.node_id,
-                self.executor,
-                self._connect,
-                self._tasks,
-                self.clock,
-                self.entropy,
-                membership=MembershipHooks(
-                    certificate=self._certificate,
-                    data_path_address=self._addresses.traffic_address,
-                    on_config=self._apply_config,
-                    on_goodbye=self._on_goodbye,
-                ),
-                host=HostOptions(
-                    files=FilesWithApiSocket(
-                        FetchedFiles(self.data_dir.files, self.contents, self._is_manager), self.api_socket
-                    ),
-                    mesh=RoutingMeshNode(self.data_dir.path),
-                    cache=self.data_dir.cache,
-                    data_dir=self.data_dir.path,
-                    monitor=HostMonitor(
-                        uses_docker=identity.executor == DOCKER,
-                        more_warnings=lambda: (*executor_warnings(self.options, identity), *self._addresses.warnings()),
-                    ),
-                    access_log=self.data_dir.path / "access.log",
-                    proxy_sockets=sockets,
-                    log_archive=self.data_dir.task_logs,
-                    contents=self.data_dir.contents,
-                    builds=self.data_dir.builds,
-                    offline=OfflineSettings(self.data_dir.offline_state, self._offline_veto),
-                ),
-            )
-            self._background_tasks.append(group.create_task(self._agent.run(), name="agent"))
-
-    def _manager_client(self) -> ManagerClient | None:
-        return self.membership.manager_client if self.membership is not None else None
-
-    def _offline_veto(self) -> str:
-        if self._leaving or (self.membership is not None and self.membership.manager_client.is_refused):
-            return "the cluster no longer accepts this node"
-        return "the daemon runs with --wait-for-leader" if self.options.waits_for_leader else ""
-
-    def _is_manager(self) -> bool:
-        """Return True if the files on disk make this node a manager, which holds even while it restarts in that role. A manager
-        keeps files such as image archives for other nodes, and must not delete them as unused.
-        """
-        return self.data_dir.mode in (NodeMode.ALONE, NodeMode.MANAGER)
-
-    async def _remove_cluster_data(self) -> None:
-        """Remove this node's tasks, and then all its cluster data."""
-        if self._agent is not None:
-            await self._agent.clear()
-        for task in self._background_tasks:
-            task.cancel()
-        if self._background_tasks:
-            await asyncio.wait(self._background_tasks)
-        self._background_tasks.clear()
-        self._agent = self.membership = self.executor = None
-        self.welcomed.clear()
-        self.data_dir.reset()
-        self._leaving = False
-
-    async def _connect(self) -> Stream[FromManager, FromAgent]:
-        if self._stopping or self._leaving:
+    async def connect(self) -> Stream[FromManager, FromAgent]:
+        """Open the agent's stream to the leader through the current role. Raises Unavailable between roles and at the end."""
+        if self._stopping or self.is_leaving:
             raise _stopping()
         return await self.role.connect()
 
-    async def _fetch(self, digest: str, offset: int) -> AsyncGenerator[ContentChunk]:
-        """Yield the chunks of a stored file, such as an image archive, downloaded by digest from the other managers. Raises
-        NotFound in a single-node cluster, which has nowhere to download from.
-        """
-        if self.membership is None:
-            raise NotFound("content.missing", f"content {digest[:12]} is no longer available on any node")
-        own = self.data_dir.identity.advertise if self.data_dir.mode is NodeMode.MANAGER else ""
-        async with aclosing(self.membership.manager_client.fetch(digest, offset, but=own)) as pieces:
-            async for piece in pieces:
-                yield piece
-
-    def _is_leader(self) -> bool:
-        role = self.current_role
-        return is_manager(role) and role.manager.managers.is_leader
-
-    def _certificate(self) -> NodeCertificate | None:
-        return self.membership.renewal.certificate() if self.membership is not None else None
-
-    def _apply_config(self, config: NodeConfig) -> None:
-        if self.membership is not None:
-            self.membership.renewal.apply_config(config)
-            self.membership.manager_client.on_welcome()
-        self.warns_of_clear_text = config.warns_of_clear_text
-        self.welcomed.set()
-
-    def _on_goodbye(self, goodbye: Goodbye) -> None:
-        if self.membership is not None:
-            self.membership.manager_client.on_goodbye(goodbye)
-
-    def _renew_alone(self) -> None:
-        """Sign a replacement for this node's expired certificate locally, without contacting another node. Do nothing unless
-        the node is a manager, which has the CA key.
-        """
-        if is_manager(self.current_role):
-            self.current_role.renew_expired()
-
-    def _certificate_renewed(self) -> None:
-        """Report a renewed certificate to the managers, and change role if it promotes or demotes the node."""
-        if self._agent is not None:
-            self._agent.send_heartbeat_now()
+    def on_certificate_renewed(self) -> None:
+        """Change the role if a renewed certificate promotes or demotes the node."""
         if isinstance(self.current_role, WorkerRole):
             self.current_role.certificate_renewed()
         if is_manager(self.current_role) and self._is_demoted():
