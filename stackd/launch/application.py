@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from stackd.gitops.builds.docker_ignore import IGNORE_FILE, ignore_patterns, is_ignored
 from stackd.gitops.layout.discovery import StackFile
 from stackd.gitops.layout.load_options import override_texts
-from stackd.launch.dockerfile import Stage, read_stages, stage_named
+from stackd.launch.image_contents import Stage, read_stages, stage_named
 from stackd.launch.repository import Repository, joined, relative
 from stackd.spec.builds.dockerfile import default_name
 from stackd.spec.document import BuildDocument, MountDocument, ServiceDocument

@@ -1,4 +1,4 @@
-"""Finds and replaces the images that a Dockerfile starts from or copies from. No I/O."""
+"""Parses a Dockerfile, and finds and replaces the images that it starts from or copies from. No I/O."""
 
 from __future__ import annotations
 
@@ -21,25 +21,47 @@ _SHELL_WORD = re.compile(r"""(?:[^\s"']|"[^"]*"|'[^']*')+""")
 _HERE_DOCUMENT = re.compile(r"\d*<<-?([^<]+)")
 
 
-class _Instruction(NamedTuple):
-    """An instruction with its continuations joined, and the indexes of its `lines`."""
+class Instruction(NamedTuple):
+    """An instruction with its continuations joined, the indexes of its `lines`, and the lines of its here-documents."""
 
     text: str
     lines: range
+    body: tuple[str, ...] = ()
+
+    @property
+    def keyword(self) -> str:
+        return self.text.split(maxsplit=1)[0].upper()
+
+    @property
+    def rest(self) -> str:
+        """Return what follows the keyword, with single spaces."""
+        return " ".join(self.text.split()[1:])
+
+    def assignments(self) -> list[tuple[str, str]]:
+        """Return the names of an ARG or ENV, with their values as written."""
+        name, _, value = self.rest.partition(" ")
+        if self.keyword == "ENV" and "=" not in name:
+            return [(name, value)]
+        parts = (word.partition("=") for word in _SHELL_WORD.findall(self.rest))
+        return [(name, value) for name, _, value in parts]
 
 
 class _Use(NamedTuple):
     """The `name` of an image or stage, and the `span` of the instruction's text that stands for it."""
 
     name: str
-    instruction: _Instruction
+    instruction: Instruction
     span: tuple[int, int]
 
 
 @dataclass
-class _Stage:
+class Stage:
+    """A FROM and the `instructions` after it. `arguments` are those from before the file's first FROM."""
+
     name: str
     base: _Use
+    arguments: Mapping[str, str]
+    instructions: list[Instruction] = field(default_factory=list)
     copied: list[_Use] = field(default_factory=list)
 
 
@@ -50,7 +72,7 @@ def default_name(exists: Callable[[str], bool]) -> str:
 
 def stage_names(dockerfile: str) -> set[str]:
     """Return the names of the stages in lower case, except those that are named like their own base."""
-    return {stage.name for stage in _read_stages(dockerfile, {}) if stage.name != stage.base.name}
+    return {stage.name for stage in read_stages(dockerfile, {}) if stage.name != stage.base.name}
 
 
 def base_images(dockerfile: str, arguments: Mapping[str, str], target: str | None = None) -> list[str]:
@@ -73,7 +95,7 @@ def fetched_images(dockerfile: str, arguments: Mapping[str, str]) -> list[str]:
 
 def replace_images(dockerfile: str, arguments: Mapping[str, str], replacements: Mapping[str, str]) -> str:
     """Return a Dockerfile with other names for some of its `base_images`. The other instructions keep their line numbers."""
-    texts: dict[_Instruction, str] = {}
+    texts: dict[Instruction, str] = {}
     for use in reversed(_image_uses(dockerfile, arguments, None)):
         if use.name in replacements:
             text = texts.get(use.instruction, use.instruction.text)
@@ -89,7 +111,7 @@ def replace_images(dockerfile: str, arguments: Mapping[str, str], replacements: 
 
 def _image_uses(dockerfile: str, arguments: Mapping[str, str], target: str | None) -> list[_Use]:
     """Return the places that name an image and no stage, in the order of the file."""
-    stages = _read_stages(dockerfile, arguments)
+    stages = read_stages(dockerfile, arguments)
     if not stages:
         return []
     indexes = {str(index): index for index in range(len(stages))}
@@ -113,25 +135,28 @@ def _image_uses(dockerfile: str, arguments: Mapping[str, str], target: str | Non
     return [use for use in images if use.name not in ("", "scratch")]
 
 
-def _read_stages(dockerfile: str, arguments: Mapping[str, str]) -> list[_Stage]:
+def read_stages(dockerfile: str, arguments: Mapping[str, str]) -> list[Stage]:
+    """Return the stages in order, given the build's arguments. Text that Docker would refuse raises no error."""
     variables: dict[str, str] = {}
-    stages: list[_Stage] = []
+    stages: list[Stage] = []
     for instruction in _instructions(_lines(dockerfile)):
-        command, *words = _WORD.finditer(instruction.text)
+        _, *words = _WORD.finditer(instruction.text)
         first = next((word for word in words if not word[0].startswith("--")), None)
         if first is None:
             continue
         operands = instruction.text[first.start() :].split()
-        match command[0].upper():
+        if stages and instruction.keyword != "FROM":
+            stages[-1].instructions.append(instruction)
+        match instruction.keyword:
             case "ARG" if not stages:
-                for name, _, default in (operand.partition("=") for operand in operands):
-                    variables[name] = arguments.get(name, _expand(default, variables))
+                for name, default in instruction.assignments():
+                    variables[name] = arguments.get(name, expand(default, variables))
             case "FROM":
-                base = _Use(_expand(first[0], variables), instruction, first.span())
-                stages.append(_Stage("".join(operands[2:3]).lower(), base))
+                base = _Use(expand(first[0], variables), instruction, first.span())
+                stages.append(Stage("".join(operands[2:3]).lower(), base, variables))
             case "COPY" | "RUN" if stages:
                 for found in _OTHER_IMAGE.finditer(instruction.text, 0, first.start()):
-                    stages[-1].copied.append(_Use(_expand(found[1], variables), instruction, found.span(1)))
+                    stages[-1].copied.append(_Use(expand(found[1], variables), instruction, found.span(1)))
     return stages
 
 
@@ -149,18 +174,14 @@ def _directives(lines: list[str]) -> dict[str, str]:
     return directives
 
 
-def _instructions(lines: list[str]) -> Iterator[_Instruction]:
-    """Yield the instructions, without comments and the bodies of here-documents."""
+def _instructions(lines: list[str]) -> Iterator[Instruction]:
+    """Yield the instructions, without comments."""
     escape = _directives(lines).get("escape", "\\")
     last_indexes = {line.strip(): index for index, line in enumerate(lines)}
+    remaining = enumerate(map(str.rstrip, lines))
     parts: list[str] = []
-    delimiters: list[str] = []
     start = 0
-    for index, line in enumerate(map(str.rstrip, lines)):
-        if delimiters:
-            if line.strip() == delimiters[0]:
-                del delimiters[0]
-            continue
+    for index, line in remaining:
         if not line or line.lstrip().startswith("#"):
             continue
         if not parts:
@@ -170,8 +191,20 @@ def _instructions(lines: list[str]) -> Iterator[_Instruction]:
             continue
         text = "".join(parts)
         parts = []
-        yield _Instruction(text, range(start, index + 1))
-        delimiters = [word for word in _delimiters(text) if last_indexes.get(word, 0) > index]
+        body: list[str] = []
+        for delimiter in _delimiters(text):
+            if last_indexes.get(delimiter, 0) > index:
+                body += _lines_until(delimiter, remaining)
+        yield Instruction(text, range(start, index + 1), tuple(body))
+    if text := "".join(parts).strip():  # Docker accepts a continuation at the end of the file
+        yield Instruction(text, range(start, len(lines)))
+
+
+def _lines_until(delimiter: str, lines: Iterator[tuple[int, str]]) -> Iterator[str]:
+    for _, line in lines:
+        if line.strip() == delimiter:
+            return
+        yield line
 
 
 def _delimiters(instruction: str) -> Iterator[str]:
@@ -180,7 +213,9 @@ def _delimiters(instruction: str) -> Iterator[str]:
             yield found[1].strip("\"'")
 
 
-def _expand(text: str, variables: Mapping[str, str]) -> str:
+def expand(text: str, variables: Mapping[str, str]) -> str:
+    """Remove the quotes from a value, and fill in its variables. An unknown one without a default stays as it is."""
+
     def value_of(found: re.Match[str]) -> str:
         value = variables.get(found["bare"] or found["name"])
         if not value and found["default"] is not None:

@@ -13,7 +13,7 @@ from stackd.gitops.trees.git_tree import GitTree
 from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.launch import files
 from stackd.launch.analysis import analyze
-from stackd.launch.dockerfile import Copy, read_stages
+from stackd.launch.image_contents import Copy, read_stages
 from stackd.launch.production import with_values
 from stackd.launch.repository import Repository
 from stackd.spec.named_environment import NamedEnvironment

@@ -5,14 +5,12 @@ from __future__ import annotations
 import copy
 import posixpath
 import re
-from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-_VARIABLE = re.compile(r"\$(?:\{(\w+)(?::?-([^}]*))?\}|(\w+))")
-_HEREDOC = re.compile(r"""<<-?["']?([A-Za-z_]\w*)""")
+from stackd.spec.builds import dockerfile
+
 _WORD = re.compile(r"""[^\s"',\[\]]+""")
-_MAX_VALUE = 4096
 
 
 class Copy(NamedTuple):
@@ -46,14 +44,12 @@ class Stage:
 def read_stages(text: str) -> list[Stage]:
     """Return the stages of a Dockerfile in order."""
     stages: list[Stage] = []
-    preamble = stage = Stage()
-    for keyword, rest in _instructions(text):
-        if keyword != "FROM":
-            _apply(stage, keyword, rest, stages)
-            continue
-        base, *others = _operands(_expanded(rest, preamble.variables).lower()) or [""]
-        stage = copy.deepcopy(stage_named(stages, base)) or Stage(base=base, variables=dict(preamble.variables))
-        stage.name = others[-1] if others else str(len(stages))
+    for written in dockerfile.read_stages(text, {}):
+        base = written.base.name.lower()
+        stage = copy.deepcopy(stage_named(stages, base)) or Stage(base=base, variables=dict(written.arguments))
+        stage.name = written.name or str(len(stages))
+        for instruction in written.instructions:
+            _apply(stage, instruction, stages)
         stages.append(stage)
     return stages
 
@@ -62,11 +58,14 @@ def stage_named(stages: list[Stage], name: str) -> Stage | None:
     return next((stage for stage in stages if stage.name == name.lower()), None)
 
 
-def _apply(stage: Stage, keyword: str, rest: str, stages: list[Stage]) -> None:
-    words = _operands(_expanded(rest, stage.variables))
-    match keyword:
+def _apply(stage: Stage, instruction: dockerfile.Instruction, stages: list[Stage]) -> None:
+    rest = instruction.rest
+    known = {name: value for name, value in stage.variables.items() if value}  # the build may set the others
+    words = _operands(" ".join(dockerfile.expand(word, known) for word in rest.split()))
+    match instruction.keyword:
         case "RUN":
-            stage.steps.append(rest)
+            script = [line for line in instruction.body if not line.lstrip().startswith("#")]
+            stage.steps.append("\n".join((rest, *script)))
         case "WORKDIR" if words:
             stage.workdir = posixpath.normpath(posixpath.join(stage.workdir, words[0]))
         case "USER" if words:
@@ -80,7 +79,8 @@ def _apply(stage: Stage, keyword: str, rest: str, stages: list[Stage]) -> None:
         case "VOLUME":
             stage.volumes += map(posixpath.normpath, words)
         case "ENV" | "ARG":
-            _assign(stage.variables, rest)
+            for name, value in instruction.assignments():
+                stage.variables[name] = dockerfile.expand(value, known) or known.get(name, "")
         case "COPY" | "ADD" if words:
             _copy(stage, words, rest, stages)
 
@@ -97,27 +97,5 @@ def _copy(stage: Stage, words: list[str], written: str, stages: list[Stage]) -> 
         stage.inputs = list(dict.fromkeys((*stage.inputs, *other.inputs)))
 
 
-def _assign(variables: dict[str, str], written: str) -> None:
-    pairs = re.findall(r"""(\w+)=("[^"]*"|\S*)""", written) or [written.partition(" ")[::2]]
-    for name, value in pairs:
-        variables[name] = _expanded(value.strip("\"' "), variables)[:_MAX_VALUE] or variables.get(name, "")
-
-
 def _operands(text: str) -> list[str]:
     return [word for word in _WORD.findall(text) if not word.startswith("--")]
-
-
-def _expanded(text: str, variables: Mapping[str, str]) -> str:
-    return _VARIABLE.sub(lambda found: variables.get(found[1] or found[3]) or found[2] or found[0], text)
-
-
-def _instructions(text: str) -> Iterator[tuple[str, str]]:
-    kept = "\n".join(line.strip() for line in text.splitlines() if line.strip()[:1] not in ("", "#"))
-    lines = iter(kept.replace("\\\n", " ").replace("\t", " ").split("\n"))
-    for line in lines:
-        keyword, _, rest = line.partition(" ")
-        for end in _HEREDOC.findall(rest):
-            body = "\n".join(iter(lines.__next__, end))
-            if keyword.upper() == "RUN":
-                rest += f"\n{body}"
-        yield keyword.upper(), rest.strip()
