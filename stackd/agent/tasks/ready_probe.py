@@ -61,7 +61,7 @@ class ReadyProbe:
             self._polling = asyncio.create_task(self._poll(self._handle, request), name=f"ask {self._task.status.id}")
 
     async def passes_early(self, handle: TaskHandle, loaded_at: float) -> bool:
-        """Return True as soon as a release's task passes, or False at the end of its loading time (design/087).
+        """Return True as soon as a release's task passes, or False at the end of its loading time (design/080).
 
         A canary isn't asked, because its trial has yet to begin. Nor is a task with published ports, which has no fallback.
         """

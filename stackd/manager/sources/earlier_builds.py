@@ -1,4 +1,4 @@
-"""Keeps the builds that stackd 1.3 recorded without their bases, so that an upgrade builds nothing (design/085). No I/O."""
+"""Keeps the builds that stackd 1.3 recorded without their bases, so that an upgrade builds nothing (design/084). No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The stored sign-ins of the dashboard (design/056)."""
+"""The stored sign-ins of the dashboard (design/055)."""
 
 from __future__ import annotations
 
