@@ -97,6 +97,39 @@ def test_every_project_file_named_in_docs_or_code_exists() -> None:
     assert [(file, path) for file, path in sorted(named) if not (ROOT / path).exists()] == []
 
 
+def test_every_design_note_cited_in_the_source_exists() -> None:
+    cited = {
+        (file.name, number)
+        for file in ROOT.glob("stackd/**/*.py")
+        for number in re.findall(r"design/(\d{3})", file.read_text())
+    }
+    notes = {page.name[:3] for page in ROOT.glob("docs/design/*.md")}
+    assert len(cited) > 100
+    assert [(file, number) for file, number in sorted(cited) if number not in notes] == []
+
+
+def is_in_source(dotted: str) -> bool:
+    """Return True if a name such as `util.files.write_atomic` is a package, a module, or something that a module mentions."""
+    path = ROOT / "stackd"
+    parts = dotted.split(".")
+    while parts and (path / parts[0] / "__init__.py").exists():
+        path /= parts.pop(0)
+    if not parts:
+        return True
+    module = path / f"{parts[0]}.py"
+    return module.exists() and all(name in module.read_text() for name in parts[1:])
+
+
+def test_every_module_named_in_the_architecture_and_the_design_notes_exists() -> None:
+    packages = "|".join(path.parent.name for path in ROOT.glob("stackd/*/__init__.py"))
+    dotted = re.compile(rf"`((?:{packages})(?:\.\w+)+)`")
+    pages = [ROOT / "docs/development/architecture.md", *ROOT.glob("docs/design/*.md")]
+    named = {(page.name, name) for page in pages for name in dotted.findall(page.read_text())}
+    files_and_error_codes = {"daemon.json", "manager.no_leader", "raft.storage_failed"}
+    assert len(named) > 200
+    assert [(page, name) for page, name in sorted(named) if name not in files_and_error_codes and not is_in_source(name)] == []
+
+
 def test_readme_deploys_an_application_with_the_commands_that_are_tested_for_the_quickstart():
     set_up, deploy, *_ = steps(ROOT / "docs/getting-started/quickstart.md")
     (shown,) = (step for step in steps(ROOT / "README.md") if step.section == "Deploy your application")
