@@ -19,7 +19,7 @@ LOST_BEFORE_E7D1E62 = (
     "stackd.api.local:NodeHandler",
     "stackd.api.server:",
     "stackd.spec.document:Said",
-    "stackd.spec.env.env_file:parse(",
+    "stackd.spec.environment:parse(",
 )
 """Prefixes of names of 9bf87d6 that e7d1e62 had already removed or changed."""
 
