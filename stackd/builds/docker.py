@@ -104,7 +104,12 @@ class DockerCommands:
 
 def needs_buildx(environment: Mapping[str, str]) -> bool:
     """Return True if Docker's client is too new to have BuildKit built in. Raises StackdError."""
-    version = re.search(r"version (\d+)", run_docker(environment, "--version"))
+    return version_needs_buildx(run_docker(environment, "--version"))
+
+
+def version_needs_buildx(printed: str) -> bool:
+    """Return True unless the output of `docker --version` names a client that has BuildKit built in."""
+    version = re.search(r"version (\d+)", printed)
     return version is None or int(version[1]) >= FIRST_CLIENT_WITH_BUILDX
 
 

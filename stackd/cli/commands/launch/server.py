@@ -8,18 +8,23 @@ import re
 import shlex
 import socket
 import subprocess
+from collections.abc import Sequence
+from itertools import takewhile
 
 import click
 from msgspec.structs import replace
 
 from stackd.api.transport.contexts import Context, parse_context
 from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.builds.docker import version_needs_buildx
+from stackd.cli.commands.launch.ssh import SshConnection, error_text
 from stackd.cli.wait.poll import poll_until
 
 STOPPED = "stopped"
 MANAGER = "manager"
 
-_SSH_FAILED = 255
+_PACKAGE_ARCHITECTURES = ("amd64", "arm64")
+_CLUSTER_INFO = ("stackd", "cluster", "info", "-o", "json")
 _START_SECONDS = 60
 
 
@@ -30,16 +35,20 @@ class Server:
         if destination.startswith("-"):
             raise click.BadParameter("write USER@HOST", param_hint="--server")
         self.destination = destination
-        settings = dict(line.partition(" ")[::2] for line in self._ssh("-G", "--", destination).stdout.splitlines())
+        self._ssh = SshConnection(destination)
+        settings = self._ssh.settings
         self.address = settings.get("hostname") or destination.rpartition("@")[2]
         self._prefix = [] if settings.get("user") == "root" else ["sudo", "-n"]
 
     def node_state(self) -> tuple[str, str]:
         """Return the state of the host's node, or STOPPED, and the ID of its cluster. Raises StackdError."""
-        done = self._try("stackd", "cluster", "info", "-o", "json")
+        done = self._try(*_CLUSTER_INFO)
         if "api.no_daemon" in done.stderr:
             return STOPPED, ""
-        node = json.loads(_json_in(self._checked(done, "stackd")))["node"]
+        node = json.loads(_json_in(self._checked(done, _CLUSTER_INFO)))["node"]
+        if node is None:
+            message = f"cannot launch on {self.destination}: root's commands there go to a remote cluster"
+            raise Refused("launch.server", message, hint="run `stackd context use local` there as root")
         if node["state"] not in ("idle", "alone", MANAGER):
             message = f"cannot launch on {self.destination}: its node's state is {node['state']}"
             raise Refused("launch.server", message, hint="name a running manager with --server")
@@ -48,8 +57,9 @@ class Server:
     def start_daemon(self) -> None:
         self.run("stackd", "service-unit", "install")
         if not poll_until(lambda: self.node_state()[0] != STOPPED, _START_SECONDS, 1):
-            message = f"the daemon on {self.destination} didn't start"
-            raise Unavailable("launch.server", message, hint="run `journalctl -u stackd` there")
+            message = f"the daemon on {self.destination} doesn't answer in /var/lib/stackd"
+            hint = "as root there, read `journalctl -u stackd`; if it has another --data-dir, use a context instead of --server"
+            raise Unavailable("launch.server", message, hint=hint)
 
     def create_cluster(self) -> None:
         if self.node_state()[0] != MANAGER:  # a daemon that was only stopped already has one
@@ -63,32 +73,50 @@ class Server:
         own = f"{host}:{context.managers[0].rpartition(':')[2]}"
         return replace(context, managers=tuple(dict.fromkeys((own, *context.managers))))
 
+    def lacks_buildx(self) -> bool:
+        """Return True if Docker can't build there. Debian and Ubuntu package the plugin separately."""
+        if not version_needs_buildx(self.run("docker", "--version")):
+            return False
+        return self._try("docker", "buildx", "version").returncode != 0
+
     def run(self, *command: str) -> str:
         """Run a command as root, and return its output. Raises StackdError `launch.server`."""
-        return self._checked(self._try(*command), shlex.join(command[:3]))
+        return self._checked(self._try(*command), command)
 
-    def _checked(self, done: subprocess.CompletedProcess[str], what: str) -> str:
-        if done.returncode:
-            message = f"`{what}` failed on {self.destination}: {' '.join(done.stderr.split())}"
-            hint = "the host needs Docker and the stackd package, and the user must be root or have sudo without a password"
-            raise StackdError("launch.server", message, hint=hint)
-        return done.stdout
+    def close(self) -> None:
+        self._ssh.close()
 
     def _try(self, *command: str) -> subprocess.CompletedProcess[str]:
-        return self._ssh("-T", "-o", "ConnectTimeout=20", "--", self.destination, shlex.join((*self._prefix, *command)))
+        return self._ssh.run(*self._prefix, *command)
 
-    def _ssh(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        command = ["ssh", *arguments]
-        try:
-            done = subprocess.run(
-                command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False
-            )
-        except OSError as error:
-            raise StackdError("launch.server", f"cannot run ssh: {error.strerror}", hint="install an OpenSSH client") from error
-        if done.returncode == _SSH_FAILED:
-            message = f"cannot reach {self.destination}: {' '.join(done.stderr.split())}"
-            raise Unavailable("launch.server", message, hint=f"make `ssh {self.destination}` work first")
-        return done
+    def _checked(self, done: subprocess.CompletedProcess[str], command: Sequence[str]) -> str:
+        if not done.returncode:
+            return done.stdout
+        self._check_can_run(command[0], error_text(done))
+        words = takewhile(lambda word: not word.startswith("-"), command)
+        message = f"`{shlex.join(words)}` failed on {self.destination}: {error_text(done)}"
+        raise StackdError("launch.server", message, hint="correct that on the server, and run `stackd launch` again")
+
+    def _check_can_run(self, program: str, failure: str) -> None:
+        """Raise StackdError if a program has failed because sudo refuses it, or because it isn't installed."""
+        if not self._try(program, "--help").returncode:
+            return
+        if self._prefix and self._try("true").returncode:
+            rule = f"{self._ssh.settings['user']} ALL=(ALL) NOPASSWD: ALL"
+            hint = f"connect as root, or have root add `{rule}` with `visudo -f /etc/sudoers.d/stackd`"
+            raise StackdError("launch.server", f"cannot use sudo on {self.destination}: {failure}", hint=hint)
+        message = f"cannot run {program} on {self.destination}: {failure}"
+        raise StackdError("launch.server", message, hint=self._install_hint(program))
+
+    def _install_hint(self, program: str) -> str:
+        if program == "docker":
+            return "install Docker there, from the package docker.io or docker-ce"
+        printed = self._try("dpkg", "--print-architecture").stdout.split()
+        if not printed or printed[-1] not in _PACKAGE_ARCHITECTURES:
+            return "install stackd there with pip, and link its command into /usr/bin"
+        package = f"stackd_*_{printed[-1]}.deb"
+        install = " ".join((*self._prefix[:1], "apt install", f"./{package}"))
+        return f"copy {package} from a release or from `make dist` to the server, and run `{install}` there"
 
 
 def admin_name() -> str:

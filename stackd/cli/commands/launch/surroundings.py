@@ -30,6 +30,7 @@ def review_surroundings(session: Session, release: Release, answers: Mapping[str
     if not session.is_deployed:
         _check_name(session, release)
         _check_compose(session, release, findings)
+        _check_builder(session, release, findings)
         for service, access in denied_host_access(release.stack.spec, facts.allowed):
             text = f"{service} {access.what}. Remove that, or go on to give everybody who can push this access to the server."
             findings.obstruct(f"{service}.access:{access.path or access.key}", text)
@@ -70,6 +71,14 @@ def _check_name(session: Session, release: Release) -> None:
             message = f"cannot launch {release.name}: {owner} already has a stack of that name"
             hint = "for another application, pass --name; to move this one, use `stackd source add` and `stackd sync --adopt`"
             raise Refused("launch.conflict", message, hint=hint)
+
+
+def _check_builder(session: Session, release: Release, findings: Findings) -> None:
+    server = session.target.server
+    is_only_node = len(session.target.facts.nodes) <= 1
+    if server and is_only_node and release.stack.source_builds and server.lacks_buildx():
+        text = f"Docker on {server.address} can't build. Install docker-buildx there, or docker-buildx-plugin for docker-ce."
+        findings.obstruct("buildx", text)
 
 
 def _check_compose(session: Session, release: Release, findings: Findings) -> None:

@@ -20,10 +20,13 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.cli.commands.launch.server import MANAGER, Server
 from stackd.cli.commands.objects.environment_keys import public_keys
 from stackd.cli.core.invocation import Invocation
+from stackd.cli.wait.poll import poll_until
 from stackd.engine.state.host_policy import DATA_FOLDERS
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.routes.lookups import entry_ports
 from stackd.util.files import write_atomic
+
+_READY_SECONDS = 120
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +100,18 @@ class Target:
             raise
         if not saved_context(environment):
             self.run("context", "use", name)
+        self.await_ready_node()
+
+    def await_ready_node(self) -> None:
+        """Wait until a node can take tasks. A new cluster answers before its own node has registered."""
+
+        def has_ready_node() -> bool:
+            self.refresh()
+            return any(node.state == "ready" for node in self.facts.nodes)
+
+        if not poll_until(has_ready_node, _READY_SECONDS, 1):
+            hint = f"see `stackd status --context {self.invocation.context}`, and run `stackd launch` again"
+            raise Unavailable("launch.server", f"cannot launch: no node is ready after {_READY_SECONDS} s", hint=hint)
 
     def refresh(self) -> None:
         with self.invocation.daemon() as daemon:

@@ -54,6 +54,8 @@ def run_launch(invocation: Invocation, options: LaunchOptions, report: dict[str,
             _launch(session, Repository(tree, untracked_paths(checkout.top)), report)
     finally:
         report["findings"] = [finding.as_record() for finding in interview.findings]
+        if target.server:
+            target.server.close()
 
 
 def _launch(session: Session, base: Repository, report: dict[str, object]) -> None:

@@ -27,6 +27,12 @@ class NewServer:
     def node_state(self):
         return STOPPED, ""
 
+    def lacks_buildx(self):
+        return False
+
+    def close(self):
+        pass
+
     def run(self, *command):
         assert command[:2] == ("docker", "ps")
         return ""
@@ -92,6 +98,15 @@ def test_script_stops_before_any_change(launch, arguments, expected):
     done = launch("--yes", *arguments)
     assert done.code != 0
     assert expected in done.err
+
+
+def test_docker_without_buildx_stops_only_a_launch_that_builds(launch, shop, monkeypatch):
+    monkeypatch.setattr(NewServer, "lacks_buildx", lambda _: True)
+    assert "settled: buildx" in launch("--yes", *ANSWERS).err
+    shop.commit({"compose.yaml": "services: {web: {image: 'web:1', ports: ['80:8000']}}\n"})
+    done = launch("--dry-run", *ANSWERS[:2])
+    assert done.code == 0, done.err
+    assert "docker-buildx" not in done.out
 
 
 def test_taken_web_port_stops_the_launch(launch, monkeypatch):

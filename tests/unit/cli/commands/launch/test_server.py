@@ -1,0 +1,68 @@
+"""Tests what `stackd launch --server` makes of a server that isn't prepared. Its programs, and `ssh`, are scripts."""
+
+from contextlib import closing
+
+import pytest
+
+from stackd.base.errors import StackdError
+from stackd.cli.commands.launch.server import Server
+from stackd.cli.commands.launch.target import ClusterFacts, Target
+from tests.support.fakes.control_service import a_node
+
+SSH = """
+for last; do :; done
+case $1 in
+  -G) echo "user ${last%@*}" ;;
+  -T) echo Welcome; eval "$last" ;;
+esac
+"""
+
+
+@pytest.fixture
+def server_with(tmp_path, monkeypatch):
+    def create(user="ann", **programs):
+        for name, script in ({"ssh": SSH, "sudo": 'shift; "$@"'} | programs).items():
+            (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+            (tmp_path / name).chmod(0o755)
+        monkeypatch.setenv("PATH", str(tmp_path))
+        return closing(Server(f"{user}@server.test"))
+
+    return create
+
+
+@pytest.mark.parametrize(
+    ("setup", "message", "hint"),
+    [
+        ({"dpkg": "echo arm64"}, "cannot run stackd", "`sudo apt install ./stackd_*_arm64.deb`"),
+        ({"dpkg": "echo amd64", "user": "root"}, "cannot run stackd", "`apt install ./stackd_*_amd64.deb`"),
+        ({}, "cannot run stackd", "with pip"),
+        ({"sudo": "echo a password is required >&2; exit 1"}, "a password is required", "ann ALL=(ALL) NOPASSWD"),
+        ({"stackd": "echo no leader >&2; [ $1 = --help ]"}, "info` failed on ann@server.test: no leader", "correct that"),
+        ({"stackd": """printf '{\n"node": null}'"""}, "remote cluster", "stackd context use local"),
+    ],
+)
+def test_each_cause_of_a_failure_has_its_own_hint(server_with, setup, message, hint):
+    with server_with(**setup) as server, pytest.raises(StackdError, match=message) as raised:
+        server.node_state()
+    assert hint in raised.value.hint
+
+
+def test_missing_docker_is_named(server_with):
+    with server_with() as server, pytest.raises(StackdError) as raised:
+        server.run("docker", "ps")
+    assert "install Docker" in raised.value.hint
+
+
+@pytest.mark.parametrize(("version", "buildx_exit", "lacks"), [("20.10", 1, False), ("26.1", 1, True), ("26.1", 0, False)])
+def test_only_a_new_docker_needs_buildx(server_with, version, buildx_exit, lacks):
+    with server_with(docker=f"[ $1 = --version ] || exit {buildx_exit}; echo Docker version {version}") as server:
+        assert server.lacks_buildx() is lacks
+
+
+def test_new_cluster_is_awaited_until_its_node_has_registered(monkeypatch):
+    target = Target(None, None)
+    answers = iter([(), (a_node(state="down"),), (a_node(state="ready"),)])
+    monkeypatch.setattr("time.sleep", lambda _: None)
+    target.refresh = lambda: setattr(target, "facts", ClusterFacts(nodes=next(answers)))
+    target.await_ready_node()
+    assert target.facts.main_node.state == "ready"
