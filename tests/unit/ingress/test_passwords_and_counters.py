@@ -10,7 +10,7 @@ from stackd.images.model import lowest_tcp_port
 from stackd.ingress import haproxy_config
 from stackd.ingress.access_log import rotate_access_log
 from stackd.ingress.desired_state import IngressRoute, NodeIngress
-from stackd.ingress.haproxy_tables import MAX_RULES_BYTES, plan_tables
+from stackd.ingress.haproxy_tables import MAX_RULES_BYTES, MAX_WORD_BYTES, is_word, plan_tables
 from stackd.ingress.passwords import matches_hash
 from stackd.ingress.traffic import TrafficMeter
 from stackd.spec.routing.rules import Rules
@@ -65,3 +65,9 @@ def test_route_is_served_uncompressed_with_a_warning_when_too_many_services_use_
 
 def test_default_port_of_an_image_is_its_lowest_tcp_port() -> None:
     assert (lowest_tcp_port(["53/udp", "9000/tcp", "8080", "x"]), lowest_tcp_port([])) == (8080, 0)
+
+
+def test_argument_of_an_haproxy_command_may_have_exactly_the_limit_in_bytes() -> None:
+    longest = "é" * (MAX_WORD_BYTES // 2)
+    assert is_word(longest)
+    assert not is_word(longest + "a")

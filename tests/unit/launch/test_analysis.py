@@ -342,3 +342,9 @@ def test_url_that_is_made_from_a_new_password_is_not_called_committed():
     text = "DB_PASSWORD=changeme\nURL=postgres://app:${DB_PASSWORD}@db/app\n"
     assert "passwords:.env" not in Launch({"web": WEB}, {".env": text}, values=text.replace("changeme", "live")).findings
     assert Launch({"web": WEB}, {".env": text}, values="DB_PASSWORD=live").findings["passwords:.env"].text.startswith("URL:")
+
+
+def test_entrypoint_of_the_compose_file_replaces_that_of_the_image():
+    web = WEB | {"entrypoint": ["gunicorn", "-w2"], "command": "shop"}
+    launch = Launch({"web": web}, {"Dockerfile": DOCKERFILE + 'ENTRYPOINT ["python"]\n'})
+    assert launch.application.services["web"].command == "gunicorn -w2 shop"

@@ -9,7 +9,7 @@ from stackd.engine.state.task_state import TaskState
 from tests.support.builders.agent import a_spec, an_assignment, assignments, desiring, until
 from tests.unit.agent.volumes.volume_locks_support import run_with_task_set
 
-QUICK, SLOW = a_spec("img:stops-2s"), a_spec("img:stops-8s")
+QUICK, SLOW = a_spec("img:stops-in-2s"), a_spec("img:stops-in-8s")
 DB = replace(an_assignment("db", spec=QUICK), service="shop_db")
 WORKER = replace(an_assignment("worker", spec=SLOW), service="shop_worker", stops_before=("shop_db",))
 
@@ -52,3 +52,13 @@ def test_versions_with_opposite_orders_do_not_wait_for_each_other():
         await until(lambda: not running(), 9)
 
     play(story, replace(DB, stops_before=("shop_worker",)))
+
+
+def test_successor_starts_when_the_task_in_its_slot_has_stopped():
+    async def story(tasks, running):
+        tasks.apply(assignments(2, desiring(WORKER, TaskState.SHUTDOWN), replace(WORKER, id="next")))
+        await asyncio.sleep(7)
+        assert running() == {"db", "worker"}
+        await until(lambda: running() == {"db", "next"}, 3)
+
+    play(story)

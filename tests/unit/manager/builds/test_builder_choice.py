@@ -50,3 +50,14 @@ def test_a_drain_is_advised_only_if_there_is_another_node():
         assert "drain" in (await handlers.check(CheckBuildersRequest(), ANN)).items[0].hint
 
     play(story)
+
+
+def test_a_node_whose_name_was_the_builders_id_does_not_take_the_builds_along():
+    async def story(manager):
+        project = Project(manager)
+        await project.add("main", builder="node1")
+        await register(project, 2, hostname="node1")
+        await register(project, 2)
+        assert project.view.sources["main"].builder == "node1"
+
+    play(story)

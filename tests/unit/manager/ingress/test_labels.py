@@ -8,6 +8,7 @@ import pytest
 from stackd.base.records import pairs
 from stackd.engine.admit.inputs import IngressChanges, ScaleService, UpdateCluster
 from stackd.ingress.desired_state import IngressRoute
+from stackd.manager.views.routes.ingress import wildcard_warnings
 from stackd.spec.routing.router import PathMatch
 from stackd.spec.routing.rules import BasicAuth, RateLimit, Redirect, Rules
 from stackd.spec.routing.traefik_middlewares import labels_of_configuration
@@ -295,3 +296,17 @@ def test_priority_counts_only_between_routers_that_share_an_entry_point(entry_po
     web = labelled(f"{WEB}~routers.web.priority=1000\n~routers.web.entrypoints={entry_point}")
     api = labelled(f"{WEB}~routers.web.rule=Host(`a.test`) && PathPrefix(`/api`)\n~routers.web.entrypoints=websecure")
     assert list(RoutedCluster(has_cells=has_cells).deploy(web=web, api=api)) == served
+
+
+def test_protection_of_a_folder_extends_to_its_path_without_the_final_slash() -> None:
+    admin = "~routers.admin.rule=Host(`a.test`) && PathPrefix(`/admin/`)\n~routers.admin.middlewares=office"
+    shop = RoutedCluster()
+    shop.deploy(web=labelled(WEB + OFFICE + admin))
+    assert any("also protects /admin," in warning.message for warning in wildcard_warnings(shop.view, {"shop"}))
+
+
+def test_usual_options_of_a_redirect_to_https_cause_no_warning() -> None:
+    options = ("redirectscheme.scheme=https", "redirectscheme.permanent=true", "redirectscheme.port=443")
+    shop = RoutedCluster()
+    assert shop.deploy(web=labelled(with_middleware(*options)))["a.test"].status == 0
+    assert shop.warnings() == ""

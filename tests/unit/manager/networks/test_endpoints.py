@@ -16,10 +16,11 @@ from stackd.engine.state.status import BlockedSender, Endpoint, NetworkStatus, N
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Attachment, NodeDescription, NodeState
+from stackd.manager.networks.endpoints import member_hostnames
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.net.desired_state import NodeNetworks, WireGuardPeer, merge_update
 from stackd.net.overlay.load_balancer import vip_backends
-from stackd.spec.stack import NetworkAttachment, NetworkSpec, Pool
+from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Pool, ServiceSettings, TaskSpec
 from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a_task, a_task_status
 
@@ -164,3 +165,9 @@ def test_virtual_ip_skips_a_task_behind_a_blocked_path_while_it_has_another(rece
     assert backends(blocking(receiver, sender)) == ("10.0.0.1",)
     assert backends(a_node(receiver)) == ("10.0.0.1", "10.0.0.2")
     assert backends(blocking(receiver, sender), a_member("t1", HERE, desired=TaskState.SHUTDOWN)) == ("10.0.0.2",)
+
+
+def test_host_names_of_members_are_numbered_from_one() -> None:
+    service = msgspec.structs.replace(a_service(), settings=ServiceSettings(replicas=3))
+    spec = TaskSpec(container=ContainerSpec(image="db", hostname="db{{.Task.Slot}}"))
+    assert member_hostnames(service, spec) == ("db1", "db2", "db3")

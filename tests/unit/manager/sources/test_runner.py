@@ -304,3 +304,15 @@ def test_gitops_sync_polls_once_when_a_deploy_window_opens() -> None:
         assert ([one.label for one in cluster.deployed], cluster.reports[-1].waits) == (["one", "two"], ())
 
     run_scenario(a_snapshot("a"), scenario)
+
+
+def test_log_has_an_error_once_and_then_its_end(caplog) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceRunner) -> None:
+        await poll_again(provider, broken())
+        assert "recovered" not in caplog.text
+        await poll_again(provider, a_snapshot("a"))
+
+    caplog.set_level("INFO", "stackd.manager.sources")
+    run_scenario(a_snapshot("a"), scenario)
+    assert caplog.text.count("web.yaml:3:5: error[spec.key.unknown]") == 1
+    assert caplog.messages.count("source infra: recovered") == 1

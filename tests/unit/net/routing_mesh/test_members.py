@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+from ipaddress import ip_interface
+from types import SimpleNamespace
+
 import msgspec
 
 from stackd.api.agent.messages import OVERLAY_FEATURE
@@ -11,6 +15,8 @@ from stackd.engine.state.nodes.addresses import reported_addresses
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeDescription, NodeState
 from stackd.manager.networks.senders import VxlanSenders
+from stackd.net.kernel.netlink import Link
+from stackd.net.routing_mesh import members
 from stackd.net.routing_mesh.desired_state import NO_MESH, merge_mesh_update
 
 
@@ -41,3 +47,11 @@ def test_invalid_entries_in_the_ip_addresses_that_a_node_reports_are_ignored() -
 def test_partial_routing_mesh_update_keeps_the_list_of_allowed_vxlan_senders() -> None:
     known = msgspec.structs.replace(NO_MESH, senders=("192.0.2.1",))
     assert merge_mesh_update(known, msgspec.structs.replace(NO_MESH, complete=False)).senders == known.senders
+
+
+def test_node_reports_only_addresses_that_other_hosts_can_see(monkeypatch) -> None:
+    links = [Link(1, "lo"), Link(2, "eth0"), Link(3, "docker0")]
+    own = [(1, "127.0.0.1/8"), (2, "192.0.2.1/24"), (2, "fe80::1/64"), (2, "fd00::1/64"), (3, "172.17.0.1/16")]
+    netlink = SimpleNamespace(links=lambda: links, addresses=lambda: [(index, ip_interface(text)) for index, text in own])
+    monkeypatch.setattr(members, "Netlink", lambda: nullcontext(netlink))
+    assert reported_addresses([members.address_feature()]) == {"192.0.2.1", "fd00::1"}

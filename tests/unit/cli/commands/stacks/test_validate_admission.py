@@ -98,3 +98,7 @@ def test_each_file_gets_its_warning_although_values_repeat(validate):
         ".stackd.yaml": "dialect: compose",
     }
     assert validate(files, severity="warning") == [("spec.schema", 2)] * 2
+
+
+def test_refusal_that_names_no_entry_of_a_cluster_file_is_reported_once(validate):
+    assert len(validate({CLUSTER_FILE: "settings:\n  backup: {to: 'no name'}\n"})) == 1

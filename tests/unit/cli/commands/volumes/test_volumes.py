@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from stackd.api.control.volumes import ReleaseVolumeRequest, RemoveVolumeRequest
-from stackd.api.views import VolumeView
+from stackd.api.views import BackupView, VolumeView
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_node
 
@@ -69,3 +69,10 @@ def test_any_spelling_of_a_path_names_its_host_folder(stackd: CliRunner) -> None
     assert stackd("volume", "inspect", "/srv/up/").code == 0
     assert stackd("volume", "rm", "//srv/./up").code == 0
     assert RemoveVolumeRequest(name="/srv/up") in stackd.control.requests
+
+
+def test_volume_ls_says_never_if_every_backup_has_failed(stackd: CliRunner) -> None:
+    nothing = {"at": None, "snapshot": "", "size_bytes": 0, "added_bytes": 0, "held_seconds": 0}
+    backup = BackupView(volume="shop_data", node="east", target="nas", failed_at=None, error="disk full", **nothing)
+    stackd.control.volume_list = (a_copy(backup=backup),)
+    assert stackd("volume", "ls").out.endswith(" never (last attempt failed)\n")
