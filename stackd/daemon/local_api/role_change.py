@@ -1,4 +1,4 @@
-"""What the commands that change a node's role have in common."""
+"""Steps shared by the commands that change a node's role."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ from stackd.net.constants import use_vxlan_port
 
 
 class Roles(Protocol):
-    """What the runtime needs from the supervisor of the node's roles."""
+    """The runtime's view of the supervisor of the node's roles."""
 
     current_role: Role | None
     is_leaving: bool
