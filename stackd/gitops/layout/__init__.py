@@ -1,1 +1,1 @@
-"""Which files of a repository make up which stack."""
+"""Finds the files of a repository that make up each stack."""

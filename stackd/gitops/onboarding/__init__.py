@@ -1,1 +1,1 @@
-"""What `stackd import repo` proposes for an existing repository."""
+"""The proposals of `stackd import repo` for an existing repository."""

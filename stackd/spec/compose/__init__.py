@@ -1,1 +1,1 @@
-"""Where Docker Compose reads a file differently from `docker stack deploy`."""
+"""The rules by which Docker Compose reads a file differently from `docker stack deploy`."""

@@ -1,1 +1,1 @@
-"""What a service's mounts refer to and hold."""
+"""The sources and contents of a service's mounts."""

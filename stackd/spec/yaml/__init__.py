@@ -1,1 +1,1 @@
-"""From the bytes of a file to a YAML tree with positions, and from plain data back to text."""
+"""Converts the bytes of a file to a YAML tree with positions, and plain data back to text."""

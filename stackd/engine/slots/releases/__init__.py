@@ -1,1 +1,1 @@
-"""What a new version has shown so far, and what is retained of earlier ones."""
+"""The evidence about a new version, and the retention of earlier ones."""

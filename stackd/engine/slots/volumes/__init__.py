@@ -1,1 +1,1 @@
-"""Where each replica's data is, and what waits for it."""
+"""The location of each replica's data, and what waits for it."""

@@ -1,1 +1,1 @@
-"""Which events the cluster keeps: the recent ones, and the audit log."""
+"""The events that the cluster keeps: the recent ones, and the audit log."""

@@ -1,1 +1,1 @@
-"""What nodes report about themselves, and the constraints that select them."""
+"""The facts that nodes report about themselves, and the constraints that select them."""
