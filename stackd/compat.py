@@ -248,6 +248,14 @@ RENAMED: dict[str, dict[str, str]] = {
         "read_name_servers": "stackd.spec.plain.kinds:ADDRESSES.read",
         "read_shm_size": "stackd.spec.plain.kinds:SIZE.read",
     },
+    "stackd.spec.read.keys": {
+        "BACKUP": "stackd.spec.read.backup:BACKUP_KEYS",
+        "BACKUP_KEEP": "stackd.spec.read.backup:BACKUP_KEEP_KEYS",
+        "CANARY": "stackd.spec.read.canary:CANARY_KEYS",
+        "RUN": "stackd.spec.read.run:RUN_KEYS",
+        "ROUTE": "stackd.spec.read.routes:ROUTE_KEYS",
+        "FORWARD_AUTH": "stackd.spec.read.routes:FORWARD_AUTH_KEYS",
+    },
     "stackd.spec.read.resources": {
         "cpu_list": "stackd.spec.syntax.shorthand:cpu_list",
         "read_cpuset": "stackd.spec.plain.kinds:CPU_LIST.read",

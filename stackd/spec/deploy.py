@@ -12,19 +12,16 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from stackd.base.records import pairs
-from stackd.base.time import Duration
 from stackd.spec.document import (
     AmountsDocument,
-    CanaryDocument,
     DependencyDocument,
-    Extension,
     PlacementDocument,
     RestartDocument,
     ServiceDocument,
     UpdateDocument,
 )
+from stackd.spec.extension.table import extension_fields
 from stackd.spec.plain.table import stored_fields
-from stackd.spec.ready import ReadyDocument
 from stackd.spec.stack import (
     Dependency,
     DependencyCondition,
@@ -39,11 +36,7 @@ from stackd.spec.stack import (
     ServiceSettings,
     UpdateConfig,
     UpdateOrder,
-    WhenLost,
 )
-from stackd.spec.stack.canary import CanarySettings
-from stackd.spec.stack.run import deployed_job_timeout, runs_on_each_deploy
-from stackd.spec.stack.service import HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
 from stackd.spec.syntax import constraints, shorthand
 
 E = TypeVar("E", bound=StrEnum)
@@ -74,63 +67,20 @@ def mode_of(service: ServiceDocument) -> ServiceMode:
 
 def settings_of(service: ServiceDocument) -> ServiceSettings:
     """Return the service's settings that can change without replacing its tasks."""
-    deploy, extension = service.deploy, service.extension
+    deploy = service.deploy
     mode = mode_of(service)
     replicas = next((number for number in (deploy.replicas, service.scale) if number is not None), 1)
-    update = _update(deploy.update_config, service)
-    ready = extension.ready or ReadyDocument()
     return ServiceSettings(
         mode=mode,
         replicas=0 if mode in GLOBAL_MODES else replicas,
-        update=update,
+        update=_update(deploy.update_config, service),
         rollback=_update(deploy.rollback_config, service),
         labels=pairs(deploy.labels),
         endpoint_mode=enum_or_default(EndpointMode, deploy.endpoint_mode.lower(), EndpointMode.VIP),
         depends_on=tuple(_dependency(name, document) for name, document in sorted(service.depends_on.items())),
-        stops_before=tuple(sorted(set(extension.stops_before or ()))),
-        drain_start_first=extension.drain == "start-first",
-        drain_stop_first=extension.drain == "stop-first" and update.order is UpdateOrder.START_FIRST,
-        when_lost=enum_or_default(WhenLost, extension.when_lost, WhenLost.WAIT),
-        each_deploy=runs_on_each_deploy(extension.run),
-        job_timeout_ns=deployed_job_timeout(extension.run),
-        run=extension.trigger,
-        backup=extension.backup,
-        rehearse=extension.rehearse if extension.backup else None,
-        restores_missing=extension.when_missing == "restore" and extension.backup is not None,
-        host_folders=_optional(HostFolders, extension.host_folders),
-        logs_and_caches=_optional(LogsAndCaches, extension.logs_and_caches),
-        members=_optional(Membership, extension.members),
-        shares_data=extension.shared is True,
-        shared_mounts=shared_paths(extension),
-        on_failure=_optional(OnFailure, extension.on_failure),
-        holds_connections=extension.hold_connections,
-        pin_image=bool(extension.pin_image),
-        max_restart_delay_ns=Duration(extension.max_restart_delay or 0),
-        canary=_canary(extension.canary),
-        max_crashes=extension.max_crashes or 0,
-        switches_at_once=bool(extension.switch_at_once),
-        wait_for_ports=extension.wait_for_ports,
-        unless_data=tuple(key for key in UnlessData if key in extension.unless_data),
-        finish_time_ns=Duration(extension.finish_time or 0),
-        unless_silent=tuple(key for key in UnlessData if key in extension.unless_silent),
-        ready_path=ready.path,
-        ready_port=ready.port,
-        ready_deadline_ns=extension.progress_deadline if ready.path else None,
         unlimited_pids=_pids(service) < 0,
-        update_group=extension.group or "",
-        routes=tuple(sorted({document.value for document in extension.routes}, key=lambda route: (route.host, route.path))),
+        **extension_fields(service, ServiceSettings),
     )
-
-
-def shared_paths(extension: Extension) -> tuple[str, ...]:
-    """Return the paths that `volumes.shared` lists."""
-    if not isinstance(extension.shared, tuple):
-        return ()
-    return tuple(sorted(set(extension.shared)))
-
-
-def _optional(kind: type[E], text: str) -> E | None:
-    return kind(text) if text in _members(kind) else None
 
 
 def _update(document: UpdateDocument | None, service: ServiceDocument) -> UpdateConfig:
@@ -148,15 +98,6 @@ def _update(document: UpdateDocument | None, service: ServiceDocument) -> Update
         max_failure_ratio=document.max_failure_ratio,
         order=enum_or_default(UpdateOrder, document.order, default.order),
         progress_deadline_ns=default.progress_deadline_ns if deadline is None else deadline,
-    )
-
-
-def _canary(document: CanaryDocument | None) -> CanarySettings | None:
-    if document is None or not document.enabled:
-        return None
-    default = CanarySettings()
-    return CanarySettings(
-        tasks=document.tasks or default.tasks, time_ns=document.time or default.time_ns, waits=document.then == "wait"
     )
 
 

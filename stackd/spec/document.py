@@ -250,9 +250,7 @@ class OmitDocument(msgspec.Struct, frozen=True, kw_only=True):
 class Extension(msgspec.Struct, frozen=True, kw_only=True):
     """A service's `x-stackd` section, which holds the stackd settings that the Compose format has no key for.
 
-    `when_lost`, from its `volumes` key, says what to do if the node with the service's volume is lost. `progress_deadline`
-    comes from its `update` key. `run` controls when a job runs. `routes` are the host names whose HTTP requests go to the
-    service. `confirm` names formerly ignored Compose keys that are to take effect now. `env_file` is the syntax of env files.
+    `spec.extension.table` describes the keys. Those under `update` and `volumes` have their fields here too.
     """
 
     executor: str = ""

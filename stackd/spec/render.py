@@ -6,17 +6,15 @@ Paths are made absolute, env files are merged in, and short syntax is expanded. 
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 import msgspec
 from msgspec.structs import fields
 
 from stackd.base.errors import StackdError
-from stackd.base.time import HOUR, MILLISECOND, MINUTE, SECOND
 from stackd.spec.document import (
     BuildDocument,
-    CanaryDocument,
     EnvFileDocument,
     Extension,
     FileObjectDocument,
@@ -27,9 +25,11 @@ from stackd.spec.document import (
     UlimitDocument,
 )
 from stackd.spec.env.interpolate import SECTIONS, escaped
+from stackd.spec.extension.key import ExtensionKey, Scope
+from stackd.spec.extension.table import EXTENSION_KEYS
 from stackd.spec.plain.table import PLAIN_KEYS
-from stackd.spec.stack import BackupSettings, MountType, Route
-from stackd.spec.stack.rehearsal import RehearsalSettings
+from stackd.spec.stack import MountType
+from stackd.spec.syntax.durations import duration_text
 from stackd.spec.volumes.host_paths import host_path
 from stackd.spec.yaml.value import EXTENSION
 
@@ -57,6 +57,10 @@ _HIDDEN = frozenset({"name", "path", "extension", "extras"})
 names.
 """
 
+_SERVICE_KEYS = tuple(key for key in EXTENSION_KEYS if Scope.SERVICE in key.scope)
+_STACK_KEYS = tuple(key for key in EXTENSION_KEYS if key.scope is Scope.STACK)
+"""The `x-stackd` keys to print at the top level. The others have been passed on to the services."""
+
 
 def render(document: StackDocument, directory: str | None, environment: Mapping[str, str]) -> dict[str, Any]:
     """Convert a parsed stack to the dicts and lists that `stackd config` prints. `directory` and `environment` are used to make
@@ -76,8 +80,8 @@ def render(document: StackDocument, directory: str | None, environment: Mapping[
     for section, items, show in sections:
         if items:
             rendered[section] = {name: show(items[name]) for name in sorted(items)}
-    if document.extension.rehearse is not None:
-        rendered.setdefault(EXTENSION, {})["rehearse"] = _rehearsal(document.extension.rehearse)
+    if extension := _extension(document.extension, _STACK_KEYS):
+        rendered[EXTENSION] = extension
     return rendered | document.extras
 
 
@@ -110,7 +114,7 @@ class _Renderer:
         rendered = {name: value for name, value in _record(service).items() if name not in _HIDDEN}
         if service.depends_on and not any(service.depends_on.values()):
             rendered["depends_on"] = list(service.depends_on)
-        if extension := _extension(service.extension):
+        if extension := _extension(service.extension, _SERVICE_KEYS):
             rendered[EXTENSION] = extension
         if service.volumes:
             rendered["volumes"] = [self._mount(section.value) for section in service.volumes]
@@ -136,93 +140,16 @@ class _Renderer:
         return rendered
 
 
-def _extension(section: Extension) -> dict[str, Any]:
-    deadline = {} if section.progress_deadline is None else {"progress_deadline": duration_text(section.progress_deadline)}
-    plain = ("group", "max_crashes", "switch_at_once", "wait_for_ports")
-    update = {name: value for name in plain if (value := getattr(section, name)) is not None}
-    update |= {"unless_data": sorted(set(section.unless_data))} if section.unless_data else {}
-    if section.finish_time is not None:
-        update["finish_time"] = duration_text(section.finish_time)
-    if section.unless_silent:
-        update["unless_silent"] = sorted(set(section.unless_silent))
-    if section.members:
-        update["members"] = section.members
-    canary = {} if section.canary is None else {"canary": _canary(section.canary)}
-    volume_keys = ("when_lost", "when_missing", "host_folders", "logs_and_caches", "shared")
-    volumes = {name: value for name in volume_keys if (value := getattr(section, name)) not in ("", None)} or None
-    if volumes and isinstance(section.shared, tuple):
-        volumes["shared"] = sorted(set(section.shared))
-    keys = {
-        "executor": section.executor,
-        "fence": section.fence,
-        "hold_connections": section.hold_connections,
-        "on_failure": section.on_failure,
-        "pin_image": section.pin_image,
-        "drain": section.drain,
-        "drain_time": None if section.drain_time is None else duration_text(section.drain_time),
-        "max_restart_delay": None if section.max_restart_delay is None else duration_text(section.max_restart_delay),
-        "unhealthy": section.unhealthy,
-        "docker_socket": section.docker_socket,
-        "volumes": volumes,
-        "update": {**deadline, **canary, **update} or None,
-        "run": section.run if isinstance(section.run, str) else _record(section.run),
-        "backup": _backup(section.backup) if section.backup is not None else None,
-        "build_env_file": section.build_env_file,
-        "confirm": list(section.confirm),
-        "route": [_route(one.value) for one in section.routes],
-    }
-    rendered = {name: value for name, value in keys.items() if value not in (None, "", [])}
-    if section.ready is not None:
-        rendered["ready"] = _record(section.ready) if section.ready.port else section.ready.path
-    if section.stops_before is not None:  # an empty list overrides the default
-        rendered["stops_before"] = sorted(set(section.stops_before))
+def _extension(extension: Extension, keys: Iterable[ExtensionKey]) -> dict[str, Any]:
+    rendered: dict[str, Any] = {}
+    for key in keys:
+        if key.kind.render is None:
+            continue
+        value = getattr(extension, key.field)
+        if value != key.kind.absent:
+            section = rendered.setdefault(key.section, {}) if key.section else rendered
+            section[key.name] = key.kind.render(value)
     return rendered
-
-
-def _canary(canary: CanaryDocument) -> dict[str, Any] | bool:
-    keys = {"tasks": canary.tasks, "time": canary.time and duration_text(canary.time), "then": canary.then}
-    return bool(canary.enabled) and ({name: value for name, value in keys.items() if value} or True)
-
-
-def _route(route: Route) -> dict[str, Any]:
-    default, auth = Route(host="", port=0), route.forward_auth
-    values = {name: getattr(route, name) for name in Route.__struct_fields__ if getattr(route, name) != getattr(default, name)}
-    values |= {
-        name: dict(value) if name == "headers" else list(value) for name, value in values.items() if isinstance(value, tuple)
-    }
-    if auth is not None:
-        values["forward_auth"] = {"url": auth.url, "headers": list(auth.headers)} | (
-            {"sign_in": auth.sign_in} if auth.sign_in else {}
-        )
-    if timeout := values.pop("timeout_ns", 0):
-        values["timeout"] = duration_text(timeout)
-    return values
-
-
-def _rehearsal(section: RehearsalSettings) -> dict[str, Any]:
-    rendered = {
-        "schedule": section.schedule,
-        "time_zone": section.time_zone,
-        "services": list(dict.fromkeys(section.services)),
-        "check": section.check,
-        "timeout": section.timeout_ns and duration_text(section.timeout_ns),
-    }
-    return {name: value for name, value in rendered.items() if value}
-
-
-def _backup(section: BackupSettings) -> dict[str, Any]:
-    keep = {name: number for name in section.keep.__struct_fields__ if (number := getattr(section.keep, name))}
-    rendered = {
-        "to": section.to,
-        "schedule": section.schedule,
-        "keep": keep,
-        "before": section.before,
-        "folders": list(section.folders),
-        "before_update": section.before_update,
-        "hold": "stop" if section.stops else "",
-    }
-    zone = {} if section.time_zone == "UTC" else {"time_zone": section.time_zone}
-    return {name: value for name, value in rendered.items() if value} | zone
 
 
 def _object(item: Any) -> dict[str, Any]:
@@ -276,31 +203,3 @@ def _value(name: str, value: Any) -> Any:
             return str(value)
         case _:
             return _record(value) if isinstance(value, msgspec.Struct) else value
-
-
-_UNITS = ((HOUR, "h"), (MINUTE, "m"))
-_SMALL_UNITS = ((MILLISECOND, "ms"), (1000, "µs"), (1, "ns"))
-
-
-def duration_text(nanoseconds: int) -> str:
-    """Format a duration as Go does: `1m30s`, `500ms`, `1h0m0s`."""
-    if not nanoseconds:
-        return "0s"
-    if nanoseconds < 0:
-        return f"-{duration_text(-nanoseconds)}"
-    if nanoseconds < SECOND:
-        unit, name = next((unit, name) for unit, name in _SMALL_UNITS if nanoseconds >= unit)
-        return f"{_decimal(nanoseconds, unit)}{name}"
-    text, rest = "", nanoseconds
-    for unit, name in _UNITS:
-        if nanoseconds >= unit:
-            text += f"{rest // unit}{name}"
-            rest %= unit
-    return f"{text}{_decimal(rest, SECOND)}s"
-
-
-def _decimal(amount: int, unit: int) -> str:
-    """Format `amount` divided by `unit` as a decimal without trailing zeros."""
-    whole, rest = divmod(amount, unit)
-    digits = str(unit + rest)[1:].rstrip("0") if rest else ""
-    return f"{whole}.{digits}" if digits else str(whole)

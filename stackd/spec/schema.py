@@ -4,7 +4,7 @@ The stack file loader does not use its schema: the readers in `read/` give bette
 Tests check that both accept the same documents. The small settings file is validated by its schema (`gitops.settings.file`).
 
 The schemas are committed in `schemas/`, where editors fetch them, and `setup.py` copies them into the built package.
-`make key-reference` writes the plain keys (`spec.plain`) into the stack file's schema.
+`make key-reference` writes the keys of `spec.plain` and `spec.extension` into the stack file's schema.
 """
 
 from __future__ import annotations

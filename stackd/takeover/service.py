@@ -23,9 +23,9 @@ from stackd.spec.docker.swarm import (
     ServiceSpec,
     Update,
 )
-from stackd.spec.render import duration_text
 from stackd.spec.resolve.references import DEFAULT_NETWORK
 from stackd.spec.stack import ServiceMode
+from stackd.spec.syntax.durations import duration_text
 from stackd.takeover.objects import StackObjects
 from stackd.takeover.result import Body, Note, non_empty
 

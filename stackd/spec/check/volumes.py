@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import posixpath
 
-from stackd.spec.deploy import GLOBAL_MODES, mode_of, settings_of, shared_paths
+from stackd.spec.deploy import GLOBAL_MODES, mode_of, settings_of
 from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import ServiceDocument, StackDocument
+from stackd.spec.extension.structured import shared_paths
 from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
 from stackd.spec.syntax.mounts import is_node_local
 from stackd.spec.volumes.mount_targets import is_database_directory

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 from stackd.base.time import DAY
 from stackd.spec.cluster_file.keys import FILE_KINDS, SECTIONS, SETTINGS, Entries, Key, Kind, entries_in, key_of
-from stackd.spec.render import duration_text
+from stackd.spec.syntax.durations import duration_text
 from stackd.spec.yaml.writer import yaml_text
 
 SECRETS_FOLDER = "cluster-secrets"

@@ -17,6 +17,7 @@ from stackd.base.formatting import format_binary_size, format_short_duration
 from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs
 from stackd.spec.env.commit_id import without_commit
+from stackd.spec.extension.table import STORED_FIELDS
 from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.stack import ServiceSettings, TaskSpec
 from stackd.spec.stack.image_pin import NO_PIN, pin_of
@@ -31,39 +32,7 @@ _SECTIONS = {
     "limits": "deploy.resources.limits",
     "reservations": "deploy.resources.reservations",
     "placement": "deploy.placement",
-    "stops_before": "x-stackd.stops_before",
-    "each_deploy": "x-stackd.run",
-    "job_timeout_ns": "x-stackd.run.timeout",
-    "run": "x-stackd.run",
-    "backup": "x-stackd.backup",
-    "rehearse": "x-stackd.rehearse",
-    "restores_missing": "x-stackd.volumes.when_missing",
-    "host_folders": "x-stackd.volumes.host_folders",
-    "logs_and_caches": "x-stackd.volumes.logs_and_caches",
-    "members": "x-stackd.update.members",
-    "shares_data": "x-stackd.volumes.shared",
-    "shared_mounts": "x-stackd.volumes.shared",
-    "drain_start_first": "x-stackd.drain",
-    "drain_stop_first": "x-stackd.drain",
-    "holds_connections": "x-stackd.hold_connections",
-    "on_failure": "x-stackd.on_failure",
-    "pin_image": "x-stackd.pin_image",
-    "max_restart_delay_ns": "x-stackd.max_restart_delay",
-    "max_crashes": "x-stackd.update.max_crashes",
-    "switches_at_once": "x-stackd.update.switch_at_once",
-    "wait_for_ports": "x-stackd.update.wait_for_ports",
-    "unless_data": "x-stackd.update.unless_data",
-    "finish_time_ns": "x-stackd.update.finish_time",
-    "unless_silent": "x-stackd.update.unless_silent",
-    "canary": "x-stackd.update.canary",
     "canary.waits": "x-stackd.update.canary.then",
-    "update_group": "x-stackd.update.group",
-    "unhealthy": "x-stackd.unhealthy",
-    "ready_path": "x-stackd.ready",
-    "ready_port": "x-stackd.ready.port",
-    "ready_deadline_ns": "x-stackd.update.progress_deadline",
-    "routes": "x-stackd.route",
-    "docker_socket": "x-stackd.docker_socket",
     "unlimited_pids": "deploy.resources.limits.pids",
     "exposed_ports": "expose",
     "network_of": "network_mode",
@@ -76,6 +45,7 @@ _SECTIONS = {
     "container.security_options": "security_opt",
     "container.credentials": "credential_spec",
     **{key.path: key.name for key in PLAIN_KEYS},
+    **{stored.field: stored.shown_as or f"x-stackd.{key.path}" for key, stored in STORED_FIELDS},
 }
 """Maps spec fields to stack file keys. The other fields of `container` have the same name in both."""
 

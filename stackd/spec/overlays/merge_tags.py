@@ -15,6 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stackd.spec.document import Extension, ServiceDocument
+from stackd.spec.extension.table import EXTENSION_KEYS, SECTIONS
 from stackd.spec.nodes import Mapping, Node, Scalar
 from stackd.spec.overlays.merge import field_default
 from stackd.spec.stack import BackupSettings
@@ -26,22 +27,8 @@ T = TypeVar("T")
 _FOLDED = frozenset({"env_file"})
 """Service keys that `!reset` cannot remove, because env files have already been merged into the environment."""
 
-_FLATTENED: dict[str, dict[str, Any]] = {
-    "update": {
-        "progress_deadline": None,
-        "canary": None,
-        "group": None,
-        "members": "",
-        "max_crashes": None,
-        "unless_data": (),
-        "unless_silent": (),
-        "finish_time": None,
-        "switch_at_once": None,
-        "wait_for_ports": None,
-    },
-    "volumes": {"when_lost": "", "when_missing": "", "host_folders": "", "logs_and_caches": "", "shared": None},
-}
-"""The sections of `x-stackd` whose keys are stored in the extension itself, with their defaults."""
+_RENAMED = {key.name: key.field for key in EXTENSION_KEYS if key.field != key.name and key.field}
+"""The `x-stackd` keys whose fields have another name. A tag inside such a key resets all of it."""
 
 
 def tagged_paths(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
@@ -66,8 +53,11 @@ def remove_path(document: T, path: tuple[str, ...]) -> T:
         return {**value, name: remove_path(value[name], rest)} if rest and name in value else others  # type: ignore[return-value]
     if not isinstance(value, msgspec.Struct):
         return document  # nothing to remove here
-    if isinstance(value, Extension) and name in _FLATTENED:
-        return remove_path(document, rest) if rest else replace(value, **_FLATTENED[name])  # type: ignore[return-value]
+    if isinstance(value, Extension) and name in SECTIONS:
+        if rest:
+            return remove_path(document, rest)
+        absent = {key.field: key.kind.absent for key in EXTENSION_KEYS if key.section == name}
+        return replace(value, **absent)  # type: ignore[return-value]
     name, rest = _field(value, name, rest)
     unmarked = remove_path(getattr(value, name), rest) if rest else field_default(type(value), name)
     return replace(value, **{name: unmarked})  # type: ignore[return-value]
@@ -77,8 +67,8 @@ def _field(record: Any, name: str, rest: tuple[str, ...]) -> tuple[str, tuple[st
     """Translate the stack file key `name` to the attribute of the parsed section `record` that stores it. Return the attribute
     name and the key path to follow inside it. Raises KeyError if the key cannot be reset.
     """
-    if isinstance(record, Extension) and name == "route":
-        return "routes", ()
+    if isinstance(record, Extension) and name in _RENAMED:
+        return _RENAMED[name], ()
     if isinstance(record, BackupSettings) and name == "hold":
         return "stops", ()
     if isinstance(record, RehearsalSettings) and name == "timeout":

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import posixpath
 
-from stackd.spec.read import keys
 from stackd.spec.stack import BackupSettings, Keep
 from stackd.spec.syntax.cron import load_time_zone, parse_schedule
-from stackd.spec.yaml.value import Value
+from stackd.spec.yaml.value import Keys, Value
+
+BACKUP_KEYS = Keys(frozenset({"to", "schedule", "time_zone", "keep", "before", "hold", "before_update", "folders"}))
+BACKUP_KEEP_KEYS = Keys(frozenset({"last", "daily", "weekly", "monthly"}))
 
 _HOLDS = ("pause", "stop")
 KEPT_MAX = 10_000
 
 
 def read_backup(value: Value) -> BackupSettings | None:
-    fields = value.fields(keys.BACKUP)
+    fields = value.fields(BACKUP_KEYS)
     if "schedule" not in fields:
         value.key_error(
             "spec.backup.schedule",
@@ -45,7 +47,7 @@ def _paths(value: Value) -> tuple[str, ...]:
 
 
 def _keep(value: Value) -> Keep:
-    fields = value.fields(keys.BACKUP_KEEP)
+    fields = value.fields(BACKUP_KEEP_KEYS)
 
     def number(name: str) -> int:
         return fields.read(name, lambda field: field.integer(0, KEPT_MAX), 0)

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from stackd.base.time import Duration
 from stackd.spec.document import CanaryDocument
-from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.stack.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MIN
-from stackd.spec.yaml.value import Value
+from stackd.spec.yaml.value import Keys, Value
+
+CANARY_KEYS = Keys(frozenset({"tasks", "time", "then"}))
 
 
 def read_canary(value: Value) -> CanaryDocument:
     if not value.is_mapping():
         return CanaryDocument(enabled=value.boolean())
-    fields = value.fields(keys.CANARY)
+    fields = value.fields(CANARY_KEYS)
     return CanaryDocument(
         enabled=True,
         tasks=fields.read("tasks", lambda field: field.integer(1, CANARY_TASKS_MAX), None),

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+from stackd.spec.extension.key import Scope
+from stackd.spec.extension.table import EXTENSION_KEYS, keys_in
 from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.yaml.value import EXTENSION, Keys
 
@@ -29,6 +31,16 @@ def _within(path: str, keys: Keys) -> dict[str, str]:
     `path` where it belongs.
     """
     return {name: f"move it to {path}.{name}" for name in keys.known}
+
+
+def section_keys(scope: Scope, section: str) -> Keys:
+    """Return the keys of a mapping under `x-stackd`, such as `update`."""
+    return Keys(frozenset(key.name for key in keys_in(scope, section)))
+
+
+def _extension_keys(scope: Scope, **hints: str) -> Keys:
+    known = frozenset(key.section or key.name for key in EXTENSION_KEYS if scope in key.scope)
+    return Keys(known, hints | _NOT_IN_EXTENSION)
 
 
 INCLUDE = _keys("path project_directory env_file")
@@ -140,57 +152,17 @@ _PRUNE = "set prune in the repository's .stackd.yaml: stacks: {STACK: {prune: ma
 _JOBS = "use a service with deploy.mode: replicated-job, and add it with a condition to the depends_on of later services"
 _ORDER = "add depends_on: {SERVICE: {condition: service_healthy}} to the services that should start later"
 
-OMIT_EXTENSION = _keys("ports volumes")
+_NOT_IN_EXTENSION = {"approval": _APPROVAL, "health_gate": _ORDER, "hooks": _JOBS, "prune": _PRUNE, "wave": _ORDER}
 
-STACK_EXTENSION = _keys(
-    "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket"
-    " defaults dialect env_file env_overrides on_failure rehearse volumes",
-    approval=_APPROVAL,
-    health_gate=_ORDER,
-    hooks=_JOBS,
-    prune=_PRUNE,
-    wave=_ORDER,
+STACK_EXTENSION = _extension_keys(Scope.STACK)
+
+SERVICE_EXTENSION = _extension_keys(
+    Scope.SERVICE, moved_from="remove moved_from: a renamed service keeps the data in its volumes"
 )
 
-SERVICE_EXTENSION = _keys(
-    "executor fence hold_connections unhealthy pin_image drain drain_time max_restart_delay docker_socket volumes update run"
-    " backup build_env_file confirm omit on_failure ready route stops_before",
-    moved_from="remove moved_from: a renamed service keeps the data in its volumes",
-    approval=_APPROVAL,
-    health_gate=_ORDER,
-    hooks=_JOBS,
-    prune=_PRUNE,
-    wave=_ORDER,
-)
+UPDATE_EXTENSION = section_keys(Scope.SERVICE, "update")
 
-UPDATE_EXTENSION = _keys(
-    "progress_deadline canary finish_time group members max_crashes switch_at_once unless_data unless_silent wait_for_ports"
-)
-
-READY = _keys("path port")
-
-CANARY = _keys("tasks time then")
-
-ROUTE = _keys(
-    "host path port tls http2 redirect strip_path allow users forward_auth hsts security_headers headers compress timeout"
-    " middlewares",
-    elsewhere={
-        "drain": "use drain_time, at the same level as route",
-        "websocket": "remove the key: WebSockets work without configuration",
-    },
-)
-
-FORWARD_AUTH = _keys("url headers sign_in")
-
-VOLUMES_EXTENSION = _keys("when_lost when_missing host_folders logs_and_caches shared")
-
-RUN = _keys("schedule time_zone timeout")
-
-BACKUP = _keys("to schedule time_zone keep before hold before_update folders")
-
-REHEARSE = _keys("schedule time_zone services check timeout")
-
-BACKUP_KEEP = _keys("last daily weekly monthly")
+VOLUMES_EXTENSION = section_keys(Scope.SERVICE, "volumes")
 
 OBJECT_EXTENSION = _keys(
     "",

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from stackd.base.time import Duration
-from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.stack.rehearsal import TIMEOUT_RULE, RehearsalSettings, is_valid_timeout
 from stackd.spec.syntax.cron import load_time_zone, parse_schedule
-from stackd.spec.yaml.value import Value
+from stackd.spec.yaml.value import Keys, Value
+
+REHEARSE_KEYS = Keys(frozenset({"schedule", "time_zone", "services", "check", "timeout"}))
 
 
 def read_rehearsal(value: Value) -> RehearsalSettings:
-    fields = value.fields(keys.REHEARSE)
+    fields = value.fields(REHEARSE_KEYS)
     timeout = fields.read("timeout", duration, None)
     if timeout is not None and not is_valid_timeout(timeout):
         fields["timeout"].meaning_error("spec.rehearse.bad", TIMEOUT_RULE, "use a duration such as 30m")

@@ -12,13 +12,40 @@ from stackd.base.records import Pairs, pairs
 from stackd.base.time import Duration
 from stackd.spec.document import Located
 from stackd.spec.nodes import Scalar, shortened
-from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.routing import values
 from stackd.spec.routing.validation import contradictions
 from stackd.spec.routing.values import host_name, path_prefix
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, ForwardAuth, Route
-from stackd.spec.yaml.value import Value
+from stackd.spec.yaml.value import Keys, Value
+
+ROUTE_KEYS = Keys(
+    frozenset(
+        {
+            "host",
+            "path",
+            "port",
+            "tls",
+            "http2",
+            "redirect",
+            "strip_path",
+            "allow",
+            "users",
+            "forward_auth",
+            "hsts",
+            "security_headers",
+            "headers",
+            "compress",
+            "timeout",
+            "middlewares",
+        }
+    ),
+    elsewhere={
+        "drain": "use drain_time, at the same level as route",
+        "websocket": "remove the key: WebSockets work without configuration",
+    },
+)
+FORWARD_AUTH_KEYS = Keys(frozenset({"url", "headers", "sign_in"}))
 
 _SHORT = re.compile(r"(?P<host>[^/:]+)(?P<path>/[^:]*)?:(?P<port>\d{1,5})")
 _SECRET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
@@ -45,7 +72,7 @@ def read_routes(value: Value) -> tuple[Located[Route], ...]:
 def _route(value: Value) -> Route | None:
     if not value.is_mapping():
         return value.parsed(short_route, None)
-    fields = value.fields(keys.ROUTE)
+    fields = value.fields(ROUTE_KEYS)
     for name in ("host",) if "redirect" in fields else ("host", "port"):
         if name not in fields:
             value.error("spec.route.bad", f"{value.path} has no {name}", _EXAMPLE)
@@ -83,7 +110,7 @@ def _one_or_more(value: Value, parse: Callable[[str], str]) -> tuple[str, ...]:
 def _forward_auth(value: Value) -> ForwardAuth:
     if not value.is_mapping():
         return ForwardAuth(url=value.parsed(_auth_url, ""), headers=IDENTITY_HEADERS)
-    fields = value.fields(keys.FORWARD_AUTH)
+    fields = value.fields(FORWARD_AUTH_KEYS)
     if "url" not in fields:
         value.error("spec.route.bad", f"{value.path} has no url", "add `url: http://SERVICE:PORT/PATH`")
     return ForwardAuth(

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from stackd.spec.read import keys
 from stackd.spec.read.amounts import duration
 from stackd.spec.stack.run import BY_HAND, ON_DEPLOYMENT, RunDocument
 from stackd.spec.syntax.cron import load_time_zone, parse_schedule
-from stackd.spec.yaml.value import Value
+from stackd.spec.yaml.value import Keys, Value
+
+RUN_KEYS = Keys(frozenset({"schedule", "time_zone", "timeout"}))
 
 _WORDS = (*ON_DEPLOYMENT, BY_HAND)
 
@@ -22,7 +23,7 @@ def read_run(value: Value) -> str | RunDocument:
 
 
 def _read_settings(value: Value) -> RunDocument:
-    fields = value.fields(keys.RUN)
+    fields = value.fields(RUN_KEYS)
     schedule = fields.read("schedule", lambda field: field.sound_text(_check_schedule), "")
     if "schedule" not in fields or (fields["schedule"].is_text() and not schedule) or fields["schedule"].is_empty():
         hint = f'add schedule: "30 2 * * *" for daily at 02:30, schedule: on-change for a migration, or schedule: {BY_HAND}'

@@ -26,6 +26,7 @@ from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import FileObjectDocument, NetworkDocument, PortDocument, ServiceDocument, StackDocument
 from stackd.spec.env.encrypted import split_key
 from stackd.spec.env.variables import Variables
+from stackd.spec.extension.table import extension_fields
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.names import PREDEFINED_NETWORKS, file_object_name, name_of, network_name
 from stackd.spec.resolve.built_images import keys_used_by_builds, warn_of_unused_env_files, with_prebuilt_images
@@ -37,7 +38,6 @@ from stackd.spec.resolve.references import DEFAULT_NETWORK, ReferenceResolver
 from stackd.spec.resolve.variable_secrets import with_variable_secrets
 from stackd.spec.resolve.volumes_from import with_inherited_volumes
 from stackd.spec.stack import (
-    DEFAULT_DRAIN_TIME,
     ConfigSpec,
     External,
     ExternalKind,
@@ -49,7 +49,6 @@ from stackd.spec.stack import (
     ServiceSpec,
     StackSpec,
     TaskSpec,
-    WhenUnhealthy,
 )
 from stackd.spec.stack.digest import blob_digest
 from stackd.spec.syntax import shorthand
@@ -158,12 +157,10 @@ class _Resolver:
             ports=tuple(sorted((_port(item.value) for item in service.ports), key=_port_order)),
             networks=self._references.attachments(service),
             log=log_driver_of(service),
-            executor=service.extension.executor,
-            fence=bool(service.extension.fence),
-            drain_time_ns=DEFAULT_DRAIN_TIME if service.extension.drain_time is None else service.extension.drain_time,
-            unhealthy=enum_or_default(WhenUnhealthy, service.extension.unhealthy, WhenUnhealthy.UNSET),
-            docker_socket=service.extension.docker_socket if mounts_usual_socket(container.mounts) else "",
+            **extension_fields(service, TaskSpec),
         )
+        if task.docker_socket and not mounts_usual_socket(container.mounts):
+            task = msgspec.structs.replace(task, docker_socket="")
         settings = settings_of(service)
         settings = msgspec.structs.replace(settings, routes=self._references.route_secrets(settings.routes))
         return ServiceSpec(

@@ -11,8 +11,14 @@ from jsonschema import Draft7Validator
 
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.env.interpolate import interpolate
+from stackd.spec.extension.structured import OMIT_KEYS, READY_KEYS
 from stackd.spec.load import parse
 from stackd.spec.read import keys
+from stackd.spec.read.backup import BACKUP_KEEP_KEYS, BACKUP_KEYS
+from stackd.spec.read.canary import CANARY_KEYS
+from stackd.spec.read.rehearsal import REHEARSE_KEYS
+from stackd.spec.read.routes import ROUTE_KEYS
+from stackd.spec.read.run import RUN_KEYS
 from stackd.spec.schema import schema_text
 from stackd.spec.stack import REPLICAS_MAX
 from stackd.spec.yaml.value import Keys
@@ -22,6 +28,7 @@ SCHEMA: dict[str, Any] = json.loads(schema_text())
 DEFINITIONS = SCHEMA["definitions"]
 DEPLOY = DEFINITIONS["deploy"]["properties"]
 SERVICE = DEFINITIONS["service"]["properties"]
+EXTENSION = DEFINITIONS["service_extension"]["properties"]
 IPAM = DEFINITIONS["network"]["properties"]["ipam"]["anyOf"][0]
 GENERIC = DEPLOY["resources"]["properties"]["reservations"]["properties"]["generic_resources"]["items"]
 
@@ -98,8 +105,16 @@ def test_schema_rejects_unknown_keys_in_every_mapping() -> None:
         (keys.PREFERENCE, DEPLOY["placement"]["properties"]["preferences"]["items"]),
         (keys.STACK_EXTENSION, DEFINITIONS["stack_extension"]),
         (keys.SERVICE_EXTENSION, DEFINITIONS["service_extension"]),
-        (keys.UPDATE_EXTENSION, DEFINITIONS["service_extension"]["properties"]["update"]["anyOf"][0]),
-        (keys.CANARY, DEFINITIONS["service_extension"]["properties"]["update"]["anyOf"][0]["properties"]["canary"]["anyOf"][0]),
+        (keys.UPDATE_EXTENSION, EXTENSION["update"]["anyOf"][0]),
+        (keys.VOLUMES_EXTENSION, EXTENSION["volumes"]["anyOf"][0]),
+        (CANARY_KEYS, EXTENSION["update"]["anyOf"][0]["properties"]["canary"]["anyOf"][0]),
+        (BACKUP_KEYS, EXTENSION["backup"]["anyOf"][0]),
+        (BACKUP_KEEP_KEYS, EXTENSION["backup"]["anyOf"][0]["properties"]["keep"]["anyOf"][0]),
+        (OMIT_KEYS, EXTENSION["omit"]),
+        (READY_KEYS, EXTENSION["ready"]["anyOf"][1]),
+        (RUN_KEYS, EXTENSION["run"]["anyOf"][2]),
+        (ROUTE_KEYS, DEFINITIONS["route"]["anyOf"][-1]),
+        (REHEARSE_KEYS, DEFINITIONS["stack_extension"]["properties"]["rehearse"]),
         (keys.OBJECT_EXTENSION, DEFINITIONS["object_extension"]),
     ],
 )
