@@ -218,6 +218,7 @@ RENAMED: dict[str, dict[str, str]] = {
     },
     "stackd.api.transport.node_client": {"ASK_SECONDS": "RESPONSE_TIMEOUT_SECONDS", "ask": "call_manager"},
     "stackd.api.transport.server": {"CallsFor": "RouterLookup"},
+    "stackd.spec.assemble": {"MAX_ENV_BYTES": "stackd.spec.env.service_files:MAX_ENV_BYTES"},
     "stackd.spec.diff.changes": {
         "FIELDS_TOLD": "MAX_SUMMARY_FIELDS",
         "VALUES_TOLD": "MAX_SUMMARY_VALUE_LENGTH",

@@ -1,32 +1,28 @@
 """Assembles one stack from several files: override files, `include` and `extends`.
 
 Each file is read, interpolated and typed separately, then merged as a document (`merge.py`). Relative paths are resolved
-against the file's own directory, except in override files, which use the first file's directory. Env files are merged into
-`environment` here, because each is relative to the file that names it. Limits on reading and expansion keep a small file from
-expanding to gigabytes.
+against the file's own directory, except in override files, which use the first file's directory. Limits on reading and
+expansion keep a small file from expanding to gigabytes.
 """
 
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
 import msgspec
 
-from stackd.base.errors import StackdError
 from stackd.spec.compose import dialect as compose_dialect
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.diagnostics.source_map import SourceMap
-from stackd.spec.document import EnvFileDocument, FileObjectDocument, Located, ReferenceDocument, ServiceDocument, StackDocument
-from stackd.spec.env import dotenv, encrypted
-from stackd.spec.env import env_file as variables
+from stackd.spec.document import Located, ServiceDocument, StackDocument
+from stackd.spec.env import dotenv
 from stackd.spec.env.commit_id import COMMIT_MARKER
-from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
-from stackd.spec.env.interpolate import ENCODING_HINT, Interpolation, interpolate, is_text
+from stackd.spec.env.interpolate import Interpolation, interpolate
 from stackd.spec.env.misplaced_variables import report_misplaced, report_misplaced_commit
-from stackd.spec.env.overrides import EnvOverrides
+from stackd.spec.env.service_files import EnvFiles, FileContext
 from stackd.spec.env.variables import Variables
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, LoadContext, RecordingEnvironment, layered
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
@@ -37,9 +33,9 @@ from stackd.spec.overlays.merge_tags import remove_path, tagged_paths
 from stackd.spec.overlays.omissions import warn_of_hidden_mounts, without_omitted
 from stackd.spec.overlays.rebase import rebased_service, rebased_stack
 from stackd.spec.read.ports import MAX_PORTS
-from stackd.spec.read.service import Base, WrittenService
+from stackd.spec.read.service import Base
 from stackd.spec.read.stack import Include, WrittenStack, read_base_service, read_stack
-from stackd.spec.yaml.decoding import decoded
+from stackd.spec.side_files import SideFiles
 
 T = TypeVar("T")
 
@@ -53,9 +49,6 @@ MAX_EXTENDED_VALUES = 300_000
 """Maximum total number of values inherited through `extends`, the same as the limit for one file. Otherwise a large base that
 many services extend could exhaust memory.
 """
-
-MAX_ENV_BYTES = 64 * 1024 * 1024
-"""Maximum total size of a stack's env files, counting each use separately."""
 
 _CONFLICT_HINT = "rename one of the two definitions, or set `dialect: compose` to merge them as Compose does"
 
@@ -80,25 +73,13 @@ def assemble(texts: Sequence[FileText], parse: Parse, around: LoadContext, probl
     """Merge the files in `texts`, with later files overriding earlier ones. Raises SpecErrors only for invalid YAML."""
     assembler = _Assembler(parse, around, problems)
     environment = Variables.of(around, problems)
-    document = assembler.stack(texts, _FileContext(environment))
-    document = msgspec.structs.replace(document, secrets=assembler.env_secrets | document.secrets)
+    document = assembler.stack(texts, FileContext(environment))
+    document = msgspec.structs.replace(document, secrets=assembler.env_files.secrets | document.secrets)
     used = frozenset(
         one for one in assembler.interpolated if one[0] not in (ENVIRONMENT_VARIABLE, compose_dialect.PROJECT_NAME)
     )
-    return Assembled(
-        document, assembler.sources, frozenset(assembler.read_paths | environment.files.paths), assembler.env_file_format, used
-    )
-
-
-@dataclass(frozen=True, slots=True)
-class _FileContext:
-    """The circumstances in which one stack file is loaded: the variables for `${VAR}`, the base directory of its relative paths
-    (relative to the first file), and the chain of files that `include` it.
-    """
-
-    environment: Variables
-    folder: str = ""
-    include_chain: tuple[str, ...] = ()
+    side_files = frozenset(assembler.side_files.paths | environment.files.paths)
+    return Assembled(document, assembler.sources, side_files, assembler.env_file_format, used)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +91,7 @@ class _File:
     written: WrittenStack
     root: Node
     display_path: str
-    context: _FileContext
+    context: FileContext
 
 
 class _Assembler:
@@ -118,37 +99,29 @@ class _Assembler:
 
     def __init__(self, parse: Parse, around: LoadContext, problems: Problems) -> None:
         self.sources = SourceMap()
-        self.read_paths: set[str] = set()
         self.interpolated: set[tuple[str, str]] = set()
-        self.env_secrets: dict[str, FileObjectDocument] = {}
-        """The secrets generated to hold SOPS-encrypted env files, from which nodes fill in the variables. They are added to the
-        stack's own secrets.
-        """
+        self.side_files = SideFiles(around.files, problems)
+        self.env_files = EnvFiles(around, self.side_files, self.sources, problems)
         self._parse = parse
         self._load_context = around
-        self._files = around.files
         self._problems = problems
-        self._contents: dict[str, bytes | None] = {}
         self._trees: dict[str, Node | None] = {}
         self._bases: dict[str, _File] = {}
-        self._env_files: dict[tuple[tuple[str, ...], str, bool], dict[str, str]] = {}
         self.env_file_format = around.env_file_format
         self._services: dict[tuple[str, str, str], ServiceDocument | None] = {}
-        self._env_overrides = EnvOverrides()
         self._included: set[str] = set()
         self._values_left = MAX_EXTENDED_VALUES
         self._ports_left = MAX_PORTS
-        self._bytes_left = MAX_ENV_BYTES
 
     # Files
 
-    def stack(self, texts: Sequence[FileText], place: _FileContext) -> StackDocument:
+    def stack(self, texts: Sequence[FileText], place: FileContext) -> StackDocument:
         """Load several stack files and merge them in order."""
         first, *others = [(self._parse(text.text, text.file, self._problems), text.file) for text in texts]
         roots = [root for root, _ in (first, *others)]
         for root in roots:
             self.env_file_format = compose_dialect.written_text(root, "x-stackd", "env_file") or self.env_file_format
-            self._env_overrides.add_from(root, place.environment, self._problems)
+            self.env_files.overrides.add_from(root, place.environment, self._problems)
         if self._as_compose:
             name = self._project_name(roots, place) + self._load_context.named_environment.suffix
             place = replace(place, environment=place.environment.with_default(compose_dialect.PROJECT_NAME, name))
@@ -161,7 +134,7 @@ class _Assembler:
     def _as_compose(self) -> bool:
         return self.env_file_format == COMPOSE_FORMAT or self._load_context.dialect == COMPOSE_DIALECT
 
-    def _project_name(self, roots: Sequence[Node], place: _FileContext) -> str:
+    def _project_name(self, roots: Sequence[Node], place: FileContext) -> str:
         """Return the stack's name, which is needed before the other values in its files can be interpolated."""
         for root in reversed(roots):
             if (
@@ -184,7 +157,7 @@ class _Assembler:
         objects = compose_dialect.merge_definitions(lower, upper)
         return msgspec.structs.replace(merged, networks=objects.networks, volumes=objects.volumes)
 
-    def _interpolate(self, root: Node, place: _FileContext) -> None:
+    def _interpolate(self, root: Node, place: FileContext) -> None:
         if self._as_compose and "PWD" not in place.environment:
             compose_dialect.resolve_working_directory(root, place.folder)
         environment = RecordingEnvironment(place.environment)
@@ -203,7 +176,7 @@ class _Assembler:
             compose_dialect.split_mount_options(root)
             compose_dialect.mark_cleared_entrypoints(root)
 
-    def _stack_of(self, root: Node, display_path: str, place: _FileContext) -> StackDocument:
+    def _stack_of(self, root: Node, display_path: str, place: FileContext) -> StackDocument:
         """Convert one stack file's YAML tree to typed services, networks and so on, after interpolating variables. Everything
         that the file includes or extends is merged in.
         """
@@ -243,23 +216,10 @@ class _Assembler:
         if len(self._trees) > MAX_FILES:
             self._error("spec.limit.files", f"{located.path}: the stack uses more than {MAX_FILES} files", located)
             return None
-        data = self._read(path, located)
+        data = self.side_files.read(path, located)
         if data is not None:
             self._trees[path] = self._parse(data, display_path, self._problems)
         return self._trees[path]
-
-    def _read(self, path: str, located: Located[object]) -> bytes | None:
-        """Read a file that a stack file references, or report an error at that reference (`located`) and return None. A missing
-        path is still added to the files to watch for changes, since it may be created later.
-        """
-        if path not in self._contents:
-            self.read_paths.add(path)
-            self._contents[path] = None
-            try:
-                self._contents[path] = self._files.read(path)
-            except StackdError as error:
-                self._error(error.code, f"{located.path}: {error.message}", located, error.hint, error.subject)
-        return self._contents[path]
 
     # Includes
 
@@ -282,7 +242,7 @@ class _Assembler:
         if located.value.project_directory:
             folder = posixpath.normpath(posixpath.join(file.context.folder, located.value.project_directory))
         folder = "" if folder == "." else folder
-        place = _FileContext(self._included_environment(located, file, folder), folder, (*file.context.include_chain, first))
+        place = FileContext(self._included_environment(located, file, folder), folder, (*file.context.include_chain, first))
         stack: StackDocument | None = None
         for path in paths:
             display_path = self._load_context.shown(path)
@@ -324,7 +284,7 @@ class _Assembler:
             paths = [posixpath.join(folder, dotenv.VARIABLES_FILE)]
         texts: dict[str, FileText] = {}
         for path in paths:
-            texts |= self._env_texts(path, located, outer, is_required=is_named)
+            texts |= self.env_files.texts(path, located, outer, is_required=is_named)
         return outer.with_files(texts)
 
     def _add_included(self, own: StackDocument, included: StackDocument, located: Located[Include]) -> StackDocument:
@@ -347,9 +307,11 @@ class _Assembler:
         if key not in self._services:
             self._services[key] = None  # marks the service as in progress, to detect a cycle
             written = file.written.services[name]
-            document = rebased_service(self._with_env_files(written, file), file.context.folder)
+            document = self.env_files.merge_into(written, file.context, as_compose=self._as_compose)
+            document = rebased_service(document, file.context.folder)
             if written.label_files:
-                document = msgspec.structs.replace(document, labels=self._file_labels(written, file) | document.labels)
+                labels = self.env_files.labels(written, file.context)
+                document = msgspec.structs.replace(document, labels=labels | document.labels)
             if written.base is not None:
                 document = self._extended(document, written.base, file, depth)
             self._services[key] = document
@@ -382,7 +344,7 @@ class _Assembler:
         node = _service_node(source.root, located.value.service)
         if node is not None:
             self.sources.add_base(service.path, node)
-        self._env_overrides.protect(service.name, self._env_overrides.protected(base.name))
+        self.env_files.overrides.protect(service.name, self.env_files.overrides.protected(base.name))
         own = _service_node(file.root, service.name)
         lower = base if own is None else self._apply_merge_tags(base, own)
         return merge_services(lower, service, as_compose=self._as_compose)
@@ -411,135 +373,6 @@ class _Assembler:
             message = f"the stack publishes more than {MAX_PORTS} ports"
             self._problems.error("spec.limit.ports", message, self.sources.key(service.path), "publish fewer ports")
 
-    def _file_labels(self, written: WrittenService, file: _File) -> dict[str, str]:
-        """Return the labels in a service's `label_file` entries, which have Compose's syntax for env files."""
-        labels: dict[str, str] = {}
-        for located in written.label_files:
-            path = posixpath.join(file.context.folder, located.value)
-            if (data := self._read(path, located)) is not None and self._fits_env_limit(data, located):
-                text = FileText(data, self._load_context.shown(path))
-                labels |= dotenv.parse(text, labels, self._problems, as_compose=True)
-        return labels
-
-    # Environments
-
-    def _with_env_files(self, written: WrittenService, file: _File) -> ServiceDocument:
-        """Return a service's definition with its env files, in order, and then its `environment` key merged into one set of
-        variables.
-
-        As in the Docker CLI, a variable that is empty or has no value takes its value from the environment in which the stack
-        is loaded, if set. With Compose's syntax for env files, an empty one stays empty, as in Compose.
-        """
-        outside = file.context.environment
-        joined: dict[str, str | None] = {}
-        secrets: dict[str, Located[ReferenceDocument]] = {}
-        for located in written.env_files:
-            named = posixpath.join(file.context.folder, located.value.path)
-            as_compose = self._as_compose and located.value.format != "raw"
-            for path, text in self._env_texts(named, located, outside, is_required=located.value.required).items():
-                if path != named and path.endswith(ENCRYPTED_SUFFIX) and as_compose:
-                    earlier = {name: value for name, value in joined.items() if value is not None}
-                    joined |= outside.encrypted.read(text, path, {**earlier, **outside.own}, self._problems)
-                    continue
-                joined |= self._env_file(path, text.text, located, file, joined)
-                secret = encrypted.secret_of(path)
-                if secret in self.env_secrets:
-                    secrets[secret] = Located(located.path, ReferenceDocument(source=secret), located.node)
-        for name in self._env_overrides.protected(written.document.name):
-            joined.pop(name, None)
-        self._env_overrides.protect(written.document.name, written.document.environment)
-        joined |= written.document.environment
-        unset = (None,) if self._as_compose else (None, "")
-        filled = {name: outside.get(name, value) if value in unset else value for name, value in joined.items()}
-        for name, value in filled.items():
-            if value and not is_text(value):
-                message = f'{written.document.path}: the variable "{name}" is not valid UTF-8'
-                place = self.sources.position(f"{written.document.path}.environment.{name}")
-                self._problems.error("spec.variable.encoding", message, place, ENCODING_HINT)
-        env_file = tuple(self._overriding(located.value, file) for located in written.env_files)
-        used = (*written.document.secrets, *secrets.values())
-        return msgspec.structs.replace(written.document, environment=filled, env_file=env_file, secrets=used)
-
-    def _overriding(self, entry: EnvFileDocument, file: _File) -> EnvFileDocument:
-        path = self._env_overrides.path_for(posixpath.join(file.context.folder, entry.path))
-        return msgspec.structs.replace(entry, path=path or entry.path)
-
-    def _env_texts(self, path: str, located: Located[object], known: Variables, *, is_required: bool) -> dict[str, FileText]:
-        """Return the files that an `env_file` entry stands for, in order, by path.
-
-        An overridden file's encrypted copy isn't among them, because it has the values of another environment.
-        """
-        override = self._env_overrides.path_for(path)
-        if override is None:
-            return self._with_copy(path, located, known, is_required=is_required)
-        texts = {}
-        data = self._optional(path)
-        if data is not None and self._fits_env_limit(data, located):
-            texts[path] = FileText(data, self._load_context.shown(path))
-        return texts | self._with_copy(override, located, known, is_required=is_required and data is None)
-
-    def _with_copy(self, path: str, located: Located[object], known: Variables, *, is_required: bool) -> dict[str, FileText]:
-        """Return an env file and then its encrypted copy, by path. Either one is enough."""
-        copy = known.files.encrypted_copy(path)
-        data = self._read(path, located) if is_required and copy is None else self._optional(path)
-        texts = {}
-        if data is not None:
-            texts[path] = FileText(data, self._load_context.shown(path))
-        if copy is not None:
-            texts[path + ENCRYPTED_SUFFIX] = copy
-        return {name: text for name, text in texts.items() if self._fits_env_limit(text.text, located)}
-
-    def _env_file(
-        self, path: str, data: bytes, located: Located[EnvFileDocument], file: _File, earlier: Mapping[str, str | None]
-    ) -> dict[str, str]:
-        """Return the variables of an env file. A file shared by several services is parsed once, unless it may refer to the
-        variables of `earlier` files.
-        """
-        as_compose = self._as_compose and located.value.format != "raw"
-        if as_compose and earlier and b"$" in data:
-            known = {name: value for name, value in earlier.items() if value is not None}
-            return self._variables(path, data, located, layered(file.context.environment, known), as_compose)
-        key = (file.context.include_chain, path, as_compose)
-        if key not in self._env_files:
-            self._env_files[key] = self._variables(path, data, located, file.context.environment, as_compose)
-        return self._env_files[key]
-
-    def _fits_env_limit(self, data: bytes, located: Located[object]) -> bool:
-        """Add the size of an env file to the running total for the stack. Return False and report an error if the total exceeds
-        MAX_ENV_BYTES.
-        """
-        self._bytes_left -= len(data)
-        if self._bytes_left < 0:
-            message = f"the total size of the stack's env files exceeds {MAX_ENV_BYTES} bytes"
-            self._error("spec.limit.files", message, located)
-        return self._bytes_left >= 0
-
-    def _optional(self, path: str) -> bytes | None:
-        self.read_paths.add(path)
-        try:
-            return self._files.read(path)
-        except StackdError:
-            return None
-
-    def _variables(
-        self, path: str, data: bytes, located: Located[EnvFileDocument], environment: Mapping[str, str], as_compose: bool
-    ) -> dict[str, str]:
-        """Return the variables of an env file. A SOPS-encrypted file is added to the stack as a secret, and its values become
-        templates that the node fills in from that secret.
-        """
-        display_path = self._load_context.shown(path)
-        try:
-            if as_compose and not encrypted.is_encrypted(data):
-                return dotenv.parse(FileText(data, display_path), environment, self._problems, as_compose=True)
-            if not encrypted.is_encrypted(data):
-                return variables.parse(FileText(data, display_path), environment, self._problems)
-            found = encrypted.variables(decoded(data, display_path), encrypted.secret_of(path), as_compose=as_compose)
-            self.env_secrets[encrypted.secret_of(path)] = FileObjectDocument(file=path)
-            return found
-        except StackdError as error:
-            self._error(error.code, f'{located.path}: "{located.value.path}" {error.message}', located, error.hint)
-            return {}
-
     def _apply_merge_tags(self, lower: T, upper: Node) -> T:
         """Return the base definition `lower` without the values that an overriding file's YAML tree, `upper`, tags with
         `!reset` or `!override`, so that a later merge does not keep them.
@@ -552,8 +385,8 @@ class _Assembler:
                 self._problems.error("spec.yaml.tag", message, key.position(), "remove the tag")
         return lower
 
-    def _error(self, code: str, message: str, located: Located[object], hint: str | None = None, subject: str = "") -> None:
-        self._problems.error(code, message, located.node.position(), hint, key=located.path, subject=subject)
+    def _error(self, code: str, message: str, located: Located[object], hint: str | None = None) -> None:
+        self._problems.error(code, message, located.node.position(), hint, key=located.path)
 
 
 def _service_node(root: Node, name: str) -> Node | None:
