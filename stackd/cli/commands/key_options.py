@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from stackd.cli.core.options import DURATION, SIZE, Decorated
-from stackd.spec.cluster_file.keys import Key, Kind
+from stackd.spec.cluster_file.columns import Key, Kind
 
 _TYPES = {Kind.INTEGER: int, Kind.DURATION: DURATION, Kind.SIZE: SIZE}
 

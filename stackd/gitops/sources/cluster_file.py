@@ -12,7 +12,8 @@ from stackd.engine.state.model import Source
 from stackd.gitops.git.credentials import Credentials
 from stackd.gitops.git.remote import validate_path
 from stackd.gitops.snapshot import ReadResult
-from stackd.spec.cluster_file.keys import SOURCES, Entries, Key, entries_in
+from stackd.spec.cluster_file.columns import Key
+from stackd.spec.cluster_file.keys import SOURCES, Entries, entries_in
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.files import Files
 

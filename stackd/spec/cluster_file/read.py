@@ -9,7 +9,8 @@ from typing import Any, assert_never
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.records import pairs
-from stackd.spec.cluster_file.keys import CLUSTER_FILE, SECTIONS, SETTINGS, Entries, Key, Kind, key_of
+from stackd.spec.cluster_file.columns import Key, Kind
+from stackd.spec.cluster_file.keys import CLUSTER_FILE, SECTIONS, SETTINGS, Entries, key_of
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.env.encrypted import is_encrypted, split_key
 from stackd.spec.files import Files, path_inside

@@ -6,7 +6,8 @@ import json
 import re
 from typing import Any
 
-from stackd.spec.cluster_file.keys import CLUSTER_FILE, FILE_KINDS, SECTIONS, SETTINGS, Key, Kind
+from stackd.spec.cluster_file.columns import FILE_KINDS, Key, Kind
+from stackd.spec.cluster_file.keys import CLUSTER_FILE, SECTIONS, SETTINGS
 from stackd.spec.cluster_file.read import ENTRY_NAME, NEEDS
 
 _TYPES: dict[Kind, dict[str, Any]] = {

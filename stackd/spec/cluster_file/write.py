@@ -8,7 +8,8 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from stackd.base.time import DAY
-from stackd.spec.cluster_file.keys import FILE_KINDS, SECTIONS, SETTINGS, Entries, Key, Kind, entries_in, key_of
+from stackd.spec.cluster_file.columns import FILE_KINDS, Key, Kind
+from stackd.spec.cluster_file.keys import SECTIONS, SETTINGS, Entries, entries_in, key_of
 from stackd.spec.syntax.durations import duration_text
 from stackd.spec.yaml.writer import yaml_text
 

@@ -21,7 +21,8 @@ from stackd.manager.deploy.sops import identities
 from stackd.manager.images.registry_logins import unseal_login
 from stackd.manager.ingress.key_labels import EXTERNAL_ACCOUNT
 from stackd.manager.volumes.targets import unseal_target
-from stackd.spec.cluster_file.keys import FILE_KINDS, NODES, Key, key_of
+from stackd.spec.cluster_file.columns import FILE_KINDS, Key
+from stackd.spec.cluster_file.keys import NODES, key_of
 from stackd.spec.stack import BackupSettings, NetworkSpec
 from stackd.spec.yaml.writer import yaml_text
 

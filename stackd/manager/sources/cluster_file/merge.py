@@ -12,7 +12,8 @@ from typing import Any
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.records import Pairs, pairs
 from stackd.engine.state.model.cluster_file import DeclaredEntry
-from stackd.spec.cluster_file.keys import CONFIGS, FILE_KINDS, REGISTRIES, SECRETS, SETTINGS, Key, Kind, key_of
+from stackd.spec.cluster_file.columns import FILE_KINDS, Key, Kind
+from stackd.spec.cluster_file.keys import CONFIGS, REGISTRIES, SECRETS, SETTINGS, key_of
 
 _DIGEST_LENGTH = 16
 
