@@ -45,6 +45,7 @@ from stackd.engine.update.versions import earlier_version
 from stackd.images.logins import RegistryLogin, registry_of
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.interfaces import OpenBlob
+from stackd.manager.dispatcher.copied_settings import copied_settings
 from stackd.manager.images.registry_logins import unseal_login
 from stackd.spec.stack import CONTAINER, Port, UpdateOrder
 
@@ -302,7 +303,6 @@ class NodeAssignments:
             network_task=task.network_task,
             has_movable_data=service is None or row is None or has_movable_data(row.spec, service.settings),
             restarts=task.restarts,
-            max_restart_delay_ns=service.settings.max_restart_delay_ns if service else Duration(0),
             unlimited_pids=bool(service and service.settings.unlimited_pids and row and not row.spec.limits.pids),
             is_untried=self._is_untried(service, task),
             awaited=self._awaited(service, task),
@@ -311,6 +311,7 @@ class NodeAssignments:
             checks_host=checks_host,
             checks_program=checks_program,
             stops_before=tuple(f"{service.stack}_{name}" for name in service.settings.stops_before) if service else (),
+            **copied_settings(service),
         )
 
     def _confirmation_time(self, service: Service | None, task: Task) -> Duration:

@@ -48,6 +48,7 @@ from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.interfaces import OpenBlob, Submit
 from stackd.manager.dispatcher.assignments import NodeAssignments
+from stackd.manager.dispatcher.copied_settings import CopiedSettings
 from stackd.manager.dispatcher.duplicates import DuplicateGuard
 from stackd.manager.dispatcher.liveness import Liveness
 from stackd.manager.dispatcher.node_config import manager_addresses, node_config
@@ -117,6 +118,7 @@ class Dispatcher:
         self._directory = NetworkDirectory(view, faults)
         self._subscriptions = NetworkSubscriptions()
         self._mesh_ports = MeshPorts(view, faults)
+        self._copied_settings = CopiedSettings(view)
         self._probe_ring = ProbeRing(view)
         self._routes = RouteTable(view, open_blob, faults, activity)
         self.drainer = ConnectionDrainer(view, self._has_ingress_node, self._release_task)
@@ -253,6 +255,8 @@ class Dispatcher:
             for session in self._sessions.values():  # any node may keep a task of it on a disputed copy
                 session.touch_volumes()
         for task in tasks_with_stale_requests(self._view, changes.puts):
+            self._touch(task.node_id, task.id)
+        for task in self._copied_settings.notice(changes):
             self._touch(task.node_id, task.id)
         self._touch_finishers(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
         self._touch_data_of(row for row in changes.puts if isinstance(row, Service))

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
-from typing import Any
+from collections.abc import Callable
 
 import pytest
 from msgspec.structs import replace
 
 from stackd.api.agent.logs import LOG_WINDOW, LogBlock, LogChunk, LogFilter, LogLine, LogRequest
-from stackd.api.agent.messages import Assignments, Goodbye, Heartbeat, TaskReports, Welcome
-from stackd.api.rpc.stream import StreamClosed, memory_pair
+from stackd.api.agent.messages import Goodbye, Heartbeat, TaskReports
+from stackd.api.rpc.stream import StreamClosed
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.levels import FEATURE_LEVEL
@@ -37,65 +35,7 @@ from tests.support.builders.manager import (
     a_task,
     a_task_status,
 )
-from tests.support.simulator.loop import run
-
-ROWS = (a_service(), a_spec_row(a_spec()), a_task(), a_task_status())
-
-
-class AgentEnd:
-    """An agent's side of one session."""
-
-    def __init__(self, stream: Any) -> None:
-        self.stream = stream
-
-    async def open(self, node: str = NODE) -> Assignments:
-        """Send Hello and return the complete assignments."""
-        await self.stream.send(a_hello(node))
-        assert isinstance(await self.stream.receive(), Welcome)
-        complete = await self.next()
-        assert isinstance(complete, Assignments)
-        assert complete.complete
-        return complete
-
-    async def next(self) -> Any:
-        async with asyncio.timeout(1):
-            return await self.stream.receive()
-
-    async def nothing_comes(self) -> None:
-        with pytest.raises(TimeoutError):
-            await self.next()
-
-    async def stay_alive(self) -> None:
-        while True:
-            await asyncio.sleep(5)
-            await self.stream.send(Heartbeat())
-
-
-@asynccontextmanager
-async def dispatching(*rows: Any) -> AsyncIterator[tuple[DispatcherHarness, Callable[[], AgentEnd]]]:
-    """Run a dispatcher, and yield its harness and a function that opens a new agent connection."""
-    harness = DispatcherHarness(*rows)
-    assert harness.dispatcher is not None
-    dispatcher = harness.dispatcher
-    async with asyncio.TaskGroup() as group:
-        parts = [group.create_task(dispatcher.run())]
-
-        def connect() -> AgentEnd:
-            agent, manager = memory_pair()
-            parts.append(group.create_task(dispatcher.serve(manager)))
-            return AgentEnd(agent)
-
-        yield harness, connect
-        for part in parts:
-            part.cancel()
-
-
-def scenario(main: Callable[[DispatcherHarness, Callable[[], AgentEnd]], Awaitable[None]], *rows: Any) -> None:
-    async def whole() -> None:
-        async with dispatching(*rows) as (harness, connect):
-            await main(harness, connect)
-
-    run(whole())
+from tests.unit.manager.dispatcher.sessions_support import ROWS, AgentEnd, scenario
 
 
 def states(harness: DispatcherHarness) -> list[NodeState]:
