@@ -207,7 +207,7 @@ docs: build/docs/.installed  ## build the manual into a searchable site in build
 cli-reference: $(STAMP)  ## regenerate docs/reference/cli.md from the commands' help
 	$(BIN)/python -m docs.cli_reference docs/reference/cli.md
 
-key-reference: $(STAMP)  ## write the table of plain keys into the JSON schema and docs/reference/stack-file.md
+key-reference: $(STAMP)  ## write the tables of keys into the JSON schema and docs/reference/stack-file.md
 	$(BIN)/python -m docs.key_reference
 
 lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the locked versions where they still fit)
