@@ -18,8 +18,8 @@ from stackd.launch.env_files import own_version
 from stackd.launch.findings import Edit, Finding, Tag
 from stackd.launch.repository import Repository, contains, joined, relative
 from stackd.spec import nodes
+from stackd.spec.extension.defaults import PROPOSED_DEFAULTS
 from stackd.spec.load_context import COMPOSE_DIALECT
-from stackd.spec.read.defaults import PROPOSED_DEFAULTS
 from stackd.spec.yaml.writer import scalar_text, yaml_text
 
 OVERLAY = "compose.stackd.yaml"

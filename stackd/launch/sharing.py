@@ -11,7 +11,7 @@ from stackd.launch.application import Application, Service, words
 from stackd.launch.findings import NO, Edit, Finding, Findings, service_edit
 from stackd.launch.repository import contains, joined
 from stackd.spec.document import MountDocument
-from stackd.spec.read.defaults import PROPOSED_DEFAULTS, includes_defaults
+from stackd.spec.extension.defaults import PROPOSED_DEFAULTS, includes_defaults
 from stackd.spec.stack import MountType, StackSpec, UpdateOrder
 from stackd.spec.volumes.mount_targets import holds_database
 from stackd.spec.volumes.shared_mounts import outline_container

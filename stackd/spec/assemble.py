@@ -22,7 +22,6 @@ from stackd.spec.env import dotenv
 from stackd.spec.env.commit_id import COMMIT_MARKER
 from stackd.spec.env.interpolate import Interpolation, interpolate
 from stackd.spec.env.misplaced_variables import report_misplaced, report_misplaced_commit
-from stackd.spec.env.service_files import EnvFiles, FileContext
 from stackd.spec.env.variables import Variables
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, LoadContext, RecordingEnvironment, layered
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
@@ -32,6 +31,7 @@ from stackd.spec.overlays.merge import merge_services, merge_stacks, with_defaul
 from stackd.spec.overlays.merge_tags import remove_path, tagged_paths
 from stackd.spec.overlays.omissions import warn_of_hidden_mounts, without_omitted
 from stackd.spec.overlays.rebase import rebased_service, rebased_stack
+from stackd.spec.read.env_files import EnvFiles, FileContext
 from stackd.spec.read.ports import MAX_PORTS
 from stackd.spec.read.service import Base
 from stackd.spec.read.stack import Include, WrittenStack, read_base_service, read_stack

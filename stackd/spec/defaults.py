@@ -29,8 +29,8 @@ from stackd.spec.document import (
     StackDocument,
     UpdateDocument,
 )
+from stackd.spec.extension.defaults import includes_defaults
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
-from stackd.spec.read.defaults import includes_defaults
 from stackd.spec.resolve.volumes_from import with_inherited_volumes
 from stackd.spec.routing.tiers import has_route, is_known_store, is_known_worker, services_behind
 from stackd.spec.stack import CONTAINER, FailureAction, MountType, PublishMode, ServiceMode, UpdateOrder, WhenLost

@@ -33,10 +33,10 @@ from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted import reject_encrypted, secret_of, split_key
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX, EncryptedVariable, is_made_for_variables
 from stackd.spec.env.variables import OWN_VALUES_DEFAULTS, Variables, with_variable_files
+from stackd.spec.extension.defaults import includes_defaults, written_defaults
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, FileText, LoadContext
 from stackd.spec.nodes import Node, Scalar, SourceText
 from stackd.spec.overlays.profiles import with_profiles
-from stackd.spec.read.defaults import includes_defaults, written_defaults
 from stackd.spec.resolve.built_images import builds_in, built_image_name, with_bare_builds, with_env_text, with_own_arguments
 from stackd.spec.stack import KeyEffect, StackSpec
 from stackd.spec.syntax import shorthand

@@ -19,12 +19,12 @@ from stackd.gitops.settings.windows import DeployWindow, parse_days
 from stackd.spec import nodes
 from stackd.spec.defaults import SOURCE_DEFAULTS
 from stackd.spec.diagnostics.problems import Problems, in_file_order
+from stackd.spec.extension.defaults import read_defaults
 from stackd.spec.files import Files
 from stackd.spec.load import parse
 from stackd.spec.load_context import DOCKER_FORMAT
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.nodes import Node, describe, nearest, plain
-from stackd.spec.read.defaults import read_defaults
 from stackd.spec.schema_check import key_position, mismatches, node_at
 from stackd.spec.yaml.value import Value
 

@@ -11,10 +11,10 @@ from typing import Any
 from stackd.base.errors import Problem, SpecErrors, StackdError
 from stackd.gitops.settings.file import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, read_settings
 from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.extension.defaults import UNKNOWN_DEFAULTS
 from stackd.spec.files import Files
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
-from stackd.spec.read.defaults import UNKNOWN_DEFAULTS
 
 _ESSENTIAL = re.compile(rb"dialect|\b(?:defaults|files)['\"]?\s*:")
 

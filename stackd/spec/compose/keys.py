@@ -13,17 +13,9 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from stackd.spec.extension.confirm import NAMESPACE_KEYS
 from stackd.spec.names import PREDEFINED_NETWORKS
-from stackd.spec.plain.table import OPT_IN_KEYS
 from stackd.spec.stack import ComposeKey, Dependency, KeyEffect, NetworkAttachment, ServiceSettings, ServiceSpec, TaskSpec
-
-NAMESPACE_KEYS = {"pid": "pid", "ipc": "ipc", "cgroupns_mode": "cgroup", "userns_mode": "userns"}
-"""Maps Compose keys such as `pid` to the kernel namespace that a task shares with its node if the key's value is `host`."""
-
-ADDRESS_KEYS = ("ipv4_address", "ipv6_address", "mac_address")
-
-CONFIRMABLE = ("container_name", "domainname", "expose", *ADDRESS_KEYS, "links", "network_mode", *NAMESPACE_KEYS, *OPT_IN_KEYS)
-"""The Compose keys that earlier releases ignored, and that a service can enable by listing them in `x-stackd.confirm`."""
 
 MAC_ADDRESS = re.compile(r"[0-9a-f][02468ace](:[0-9a-f]{2}){5}")
 """Matches a unicast MAC address in its canonical form."""

@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stackd.spec.plain import kinds as plain
-from stackd.spec.read.amounts import duration
+from stackd.spec.syntax.amounts import duration
 from stackd.spec.syntax.durations import duration_text
 from stackd.spec.yaml.value import Value
 

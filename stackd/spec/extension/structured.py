@@ -1,4 +1,4 @@
-"""The types of values that only one `x-stackd` key takes. The larger ones have their readers in `spec.read`."""
+"""The types of values that only one `x-stackd` key takes. The larger ones have their readers in modules of their own."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from stackd.base.time import Duration
-from stackd.spec.compose.keys import CONFIRMABLE
 from stackd.spec.document import CanaryDocument, Extension, Located, OmitDocument, ServiceDocument
 from stackd.spec.env.build_env import env_file_path
+from stackd.spec.extension.backup import read_backup
+from stackd.spec.extension.canary import read_canary
+from stackd.spec.extension.confirm import CONFIRMABLE
+from stackd.spec.extension.defaults import read_defaults
 from stackd.spec.extension.kinds import Kind, choice, list_schema, sorted_list, subset_of
+from stackd.spec.extension.rehearsal import read_rehearsal
+from stackd.spec.extension.routes import read_routes
+from stackd.spec.extension.run import read_run
 from stackd.spec.load_context import COMPOSE_FORMAT, DIALECTS, DOCKER_FORMAT
-from stackd.spec.read.backup import read_backup
-from stackd.spec.read.canary import read_canary
-from stackd.spec.read.defaults import read_defaults
-from stackd.spec.read.rehearsal import read_rehearsal
-from stackd.spec.read.routes import read_routes
-from stackd.spec.read.run import read_run
 from stackd.spec.ready import ReadyDocument, ready_path
 from stackd.spec.stack import BackupSettings, Route, UpdateOrder
 from stackd.spec.stack.canary import CanarySettings

@@ -11,8 +11,7 @@ from stackd.spec.extension.key import ExtensionKey, Scope, Stored, ToAgent
 from stackd.spec.stack import EXECUTORS, ServiceSettings, TaskSpec, UpdateOrder, WhenLost
 from stackd.spec.stack.run import deployed_job_timeout, runs_on_each_deploy
 from stackd.spec.stack.service import ORDER_KEYS, HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
-from stackd.spec.stack.task import WhenUnhealthy
-from stackd.spec.volumes.docker_socket import DOCKER_SOCKETS
+from stackd.spec.stack.task import DOCKER_SOCKETS, WhenUnhealthy
 
 SECTIONS = {"volumes": "Settings for the data in the service's volumes.", "update": "Additional update settings."}
 """The mappings that only group keys, with their descriptions. `Extension` has the fields of their keys side by side."""

@@ -7,8 +7,8 @@ import re
 from stackd.spec.document import CredentialDocument, HealthcheckDocument, LoggingDocument, UlimitDocument
 from stackd.spec.nodes import shortened
 from stackd.spec.read import keys
-from stackd.spec.read.amounts import duration
 from stackd.spec.syntax import shorthand
+from stackd.spec.syntax.amounts import duration
 from stackd.spec.yaml.value import Value
 
 CDI_DEVICE = re.compile(r"[a-zA-Z][\w.-]{0,252}/[a-zA-Z][\w.-]{0,62}=[a-zA-Z0-9][\w.:-]{0,252}", re.ASCII)

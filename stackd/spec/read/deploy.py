@@ -14,10 +14,10 @@ from stackd.spec.document import (
     UpdateDocument,
 )
 from stackd.spec.read import keys
-from stackd.spec.read.amounts import duration
 from stackd.spec.read.resources import read_cpus, read_device_requests, read_memory
 from stackd.spec.stack import REPLICAS_MAX, EndpointMode, FailureAction, RestartCondition, ServiceMode, UpdateOrder
 from stackd.spec.syntax import constraints, shorthand
+from stackd.spec.syntax.amounts import duration
 from stackd.spec.yaml.value import Value
 
 

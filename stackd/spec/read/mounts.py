@@ -7,9 +7,9 @@ import re
 from stackd.spec.document import BindDocument, Located, MountDocument, ReferenceDocument, TmpfsDocument, VolumeOptionsDocument
 from stackd.spec.nodes import Scalar, shortened
 from stackd.spec.read import keys
-from stackd.spec.read.amounts import number_or_text
 from stackd.spec.stack import MountType
 from stackd.spec.syntax import mounts, shorthand
+from stackd.spec.syntax.amounts import number_or_text
 from stackd.spec.yaml.scalars import resolve
 from stackd.spec.yaml.value import Fields, Value
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from stackd.spec.document import DeviceRequestDocument
 from stackd.spec.nodes import Scalar
 from stackd.spec.read import keys
-from stackd.spec.read.amounts import number_or_text, written
 from stackd.spec.stack import ALL_DEVICES
 from stackd.spec.syntax import shorthand
+from stackd.spec.syntax.amounts import number_or_text, written
 from stackd.spec.yaml.value import Value
 
 _MIN_NANO_CPUS = 1_000_000

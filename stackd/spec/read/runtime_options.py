@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from stackd.spec.read import keys
-from stackd.spec.read.amounts import number_or_text
 from stackd.spec.stack.block_io import MAX_WEIGHT, MIN_WEIGHT, BlockIo, DeviceRate, DeviceWeight
 from stackd.spec.syntax import shorthand
+from stackd.spec.syntax.amounts import number_or_text
 from stackd.spec.yaml.value import Keys, Value
 
 

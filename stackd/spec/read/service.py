@@ -20,7 +20,6 @@ from stackd.spec.document import (
 from stackd.spec.nodes import Scalar, shortened
 from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.read import keys
-from stackd.spec.read.amounts import duration
 from stackd.spec.read.build import with_optional_keys
 from stackd.spec.read.container import (
     read_credentials,
@@ -40,6 +39,7 @@ from stackd.spec.read.runtime_options import read_block_io
 from stackd.spec.stack import REPLICAS_MAX, DependencyCondition
 from stackd.spec.stack.block_io import BlockIo
 from stackd.spec.syntax import shorthand
+from stackd.spec.syntax.amounts import duration
 from stackd.spec.yaml.value import EXTENSION, Fields, Value
 
 _PULL_POLICIES = ("always", "missing", "never", "if_not_present", "build", "daily", "weekly")

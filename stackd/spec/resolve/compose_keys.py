@@ -12,10 +12,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from stackd.spec.compose.keys import MAC_ADDRESS, NAMESPACE_KEYS, SERVICE_PREFIX
+from stackd.spec.compose.keys import MAC_ADDRESS, SERVICE_PREFIX
 from stackd.spec.deploy import GLOBAL_MODES, settings_of
 from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import NetworkDocument, ServiceDocument, StackDocument
+from stackd.spec.extension.confirm import NAMESPACE_KEYS
 from stackd.spec.names import network_name
 from stackd.spec.nodes import shortened
 from stackd.spec.resolve.references import networks_of

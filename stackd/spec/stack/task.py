@@ -126,6 +126,8 @@ image.
 
 EXECUTORS = (DOCKER, PROCESS, CONTAINER, AUTO)
 
+DOCKER_SOCKETS = ("cluster", "engine")
+"""The values of `x-stackd.docker_socket`."""
 
 DEFAULT_DRAIN_TIME = Duration(SECOND)
 

@@ -8,10 +8,9 @@ import posixpath
 from collections.abc import Iterable
 
 from stackd.spec.stack import Mount, MountType
+from stackd.spec.stack.task import DOCKER_SOCKETS
 
-CLUSTER, ENGINE = "cluster", "engine"
-DOCKER_SOCKETS = (CLUSTER, ENGINE)
-"""The values of `x-stackd.docker_socket`."""
+CLUSTER, ENGINE = DOCKER_SOCKETS
 
 SOCKET_LABEL = "stackd.docker_socket"
 """Service label equivalent to `x-stackd.docker_socket`, for Docker clients, which drop `x-stackd`."""

@@ -11,14 +11,14 @@ from jsonschema import Draft7Validator
 
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.env.interpolate import interpolate
+from stackd.spec.extension.backup import BACKUP_KEEP_KEYS, BACKUP_KEYS
+from stackd.spec.extension.canary import CANARY_KEYS
+from stackd.spec.extension.rehearsal import REHEARSE_KEYS
+from stackd.spec.extension.routes import ROUTE_KEYS
+from stackd.spec.extension.run import RUN_KEYS
 from stackd.spec.extension.structured import OMIT_KEYS, READY_KEYS
 from stackd.spec.load import parse
 from stackd.spec.read import keys
-from stackd.spec.read.backup import BACKUP_KEEP_KEYS, BACKUP_KEYS
-from stackd.spec.read.canary import CANARY_KEYS
-from stackd.spec.read.rehearsal import REHEARSE_KEYS
-from stackd.spec.read.routes import ROUTE_KEYS
-from stackd.spec.read.run import RUN_KEYS
 from stackd.spec.schema import schema_text
 from stackd.spec.stack import REPLICAS_MAX
 from stackd.spec.yaml.value import Keys

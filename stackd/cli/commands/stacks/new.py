@@ -9,7 +9,7 @@ import click
 
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.options import example
-from stackd.spec.read.defaults import PROPOSED_DEFAULTS
+from stackd.spec.extension.defaults import PROPOSED_DEFAULTS
 from stackd.spec.schema import schema_text
 from stackd.spec.syntax.shorthand import stack_name
 

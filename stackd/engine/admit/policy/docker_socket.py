@@ -14,7 +14,8 @@ from stackd.engine.state.nodes.features import LEVEL_6_SPECS
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceSettings, TaskSpec
-from stackd.spec.volumes.docker_socket import CLUSTER, DOCKER_SOCKETS, SOCKET_LABEL, mounts_usual_socket
+from stackd.spec.stack.task import DOCKER_SOCKETS
+from stackd.spec.volumes.docker_socket import CLUSTER, SOCKET_LABEL, mounts_usual_socket
 
 
 def with_docker_socket(view: View, spec: TaskSpec, settings: ServiceSettings, present: Service | None) -> TaskSpec:

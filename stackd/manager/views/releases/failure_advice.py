@@ -20,7 +20,7 @@ from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.exclusive_data import exclusive_data, exclusive_volume_targets
 from stackd.manager.views.hints import PORT_RULE_SWITCH
-from stackd.spec.read.defaults import PROPOSED_DEFAULTS
+from stackd.spec.extension.defaults import PROPOSED_DEFAULTS
 from stackd.spec.routing.tiers import is_known_store, is_known_worker
 from stackd.spec.stack import ServiceSettings, UpdateOrder
 from stackd.spec.stack.service import UnlessData

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from stackd.base.time import Duration
 from stackd.spec.document import CanaryDocument
-from stackd.spec.read.amounts import duration
 from stackd.spec.stack.canary import CANARY_TASKS_MAX, CANARY_TIME_MAX, CANARY_TIME_MIN
+from stackd.spec.syntax.amounts import duration
 from stackd.spec.yaml.value import Keys, Value
 
 CANARY_KEYS = Keys(frozenset({"tasks", "time", "then"}))

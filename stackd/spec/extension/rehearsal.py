@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from stackd.base.time import Duration
-from stackd.spec.read.amounts import duration
 from stackd.spec.stack.rehearsal import TIMEOUT_RULE, RehearsalSettings, is_valid_timeout
+from stackd.spec.syntax.amounts import duration
 from stackd.spec.syntax.cron import load_time_zone, parse_schedule
 from stackd.spec.yaml.value import Keys, Value
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from stackd.spec.read.amounts import duration
 from stackd.spec.stack.run import BY_HAND, ON_DEPLOYMENT, RunDocument
+from stackd.spec.syntax.amounts import duration
 from stackd.spec.syntax.cron import load_time_zone, parse_schedule
 from stackd.spec.yaml.value import Keys, Value
 

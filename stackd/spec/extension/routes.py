@@ -12,11 +12,11 @@ from stackd.base.records import Pairs, pairs
 from stackd.base.time import Duration
 from stackd.spec.document import Located
 from stackd.spec.nodes import Scalar, shortened
-from stackd.spec.read.amounts import duration
 from stackd.spec.routing import values
 from stackd.spec.routing.validation import contradictions
 from stackd.spec.routing.values import host_name, path_prefix
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, ForwardAuth, Route
+from stackd.spec.syntax.amounts import duration
 from stackd.spec.yaml.value import Keys, Value
 
 ROUTE_KEYS = Keys(
