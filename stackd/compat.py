@@ -117,7 +117,6 @@ MOVED_MODULES = {
     "stackd.spec.sourcemap": "stackd.spec.diagnostics.source_map",
     "stackd.spec.surroundings": "stackd.spec.load_context",
     "stackd.spec.taken": "stackd.spec.overlays.merge_tags",
-    "stackd.spec.templating": "stackd.spec.template.templating",
     "stackd.spec.tiers": "stackd.spec.routing.tiers",
     "stackd.spec.time_zones": "stackd.spec.syntax.time_zones",
     "stackd.spec.tree": "stackd.spec.yaml.tree",
@@ -281,7 +280,7 @@ RENAMED: dict[str, dict[str, str]] = {
     "stackd.spec.syntax.shorthand": {"understood": "parse_or_default"},
     "stackd.spec.stack": {"USUAL_DRAIN_TIME": "DEFAULT_DRAIN_TIME"},
     "stackd.spec.template.functions": {"shown": "format_value"},
-    "stackd.spec.template.templating": {"listens_where_told": "uses_task_port"},
+    "stackd.spec.templating": {"listens_where_told": "uses_task_port"},
 }
 """Former names, by the current path of their module. The value is the new name, or `module:name` if it is defined elsewhere."""
 

@@ -47,7 +47,7 @@ from stackd.security.sops.file import EncryptedFile, encrypt
 from stackd.spec.stack import ContainerSpec, NetworkSpec
 from stackd.spec.syntax.cron import UTC_ZONE, next_after, parse_schedule
 from stackd.spec.syntax.shorthand import cgroup_rule
-from stackd.spec.template.templating import check_setting
+from stackd.spec.templating import check_setting
 from stackd.takeover.swarm import import_stacks
 from stackd.takeover.swarm_types import Swarm, decode_response
 from tests.fuzz import credentials, proxy_labels, repositories

@@ -23,7 +23,7 @@ from stackd.spec.env.commit_id import without_commit
 from stackd.spec.stack import AUTO, CONTAINER, MountType, PublishMode, Resources, TaskSpec
 from stackd.spec.stack.image_pin import ImagePin, with_pin
 from stackd.spec.syntax.mounts import LOCAL_DRIVER, contents_of
-from stackd.spec.template.templating import uses_task_port
+from stackd.spec.templating import uses_task_port
 
 
 @dataclass(frozen=True, slots=True)

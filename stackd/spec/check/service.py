@@ -6,6 +6,7 @@ import re
 
 from stackd.base.errors import StackdError
 from stackd.base.time import MILLISECOND
+from stackd.spec import templating
 from stackd.spec.check.template import check_template
 from stackd.spec.compose.implied_jobs import mode_of_single_run
 from stackd.spec.deploy import GLOBAL_MODES, JOB_MODES, limits_of, mode_of, reservations_of, service_nano_cpus, settings_of
@@ -24,7 +25,6 @@ from stackd.spec.plain.table import unconfirmed_keys
 from stackd.spec.stack import SECRETS_FOLDER, ServiceMode, UpdateOrder
 from stackd.spec.syntax import constraints, mounts
 from stackd.spec.syntax.constraints import Attribute
-from stackd.spec.template import templating
 
 
 def check_service(service: ServiceDocument, problems: PathProblems, stack: StackDocument | None = None) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable, Mapping
 
+from stackd.spec import templating
 from stackd.spec.check.dependencies import check_dependencies
 from stackd.spec.check.jobs import check_jobs
 from stackd.spec.check.ports import check_ports
@@ -19,7 +20,6 @@ from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import FileObjectDocument, PoolDocument, StackDocument, VolumeDocument
 from stackd.spec.names import Named, file_object_name, network_name, scoped
 from stackd.spec.syntax import shorthand
-from stackd.spec.template import templating
 
 
 def check(document: StackDocument, stack: str, problems: PathProblems, suffix: str = "") -> None:

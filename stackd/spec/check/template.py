@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from stackd.base.errors import StackdError
+from stackd.spec import templating
 from stackd.spec.diagnostics.path_problems import PathProblems
-from stackd.spec.template import templating
 
 
 def check_template(text: str, path: str, problems: PathProblems, *, files: bool = False) -> None:

@@ -62,7 +62,7 @@ from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.status import ListeningSocket
 from stackd.spec.stack import ContainerSpec
-from stackd.spec.template.templating import uses_task_port
+from stackd.spec.templating import uses_task_port
 from stackd.util.retry import first_of
 
 KILL_SECONDS = 15.0

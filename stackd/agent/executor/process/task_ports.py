@@ -16,7 +16,7 @@ from stackd.agent.executor.process.plan.unsupported import host_network
 from stackd.agent.executor.process.prepare import in_thread
 from stackd.base.time import SECOND
 from stackd.engine.state.status import ListeningSocket
-from stackd.spec.template.templating import uses_task_port
+from stackd.spec.templating import uses_task_port
 
 DRAIN_POLL_SECONDS = 0.02
 
