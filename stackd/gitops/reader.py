@@ -38,7 +38,15 @@ from stackd.spec.load_context import LoadContext, RecordingEnvironment
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.stack.digest import blob_digest
 
-_SOURCE_WARNINGS = ("spec.variable.unset", "spec.include.path", "environment.shared", INHERITED, SHADOWED, UNAVAILABLE)
+_SOURCE_WARNINGS = (
+    "spec.variable.unset",
+    "spec.variable.commit",
+    "spec.include.path",
+    "environment.shared",
+    INHERITED,
+    SHADOWED,
+    UNAVAILABLE,
+)
 """The warnings of stack files that a source reports. `stackd validate` shows the others."""
 
 

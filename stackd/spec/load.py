@@ -217,11 +217,10 @@ def load_document(text: bytes, around: LoadContext, overrides: Sequence[FileText
     misplaced = [error for error in loaded.problems.errors() if error.code == "spec.variable.commit"]
     if not misplaced:
         return loaded
-    # stackd 1.3 didn't set the commit's ID, so a file that has defaults for it may be deployed already.
+    # stackd 1.3 didn't set the commit's ID, so a file that is valid without it may be deployed already.
     plain = _load_with_env_files(text, replace(around, offers_commit=False), overrides)
     objects = (*plain.document.configs.values(), *plain.document.secrets.values())
-    without_default = _unset_names(plain) | {item.environment for item in objects}
-    if plain.problems.codes or COMMIT_VARIABLE in without_default:
+    if plain.problems.codes or any(item.environment == COMMIT_VARIABLE for item in objects):
         return loaded
     for error in misplaced:
         message = f"{error.message}; it stays unset in this stack"

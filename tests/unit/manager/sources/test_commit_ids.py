@@ -151,8 +151,7 @@ def test_a_users_variable_of_that_name_wins():
 @pytest.mark.parametrize(
     "text",
     [
-        "services: {web: {image: 'a:${STACKD_COMMIT}'}}",
-        "services: {web: {image: a, deploy: {labels: [a=$STACKD_COMMIT]}}}",
+        "services: {web: {image: 'a:${STACKD_COMMIT:?}'}}",
         "{services: {web: {image: a, configs: [c]}}, configs: {c: {environment: STACKD_COMMIT}}}",
     ],
 )
@@ -183,3 +182,15 @@ def test_the_id_waits_for_the_last_managers_upgrade():
         assert await project.push({}) == release(project)
 
     play(story)
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        "deploy: {labels: [a=v$STACKD_COMMIT]}",
+    ],
+)
+def test_a_file_that_deployed_with_an_empty_id_keeps_that_and_its_source_warns(keys):
+    found = StackReader({}).read(text_tree({"blog/stack.yaml": f"services: {{web: {{image: a, {keys}}}}}"}), "ops")
+    assert [stack.spec.services[0].settings.labels for stack in found.stacks] == [(("a", "v"),)]
+    assert "spec.variable.commit" in [warning.code for warning in found.warnings]
