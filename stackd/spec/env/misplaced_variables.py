@@ -33,9 +33,8 @@ def report_misplaced(root: Node, encrypted: EncryptedVariables, problems: Proble
 
 def report_misplaced_commit(root: Node, problems: Problems) -> None:
     """Report the values in which nothing would replace the marker of the commit's ID."""
-    for path, scalar in structural_values(root):
-        is_filled = path[0] == "services" and any(path[2:][: len(key)] == key for key in _FILLED_WITH_COMMIT)
-        if COMMIT_MARKER in str(scalar.value) and not is_filled:
+    for path, scalar in structural_values(root, skipped=_FILLED_WITH_COMMIT):
+        if COMMIT_MARKER in str(scalar.value):
             scalar.broken = True
             refuse_commit(".".join(path), scalar.position(), problems)
 
@@ -46,11 +45,16 @@ def refuse_commit(where: str, position: Position | None, problems: Problems) -> 
     problems.error("spec.variable.commit", message, position, hint)
 
 
-def structural_values(root: Node) -> Iterator[tuple[KeyPath, Scalar]]:
-    """Yield the interpolated values that can't be secret, and the NAME=VALUE items of `environment`, whose names can't."""
+def structural_values(root: Node, skipped: tuple[KeyPath, ...] = ()) -> Iterator[tuple[KeyPath, Scalar]]:
+    """Yield the interpolated values that can't be secret, and the NAME=VALUE items of `environment`, whose names can't.
+
+    The `skipped` keys of services aren't visited.
+    """
     seen: set[int] = set()
 
     def visit(node: Node, path: KeyPath) -> Iterator[tuple[KeyPath, Scalar]]:
+        if path[0] == "services" and path[2:] in skipped:
+            return
         if path[0] == "services" and path[2:] in _FILLED_ON_NODES:
             if path[2] == "environment" and isinstance(node, Sequence):
                 yield from ((path, item) for item in node.items if isinstance(item, Scalar) and item.interpolated)

@@ -188,6 +188,7 @@ def test_the_id_waits_for_the_last_managers_upgrade():
     "keys",
     [
         "deploy: {labels: [a=v$STACKD_COMMIT]}",
+        "labels: &both [a=v$STACKD_COMMIT], deploy: {labels: *both}",
     ],
 )
 def test_a_file_that_deployed_with_an_empty_id_keeps_that_and_its_source_warns(keys):
