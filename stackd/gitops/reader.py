@@ -29,6 +29,7 @@ from stackd.gitops.layout.load_options import excluded_stack, override_texts, re
 from stackd.gitops.layout.not_stacks import LoadOutcome, declared_name, files_to_skip
 from stackd.gitops.settings.file import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, warn_unknown_names
 from stackd.gitops.snapshot import BrokenStack, Packer, ReadResult, SourceTree, TreeFiles
+from stackd.spec.build_order import BAD_BASE
 from stackd.spec.env.encrypted_advice import INHERITED
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.env.variables import SHADOWED, UNAVAILABLE
@@ -321,9 +322,9 @@ def _with_recipes(parsed: _Parsed, tree: SourceTree, settings: SourceSettings) -
         stack = with_recipes(parsed.stack, tree, settings.environment.suffix)
     except SpecErrors as error:
         return replace(parsed, problems=(*parsed.problems, *error.problems))
-    return replace(
-        parsed, stack=stack, problems=(*parsed.problems, *unused_key_warnings(stack), *missing_secret_warnings(stack))
-    )
+    of_bases = (warning for warning in stack.warnings if warning.code == BAD_BASE)
+    warnings = (*of_bases, *unused_key_warnings(stack), *missing_secret_warnings(stack))
+    return replace(parsed, stack=stack, problems=(*parsed.problems, *warnings))
 
 
 def _has_kind(packer: Packer, path: str, kind: PathKind | None) -> bool:

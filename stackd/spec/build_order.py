@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import graphlib
 import posixpath
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.base.errors import Problem, SpecErrors
+from stackd.base.errors import Problem, SpecErrors, StackdError
 from stackd.spec.builds.dockerfile import DEFAULT_NAMES, base_images, stage_names
 from stackd.spec.builds.recipe import ServiceBuild
 from stackd.spec.document import BuildDocument
 from stackd.spec.load import LoadedStack
 from stackd.spec.resolve.built_images import built_image_name
 from stackd.spec.syntax.shorthand import tagged_name
+
+BAD_BASE = "build.base.bad"
 
 ReadDockerfile = Callable[[ServiceBuild], tuple[str, Mapping[str, str]]]
 """Returns the text of a build's Dockerfile, and its arguments."""
@@ -28,10 +30,13 @@ class OrderedBuild(NamedTuple):
     bases: dict[str, str]
 
 
-def order_builds(stack: LoadedStack, read_dockerfile: ReadDockerfile, suffix: str = "") -> list[OrderedBuild]:
+def order_builds(
+    stack: LoadedStack, read_dockerfile: ReadDockerfile, warn: Callable[[Problem], None], suffix: str = ""
+) -> list[OrderedBuild]:
     """Return a stack's builds, each after those whose images it uses. `suffix` is that of its environment.
 
-    A service of an inactive profile is among them if another build uses its image. Raises SpecErrors.
+    A service of an inactive profile is among them if another build uses its image. If the names in the Dockerfiles can't be
+    followed, they are left to Docker, as in stackd 1.3, and `warn` is told why. Raises StackdError.
     """
     active = {}
     for service in stack.spec.services:
@@ -39,6 +44,19 @@ def order_builds(stack: LoadedStack, read_dockerfile: ReadDockerfile, suffix: st
             container = service.task.container
             active[service.name] = ServiceBuild(service.name, container.image, container.platform, stack.builds[service.name])
     finder = _BaseFinder(stack, {**active, **stack.inactive_builds}, suffix)
+    try:
+        return _follow_bases(active, finder, read_dockerfile)
+    except StackdError as error:
+        if any(build.additional_contexts for build in stack.builds.values()):
+            raise
+        for build in active.values():
+            read_dockerfile(build)  # raises the errors that have nothing to do with a base
+        message = f"the builds of {stack.spec.name} take all base images from Docker, and none from each other: {error.message}"
+        warn(Problem(BAD_BASE, message, error.position, error.hint, severity="warning"))
+        return [OrderedBuild(build, {}) for build in active.values()]
+
+
+def _follow_bases(active: Iterable[str], finder: _BaseFinder, read_dockerfile: ReadDockerfile) -> list[OrderedBuild]:
     ordered: dict[str, OrderedBuild] = {}
     pending = list(active)
     for name in pending:
@@ -114,7 +132,7 @@ class _BaseFinder:
     def refusal(self, service: str, reason: str, hint: str) -> SpecErrors:
         message = f"cannot build {self._stack.spec.name}_{service}: {reason}"
         position = self._stack.sources.position(f"services.{service}.build")
-        return SpecErrors([Problem("build.base.bad", message, position, hint)])
+        return SpecErrors([Problem(BAD_BASE, message, position, hint)])
 
 
 def _normalized(build: ServiceBuild) -> BuildDocument:

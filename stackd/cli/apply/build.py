@@ -14,7 +14,7 @@ import msgspec
 
 from stackd.api.control.images import PUSH_IMAGES, PUSHED_IMAGES, PushImagesRequest
 from stackd.api.rpc.method import Empty
-from stackd.base.errors import StackdError
+from stackd.base.errors import Problem, StackdError
 from stackd.builds.docker import tag_by_content
 from stackd.builds.image_build import BuildPlan, ImageBuild
 from stackd.cli.apply.interfaces import Cluster, User
@@ -38,7 +38,11 @@ def build_images(
     files: Sequence[StackFile], variables: Mapping[str, str], user: User
 ) -> tuple[tuple[StackFile, ...], tuple[str, ...]]:
     """Build the image of each service with a `build` section. Return the stacks with the new image names, and those names."""
-    orders = [order_builds(file.loaded, partial(_read_dockerfile, file, variables)) for file in files]
+
+    def warn(problem: Problem) -> None:
+        user.note(f"warning: {problem.message}")
+
+    orders = [order_builds(file.loaded, partial(_read_dockerfile, file, variables), warn) for file in files]
     built = [_build_stack(file, order, variables, user) for file, order in zip(files, orders, strict=True)]
     names = (one.task.container.image for file in built for one in file.spec.services if one.name in file.loaded.builds)
     return tuple(built), tuple(dict.fromkeys(names))

@@ -62,7 +62,8 @@ def with_recipes(stack: LoadedStack, tree: SourceTree, suffix: str) -> LoadedSta
     recipes: dict[str, BuildRecipe] = {}
     hashes: dict[BuildRecipe, str] = {}
     inputs: dict[str, str] = {}
-    for build, named in order_builds(stack, partial(_read_dockerfile, stack, tree), suffix):
+    warnings = list(stack.warnings)
+    for build, named in order_builds(stack, partial(_read_dockerfile, stack, tree), warnings.append, suffix):
         recipe = _recipe(stack, build, tree)
         if recipe not in hashes:
             hashes[recipe] = hash_inputs(tree, recipe)
@@ -79,6 +80,7 @@ def with_recipes(stack: LoadedStack, tree: SourceTree, suffix: str) -> LoadedSta
         stack,
         spec=structs.replace(stack.spec, services=tuple(services)),
         recipes=recipes,
+        warnings=tuple(warnings),
     )
 
 

@@ -59,11 +59,10 @@ def test_a_name_that_means_something_else_is_left_alone(services, dockerfile):
 @pytest.mark.parametrize(
     ("services", "files", "words"),
     [
-        (PAIR, {"shop/base/Dockerfile": "FROM shop-web"}, "base -> web -> base"),
-        (PAIR + ", twin: {build: {context: base, target: t}, image: shop-base}", {}, "base and twin build differently"),
+        ("web: {build: {context: web, additional_contexts: {shop-base: 'service:web'}}}", {}, "web -> web"),
+        ("base: {build: absent}, web: {build: web}", {}, "shop/absent"),
         ("web: {build: {context: web, additional_contexts: {a: 'service:db'}}}", {}, '"db", which is no service'),
         ("web: {build: {context: web, additional_contexts: {a: /etc}}}", {}, "can only name other services"),
-        ("base: {build: {context: base, network: host}, profiles: [x]}, web: {build: web}", {}, "build.network"),
         ("web: {build: {context: web, pull: sometimes}}", {}, "build.pull"),
     ],
 )
@@ -97,3 +96,19 @@ def test_harmless_forms_are_honoured(section, field, value):
 
 def test_an_empty_section_beside_an_image_still_builds_nothing():
     assert build_of_web("web: {build: {}, image: nginx}") == ("", None)
+
+
+@pytest.mark.parametrize(
+    ("services", "files", "words"),
+    [
+        (PAIR, {"shop/base/Dockerfile": "FROM shop-web"}, "base -> web -> base"),
+        (PAIR + ", twin: {build: {context: base, target: t}, image: shop-base}", {}, "base and twin build differently"),
+        ("base: {build: {context: base, network: host}, profiles: [x]}, web: {build: web}", {}, "build.network"),
+        ("base: {build: absent, profiles: [x]}, web: {build: web}", {}, "shop/absent"),
+    ],
+)
+def test_names_that_cannot_be_followed_are_left_to_docker_with_a_warning(services, files, words):
+    assert build_of_web(services, files) == build_of_web("web: {build: web}")
+    (warning,) = read(services, files).warnings
+    assert warning.code == "build.base.bad"
+    assert words in warning.message
