@@ -28,7 +28,7 @@ from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import BuildDocument, StackDocument
-from stackd.spec.env.commit_id import COMMIT_MARKER, COMMIT_VARIABLE
+from stackd.spec.env.commit_id import COMMIT_MARKER, COMMIT_VARIABLE, uses_commit
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted import reject_encrypted, secret_of, split_key
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX, EncryptedVariable, is_made_for_variables
@@ -107,6 +107,16 @@ class LoadedStack:
     """The secrets of its `builds`, by key. `spec` has only those that a service uses too."""
     reviewed_spec: StackSpec | None = None
     """The subject of an approval that comes before the builds: `spec` without the images that it covers in advance."""
+    without_commit_id: LoadedStack | None = None
+    """If a git source's stack uses `${STACKD_COMMIT}` and is valid without it, the stack as stackd 1.3 read it."""
+
+    @property
+    def uses_commit_id(self) -> bool:
+        """Return True if a service, or the arguments or labels of a build, have `${STACKD_COMMIT}`."""
+        options = (pair for build in self.builds.values() for pair in (*build.args.items(), *build.labels.items()))
+        if any(COMMIT_MARKER in f"{name}={value}" for name, value in options):
+            return True
+        return any(uses_commit(service.task) for service in self.spec.services)
 
     @property
     def has_secret_builds(self) -> bool:

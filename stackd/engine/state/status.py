@@ -10,7 +10,7 @@ from typing import Annotated, ClassVar
 
 from stackd.base.ids import NetworkId, NodeId, RevisionId, ServiceId, SpecDigest, TaskId
 from stackd.base.levels import since
-from stackd.base.records import Record
+from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import (
@@ -368,6 +368,8 @@ class SourceStatus(Record, tag="source-status"):
     skipped: Annotated[tuple[SkippedFile, ...], since(6)] = ()
     deferred: Annotated[tuple[DeferredChanges, ...], since(8)] = ()
     progress: Annotated[SyncProgress | None, since(PENDING_LEVEL)] = None
+    earlier_readings: Annotated[Pairs | None, since(10)] = None
+    """The stacks that are read as in stackd 1.3 while they have these digests, or None until a poll has recorded them."""
 
     @property
     def key(self) -> str:

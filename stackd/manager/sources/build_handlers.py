@@ -27,7 +27,7 @@ from stackd.engine.state.sources.progress import waits_of
 from stackd.engine.state.values import Principal, UserRole, WaitReason
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.commit_results import LastSnapshot, find_source
-from stackd.manager.sources.earlier_builds import with_earlier_builds
+from stackd.manager.sources.earlier_readings import with_earlier_readings
 from stackd.spec.builds.recipe import dependent_inputs, unbuilt_inputs
 from stackd.spec.compose.keys import effective_task
 
@@ -181,7 +181,7 @@ class BuildHandlers:
             return
         snapshot = self._last_snapshot(build.source)
         if snapshot is not None:
-            snapshot = with_earlier_builds(self._writer.view, build.source, snapshot)
+            snapshot = with_earlier_readings(self._writer.view, build.source, snapshot)
         stack = next((stack for stack in (snapshot.stacks if snapshot else ()) if stack.spec.name == build.stack), None)
         if stack is None or build.inputs not in stack.recipes:
             message = f"cannot build {build.subject}: source {build.source} hasn't read a valid commit that needs it"

@@ -23,7 +23,7 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.sources.broken_stacks import without_stacks
 from stackd.manager.sources.build_platforms import with_platforms
 from stackd.manager.sources.commit import SourceCommit
-from stackd.manager.sources.earlier_builds import with_earlier_builds
+from stackd.manager.sources.earlier_readings import with_earlier_readings
 from stackd.manager.sources.promotion import promoted_images
 from stackd.spec.builds.recipe import unbuilt_inputs, unbuilt_name, with_built_image
 from stackd.spec.load import LoadedStack
@@ -37,7 +37,7 @@ def match_builds(
 
     With `is_before_builds`, a hotfix lacks the images that were built for it. Raises SpecErrors.
     """
-    snapshot = with_earlier_builds(view, name, snapshot)
+    snapshot = with_earlier_readings(view, name, snapshot)
     level = view.cluster.feature_level if view.cluster is not None else 1
     if level < FEATURE_LEVEL:
         snapshot = _without_newer_builds(snapshot, level)

@@ -8,6 +8,8 @@ from __future__ import annotations
 import asyncio
 import logging
 
+from msgspec.structs import replace
+
 from stackd.base.errors import SpecErrors, StackdError, Unavailable
 from stackd.base.time import Clock, Instant
 from stackd.engine.admit.commands.sources.reports import is_news
@@ -19,6 +21,7 @@ from stackd.engine.state.values.pending_changes import PENDING_LEVEL, SyncProgre
 from stackd.gitops.snapshot import SnapshotProvider, SourceSnapshot
 from stackd.manager.sources.builds import match_builds
 from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.earlier_readings import readings_to_record
 from stackd.manager.sources.gates import seconds_until_recheck
 from stackd.manager.sources.options import POLL, SYNC, SyncOptions
 from stackd.manager.sources.poll_result import PollResult
@@ -164,6 +167,7 @@ class SourceRunner:
     async def _report(self, result: PollResult) -> None:
         view = self._writer.view
         report = result.report(self._status(), self._progress(), self._deployer.sealer)
+        report = replace(report, earlier_readings=readings_to_record(view, self.name, result.snapshot))
         is_stored = view.cluster is not None and view.cluster.feature_level >= PENDING_LEVEL
         self._unstored = None if is_stored else report.progress
         if is_news(view, report):

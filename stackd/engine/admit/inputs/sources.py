@@ -6,7 +6,7 @@ from typing import Annotated
 
 from stackd.base.ids import RevisionId
 from stackd.base.levels import since
-from stackd.base.records import Record
+from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import NotificationSettings, Principal, SentNotification, SkippedCommit, SkippedFile, Webhook
@@ -87,6 +87,7 @@ class ReportSource(Record):
     outlets: NotificationSettings | None = None
     passed: tuple[SkippedCommit, ...] = ()
     skipped: tuple[SkippedFile, ...] = ()
+    earlier_readings: Pairs | None = None
 
 
 class ReportNotifications(Record):

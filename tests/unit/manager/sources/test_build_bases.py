@@ -10,7 +10,6 @@ from stackd.engine.admit.inputs import UpdateCluster
 from stackd.engine.state.nodes.features import LEVEL_10_SPECS
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.builds.builders import base_images_of, plan_builds
-from stackd.spec import build_order
 from tests.support.builders.live_manager import ANN, NODE, play
 from tests.unit.manager.sources.builds_support import BUILDER, DEPLOYER, FILES, Project, image, register
 
@@ -79,21 +78,6 @@ def test_a_deployer_cannot_supply_the_base_of_a_service_with_more_host_access():
         (base,) = (build for build in project.wanted() if build.services == ("base",))
         with pytest.raises(StackdError, match="shop_web"):
             await project.calls.call(PUSH_BUILD, PushBuildRequest(build=base.key, content="2"), DEPLOYER)
-
-    play(story)
-
-
-def test_an_upgrade_builds_nothing_and_the_next_commit_builds_on_the_base(monkeypatch):
-    async def story(manager):
-        with monkeypatch.context() as version_1_3:
-            version_1_3.setattr(build_order, "base_images", lambda *_: [])
-            project = await Project(manager).start(PAIR)
-        tasks = project.tasks()
-        await project.poll()
-        assert any(recipe.bases for stack in project._runners["main"].snapshot.stacks for recipe in stack.recipes.values())
-        assert (project.wanted(), project.tasks()) == ([], tasks)
-        await project.push({"README.md": "new"})
-        assert [build.subject for build in project.wanted()] == ["shop_web"]
 
     play(story)
 

@@ -75,6 +75,8 @@ def _status_after(view: View, given: ReportSource) -> SourceStatus:
         skipped=given.skipped,
         passed=_skipped_commits(view, before.passed, given),
     )
+    if given.earlier_readings is not None:
+        status = msgspec.structs.replace(status, earlier_readings=given.earlier_readings)
     if given.progress is not None:
         status = with_progress(status, merge_progress(given.progress, progress_of(before), view.now))
     return msgspec.structs.replace(status, deferred=deferred_changes(before, status))
