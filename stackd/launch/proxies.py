@@ -15,14 +15,14 @@ _TLS = re.compile(r"ssl_certificate\b|SSLEngine on|\bssl crt\b|certificatesResol
 _PLAIN_LISTENER = re.compile(r"\blisten\s+80\b")
 _CADDY_SITE = re.compile(r"^([^\s{}(].*?|\{\$.*\})[ \t]+\{[ \t]*$", re.MULTILINE)
 _CADDY_VARIABLE = re.compile(r"\{\$(\w+)(:[^}]*)?\}")
-_CERTIFICATE_CLIENTS = frozenset({"acme", "certbot", "letsencrypt"})
+_CERTIFICATE_CLIENTS = re.compile(r"\b(acme\.sh|acme-companion|certbot|letsencrypt)\b")
 _MAX_FILES = 100
 
 
 def settle_proxies(application: Application, findings: Findings) -> None:
     """Propose to remove what the cluster's proxy replaces, and make each other proxy serve plain HTTP."""
     for service in list(application.services.values()):
-        if words(service.image.base) & _CERTIFICATE_CLIENTS and not service.is_proxy:
+        if _CERTIFICATE_CLIENTS.search(service.image.base) and not service.is_proxy:
             propose_removal(application, service, findings, "the cluster gets the certificates", default=True)
             continue
         if service.is_proxy:

@@ -348,3 +348,10 @@ def test_entrypoint_of_the_compose_file_replaces_that_of_the_image():
     web = WEB | {"entrypoint": ["gunicorn", "-w2"], "command": "shop"}
     launch = Launch({"web": web}, {"Dockerfile": DOCKERFILE + 'ENTRYPOINT ["python"]\n'})
     assert launch.application.services["web"].command == "gunicorn -w2 shop"
+
+
+@pytest.mark.parametrize(
+    ("image", "runs"), [("ghcr.io/acme/billing", True), ("neilpang/acme.sh", False), ("certbot/dns-ovh", False)]
+)
+def test_only_a_certificate_client_is_left_out_for_its_name(image, runs):
+    assert ("other" in Launch({"web": WEB, "other": {"image": image}}).deploy()) == runs
