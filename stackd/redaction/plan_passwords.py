@@ -21,7 +21,7 @@ from stackd.spec.stack.redact import HIDDEN, HIDDEN_NEW
 
 _NAMING_KEY = re.compile(r"(?:host|server|user|name|db|database|driver|engine|connection)$", re.IGNORECASE)
 _NAME = re.compile(r"[\w.-]+(?::\d+)?")
-_ADDRESS = re.compile(r"[\w+]{1,32}://(?:[^\s:/@]*:[^\s/]+@)?[\w.:-]+(?:/[\w.-]*)?")
+_ADDRESS = re.compile(r"[\w+]{1,32}://(?:[^\s:/@]*:[^\s/]+@)?(?![^\s/]*@)[\w.:-]+(?:/[\w.-]*)?")
 """A URL up to its database. Its password, if it has one, is found by its position."""
 
 _COMMAND_KEYS = ("command.", "entrypoint.", "healthcheck.test.")

@@ -167,6 +167,7 @@ def test_weak_password_is_neither_shown_nor_revealed_by_its_gaps() -> None:
             "DB_PASSWORD": "${PW}",
             "DB_HOST": f"postgres{number}",
             "URL": f"postgres://postgres:${{PW}}@db{number}/postgres",
+            "CACHE": f"redis://${{PW}}@cache{number}",
             "DSN": f"host=postgres{number} password=${{PW}}",
         }
         return {"shop.yaml": json.dumps({"services": {"web": {"image": f"postgres:{number}", "environment": environment}}})}
@@ -181,6 +182,7 @@ def test_weak_password_is_neither_shown_nor_revealed_by_its_gaps() -> None:
             "image": "postgres:1",
             "environment.DB_HOST": "postgres1",
             "environment.URL": "postgres://postgres:(hidden)@db1/postgres",
+            "environment.CACHE": "(hidden)",
             "environment.DSN": "(hidden)",
         }
         assert "password=" not in plan_text(plan)
