@@ -22,6 +22,7 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.corrected_defaults import uncorrected
 from stackd.spec.builds.recipe import own_inputs, unbuilt_inputs, unbuilt_name, with_built_image
 from stackd.spec.digest import blob_digest
+from stackd.spec.env.commit_id import COMMIT_VARIABLE
 from stackd.spec.load import LoadedStack
 
 
@@ -30,7 +31,10 @@ def with_earlier_readings(view: View, source: str, snapshot: SourceSnapshot) -> 
     earlier = _find_readings(view, source, snapshot)
     if not earlier:
         return snapshot
-    return replace(snapshot, stacks=tuple(earlier.get(stack.spec.name, stack) for stack in snapshot.stacks))
+    stacks = tuple(earlier.get(stack.spec.name, stack) for stack in snapshot.stacks)
+    unset = (warning for stack in earlier.values() for warning in stack.warnings if warning.subject == COMMIT_VARIABLE)
+    hint = "it is set with the stack's next change, once all managers run stackd 1.4"
+    return replace(snapshot, stacks=stacks, warnings=(*snapshot.warnings, *(replace(warning, hint=hint) for warning in unset)))
 
 
 def readings_to_record(view: View, source: str, snapshot: SourceSnapshot | None) -> Pairs | None:

@@ -87,3 +87,14 @@ def test_the_next_change_of_the_base_builds_both(version_1_3):
         assert {build.subject for build in project.wanted()} == {"shop_base", "shop_web"}
 
     play(story)
+
+
+def test_an_id_that_stays_empty_is_reported():
+    async def story(manager):
+        project = await Project(manager).start(level=9)
+        await project.push({"blog/stack.yaml": "services: {web: {image: blog, command: run $STACKD_COMMIT}}"})
+        (warning,) = project.view.source_statuses["main"].warnings
+        assert "STACKD_COMMIT" in warning
+        assert "next change" in warning
+
+    play(story)
