@@ -92,7 +92,8 @@ def _evidence(view: View, sources: Iterable[tuple[Service, RevisionId]]) -> Iter
     found = []
     for service, revision in sources:
         tasks = [task for task in view.tasks_of_service(service.id) if task.revision == revision]
-        if (witness := find_witness(view, tasks)) is not None:
+        undone = [task for task in tasks if task.spec_version > service.spec_version]  # the others came with its rollback
+        if (witness := find_witness(view, undone) or find_witness(view, tasks)) is not None:
             found.append((witness, service))
     # The other services of a failed deployment may merely be slow, so mild symptoms count only if there is nothing else.
     clear = [one for one in found if one[0].symptom >= Symptom.STOPPED]

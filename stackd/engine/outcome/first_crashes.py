@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.slots.ordering.start_order import dependencies_of
 from stackd.engine.slots.restart_attempts import failure_count
 from stackd.engine.slots.slots import slots_of
@@ -15,7 +16,7 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import Cause, CauseKind, ServiceOutcome
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
-from stackd.engine.update.rollout import describe_failure
+from stackd.engine.update.rollout import after_failed_update, describe_failure
 
 
 def count_crashes(view: View, service: Service, outcome: ServiceOutcome, scope: Scope) -> tuple[ServiceOutcome, Cause | None]:
@@ -29,6 +30,7 @@ def count_crashes(view: View, service: Service, outcome: ServiceOutcome, scope: 
     if task is None or crashes - outcome.excused_crashes < service.settings.max_crashes:
         return outcome, None
     detail = f"gave up waiting at crash {crashes}: {describe_failure(view, service, task)}"
+    detail = after_failed_update(current_rollback(view, service), detail)
     return outcome, Cause(kind=CauseKind.DEADLINE, service=service.name, detail=detail)
 
 

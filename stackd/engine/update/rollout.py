@@ -141,6 +141,13 @@ def describe_failure(view: View, service: Service, task: Task) -> str:
     return f"{task_name(service, task)} {status.state.word}: {status.error or status.message or 'no reason given'}"
 
 
+def after_failed_update(rollback: Rollout | None, cause: str) -> str:
+    """Put the failure that has started a rollback before the `cause` for which the previous version fails."""
+    if rollback is None or not rollback.cause:
+        return cause
+    return f"{rollback.cause}; the previous version fails too: {cause}"
+
+
 def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: FailureAction, cause: str) -> None:
     """Pause or roll back a rollout that has failed, as `action` says."""
     action = FailureAction.PAUSE if failure_action_yields(draft, service) else action
@@ -150,6 +157,7 @@ def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: Fai
         draft, rollout, failed_before_start=has_failed_before_start(draft, service, rollout), may_recover=True
     )
     if rollout.state is RolloutState.ROLLBACK_STARTED:  # a rollback is never rolled back
+        cause = after_failed_update(rollout, cause)
         put_rollout(draft, rollout, state=RolloutState.ROLLBACK_PAUSED, message=f"rollback paused: {cause}", cause=cause)
         return
     match action:

@@ -6,21 +6,21 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.engine.state.task_state import TaskState
-from stackd.spec.stack import Dependency, UpdateConfig
+from stackd.spec.stack import Dependency, FailureAction, UpdateConfig
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.unit.engine.releases.outcomes_support import outcome, wait
 
 LIMITED = settings(update=UpdateConfig(monitor_ns=3 * SECOND), max_crashes=3)
 
 
-def crash(cluster, times):
+def crash(cluster, times, error="no database"):
     """Crash the next tasks of shop_web as soon as they run, and return the service's state after each."""
     seen = []
     for _ in range(20 * times):
         if len(seen) < times:
             wait(cluster, 1)
             for task in cluster.running("shop_web"):
-                cluster.report(task, TaskState.FAILED, error="no database", exit_code=1)
+                cluster.report(task, TaskState.FAILED, error=error, exit_code=1)
                 seen.append(outcome(cluster).state)
     return seen
 
@@ -44,3 +44,17 @@ def test_crashes_count_only_after_the_dependencies_have_converged():
         early += crash(cluster, 1)
     assert len(early) > 3
     assert [*early, *crash(cluster, 2)] == ["rolling"] * (len(early) + 1) + ["failed"]
+
+
+def test_failed_repair_keeps_its_own_error_when_it_returns_to_a_version_that_crashes():
+    returning = replace(LIMITED, update=replace(LIMITED.update, failure_action=FailureAction.ROLLBACK))
+    cluster = ToyCluster()
+    cluster.run(a_spec(), returning)
+    crash(cluster, 4)
+    cluster.run(a_spec("v2"), returning)
+    for error in ("typo", "no database"):
+        assert crash(cluster, 1, error) == ["failed"]
+        revision = cluster.view.revisions[cluster.service().revision]
+        assert "typo; the previous version fails too: " in outcome(cluster).cause.message
+        assert "typo" in revision.message
+        assert [task.message for task in revision.evidence] == ["typo"]

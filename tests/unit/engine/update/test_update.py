@@ -197,7 +197,8 @@ def test_a_failing_rollback_pauses_instead_of_rolling_back() -> None:
     cluster.broken.add("v1")  # the old image has since been removed from the registry
     update(cluster, CRASHING)
     cluster.until(lambda: rollout(cluster).state is RolloutState.ROLLBACK_PAUSED)
-    assert rollout(cluster).message.startswith("rollback paused: shop_web.1 rejected")
+    assert rollout(cluster).message.startswith("rollback paused: shop_web.1 failed")
+    assert "; the previous version fails too: shop_web.1 rejected" in rollout(cluster).message
     cluster.rounds(10)
     assert cluster.images() == ["v1"]
 
