@@ -21,9 +21,9 @@ from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.corrected_defaults import uncorrected
 from stackd.spec.builds.recipe import own_inputs, unbuilt_inputs, unbuilt_name, with_built_image
-from stackd.spec.digest import blob_digest
 from stackd.spec.env.commit_id import COMMIT_VARIABLE
 from stackd.spec.load import LoadedStack
+from stackd.spec.stack.digest import blob_digest
 
 
 def with_earlier_readings(view: View, source: str, snapshot: SourceSnapshot) -> SourceSnapshot:

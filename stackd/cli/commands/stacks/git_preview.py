@@ -200,7 +200,7 @@ def _encrypt_command(path: Path) -> str:
     return shlex.join(command)
 
 
-_GIT_WARNINGS = ("spec.variable.unset", "spec.mount.read_only", UNAVAILABLE)
+_GIT_WARNINGS = ("build.base.bad", "spec.variable.commit", "spec.variable.unset", "spec.mount.read_only", UNAVAILABLE)
 
 
 def _optional_files(stacks: Sequence[LoadedStack]) -> set[str]:

@@ -151,7 +151,7 @@ def test_a_users_variable_of_that_name_wins():
 @pytest.mark.parametrize(
     "text",
     [
-        "services: {web: {image: 'a:${STACKD_COMMIT:?}'}}",
+        "services: {web: {image: 'a:${STACKD_COMMIT}'}}",
         "{services: {web: {image: a, configs: [c]}}, configs: {c: {environment: STACKD_COMMIT}}}",
     ],
 )

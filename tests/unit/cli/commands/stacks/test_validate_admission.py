@@ -102,3 +102,14 @@ def test_each_file_gets_its_warning_although_values_repeat(validate):
 
 def test_refusal_that_names_no_entry_of_a_cluster_file_is_reported_once(validate):
     assert len(validate({CLUSTER_FILE: "settings:\n  backup: {to: 'no name'}\n"})) == 1
+
+
+def test_a_commit_id_or_a_base_that_a_source_would_not_supply_gets_a_warning(validate):
+    files = {
+        ".stackd.yaml": "build: true",
+        "blog.yaml": app("blog:${STACKD_COMMIT:-latest}"),
+        "shop.yaml": "services: {a: {build: a}, b: {build: b}}",
+        "a/Dockerfile": "FROM shop-b",
+        "b/Dockerfile": "FROM shop-a",
+    }
+    assert {code for code, _ in validate(files, "--git", severity="warning")} >= {"build.base.bad", "spec.variable.commit"}
