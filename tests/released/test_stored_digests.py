@@ -15,9 +15,13 @@ from stackd.spec.stack import ServiceSettings
 from tests.released.releases import RECORDED
 
 PRINT_DIGESTS = """
-from stackd.engine.state.model.manifest import manifest_of
+try:
+    from stackd.engine.state.model.manifest import manifest_of
+    from stackd.gitops.trees.directory import DirectoryFiles
+except ModuleNotFoundError:  # the paths of releases up to 1.3
+    from stackd.engine.state.manifest import manifest_of
+    from stackd.gitops.directory import DirectoryFiles
 from stackd.engine.state.values import Owner
-from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.content_digests import commit_digest, no_fixed_digest
