@@ -17,13 +17,13 @@ from stackd.base.ids import NodeId, ServiceId, SpecDigest
 from stackd.base.time import MINUTE, Duration, Instant
 from stackd.engine.schedule.node_info import BindAddresses, NodeInfo, ReusableResources, shared_addresses
 from stackd.engine.schedule.spread import Candidate, candidate
-from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.replacement_order import task_starts_first
 from stackd.engine.state.indexes.ledger import Listener, Usage
 from stackd.engine.state.indexes.resources import NOTHING, minus, overlap, unreserved
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.services.member_groups import peers_of
 from stackd.engine.state.view import View
-from stackd.spec.stack import Resources, UpdateOrder
+from stackd.spec.stack import Resources
 
 FAILURE_WINDOW = Duration(5 * MINUTE)
 """Time for which a task failure on a node counts against that node when tasks of the same spec are scheduled (semantics
@@ -149,10 +149,9 @@ def reusable_resources(view: View, service: Service, task: Task) -> ReusableReso
 def _predecessor(view: View, service: Service, task: Task) -> Task | None:
     if task.gate is not None and task.gate.after:
         return view.tasks.get(task.gate.after)
-    if not task.replaces:
+    if not task.replaces or task_starts_first(task, service, view.rollouts.get(service.id)):
         return None
-    order = task.order or update_config_of(service, view.rollouts.get(service.id)).order
-    return None if order is UpdateOrder.START_FIRST else view.tasks.get(task.replaces)
+    return view.tasks.get(task.replaces)
 
 
 def shared_with_predecessor(view: View, task: Task) -> Resources | None:

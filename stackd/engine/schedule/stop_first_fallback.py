@@ -14,7 +14,7 @@ import msgspec
 from stackd.engine.schedule.node_set import reusable_resources
 from stackd.engine.schedule.placement import Placements, TaskGroup, place
 from stackd.engine.schedule.spread import NodeProvider
-from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.replacement_order import task_starts_first
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.draft import Draft
@@ -71,9 +71,10 @@ def _may_fall_back(view: View, group: TaskGroup, task: Task) -> bool:
 
 def _is_start_first(view: View, group: TaskGroup, task: Task) -> bool:
     """Return True if the task must be running before its predecessor is stopped (start-first)."""
-    order = task.order or update_config_of(group.service, view.rollouts.get(group.service.id)).order
     old = view.tasks.get(task.replaces)
-    return order is UpdateOrder.START_FIRST and old is not None and is_live(old)
+    if old is None or not is_live(old):
+        return False
+    return task_starts_first(task, group.service, view.rollouts.get(group.service.id))
 
 
 def _stop_first(task: Task) -> Task:

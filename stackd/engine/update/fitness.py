@@ -6,12 +6,12 @@ import enum
 from collections.abc import Iterable
 
 from stackd.engine.slots.readiness import consecutive_failures, is_proven, is_ready, is_stable, stable_at
-from stackd.engine.slots.rollout_state import active_rollout, update_config_of
+from stackd.engine.slots.replacement_order import task_starts_first
+from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_unplaceable
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.spec.stack import UpdateOrder
 
 
 class Fitness(enum.IntEnum):
@@ -49,8 +49,7 @@ def _task_fitness(slots: SlotSet, slot: Slot, task: Task) -> Fitness:
 
 def _stops_first(slots: SlotSet, task: Task) -> bool:
     """Return True if a task is replaced stop-first. Otherwise it would run beside its successor, and might hold its lock."""
-    config = update_config_of(slots.service, active_rollout(slots.draft, slots.service))
-    return (task.order or config.order) is UpdateOrder.STOP_FIRST
+    return not task_starts_first(task, slots.service, active_rollout(slots.draft, slots.service))
 
 
 def _is_kept_back(slots: SlotSet, task: Task) -> bool:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from stackd.base.levels import field_level
 from stackd.base.time import MILLISECOND, Duration, Instant
 from stackd.engine.slots.readiness import has_proof, is_checked, stable_at, takes_over_at
+from stackd.engine.slots.replacement_order import task_starts_first
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.model import Task
@@ -36,7 +37,9 @@ def announce_next_turns(slots: SlotSet, rollout: Rollout, replicas: Sequence[Rep
         return
     for end, replica in zip(_expected_ends(slots, rollout, replicas), waiting, strict=False):
         task = replica.prepared
-        if task is None or task.starts_soon or task.order is UpdateOrder.STOP_FIRST or not runs_on_docker(draft, task):
+        if task is None or task.starts_soon or not runs_on_docker(draft, task):
+            continue
+        if not task_starts_first(task, slots.service, rollout):
             continue
         if end - NOTICE <= draft.now:
             replica.new = slots.change(task, starts_soon=True)

@@ -13,10 +13,9 @@ from stackd.base.ids import SpecDigest
 from stackd.engine.slots.health import explain_task
 from stackd.engine.slots.readiness import has_failed, is_ready
 from stackd.engine.slots.releases.failed_preparation import has_failed_before_start
-from stackd.engine.slots.rollout_state import active_rollout, current_rollout, update_config_of
+from stackd.engine.slots.rollout_state import active_rollout, current_rollout, failure_action_yields, update_config_of
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of
-from stackd.engine.slots.volumes.conditional_settings import failure_action_yields
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.images.local_builds import before_rollback

@@ -11,23 +11,21 @@ from stackd.base.time import after
 from stackd.engine.slots.ordering.stop_order import awaited_dependents, waits_for_dependents
 from stackd.engine.slots.readiness import is_checked, is_ready
 from stackd.engine.slots.releases.ready_answers import awaits_old_answers
+from stackd.engine.slots.replacement_order import Outgoing, replacement_order, task_starts_first
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.routes.unreachable_tasks import would_cut_off
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import is_unplaceable
-from stackd.engine.slots.volumes.conditional_settings import is_silent, order_yields
 from stackd.engine.state.model import Task
 from stackd.engine.state.networks.fixed_addresses import needs_address_of
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.state.volumes.exclusive_data import mounts_exclusive_volume
 from stackd.engine.update.fitness import Fitness
 from stackd.engine.update.next_turns import announce_next_turns
 from stackd.engine.update.replicas import PREEMPTION_DELAY_NS, Phase, Replica
 from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import Allowance, is_missing
-from stackd.spec.stack import UpdateOrder
 
 LOOKAHEAD, LOOKAHEAD_MAX = 4, 8
 """Tasks that are prepared ahead of their turn: enough to hide an image pull, and so few that a bad image costs little. A larger
@@ -121,7 +119,7 @@ class Turns:
 
     def _starts_first(self, replica: Replica) -> bool:
         new = replica.new
-        return replica.is_up and new is not None and (new.order or self._config.order) is UpdateOrder.START_FIRST
+        return replica.is_up and new is not None and task_starts_first(new, self._service, self._rollout)
 
     def _can_start(self, replica: Replica) -> bool:
         """Return True if a replica has nothing to lose, or its new task is prepared where requests can reach it. For
@@ -161,9 +159,8 @@ class Turns:
                 self._slots.remove(new, "removed to free resources for a task that is waiting for a node")
 
     def _prepare(self, replica: Replica) -> Task:
-        yields = order_yields(self._draft, self._service, self._rollout, replica.slot.latest.slot)
-        yields = yields or is_silent(self._draft, self._service, self._rollout, replica.old)
-        has_volume = mounts_exclusive_volume(self._service.settings, self._slots.wanted.spec)
+        outgoing = Outgoing(replica.old, replica.slot.latest.slot)
+        order = replacement_order(self._draft, self._service, self._slots.wanted.spec, rollout=self._rollout, outgoing=outgoing)
         return self._slots.create_task(
             replica.slot.key,
             "the service has changed",
@@ -171,5 +168,5 @@ class Turns:
             rollout=self._rollout.generation,
             replaces=(replica.old[-1] if replica.old else replica.slot.latest).id,
             restarts=attempts_so_far(self._draft, self._service, replica.slot),
-            order=UpdateOrder.STOP_FIRST if yields or has_volume else None,
+            order=order.override,
         )

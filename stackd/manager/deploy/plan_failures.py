@@ -15,8 +15,8 @@ from stackd.engine.admit.inputs import Input
 from stackd.engine.failure_forecast import forecast_crash, forecast_node_loss, working_tasks
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.readiness import has_health_check
+from stackd.engine.slots.rollout_state import failure_action_yields
 from stackd.engine.slots.slots import is_live, is_unplaceable
-from stackd.engine.slots.volumes.conditional_settings import failure_action_yields
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes.lookups import routes_of

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from stackd.base.time import SECOND
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.readiness import is_checked
+from stackd.engine.slots.replacement_order import replacement_order
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.nodes.features import LEVEL_8_SPECS, LEVEL_9_SPECS
@@ -20,10 +21,10 @@ from stackd.engine.state.routes.lookups import (
 from stackd.engine.state.routes.port_targets import lends_network
 from stackd.engine.state.routes.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.exclusive_data import keeps_exclusive_volume, mounts_exclusive_volume
+from stackd.engine.state.volumes.exclusive_data import keeps_exclusive_volume
 from stackd.engine.update.standby import allows_handover, lockable_sources
 from stackd.manager.deploy.plan_sharing import suggest_shared_mounts
-from stackd.spec.stack import EndpointMode, UpdateOrder
+from stackd.spec.stack import EndpointMode
 
 
 def describe_readiness(view: View, service: Service, started: Sequence[Task]) -> str:
@@ -67,8 +68,7 @@ def _describe_inner_readiness(view: View, service: Service, started: Sequence[Ta
 
 def _may_hand_over(view: View, service: Service) -> bool:
     spec = spec_of(view, service.spec)
-    has_volume = mounts_exclusive_volume(service.settings, spec)
-    starts_first = service.settings.update.order is UpdateOrder.START_FIRST and not has_volume
+    starts_first = replacement_order(view, service, spec).starts_first
     has_mount = bool(lockable_sources(service.settings, spec)) or keeps_exclusive_volume(view, service, spec)
     return starts_first and has_mount and allows_handover(view, service)
 

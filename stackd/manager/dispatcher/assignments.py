@@ -23,7 +23,7 @@ from stackd.engine.orchestrate.ready_requests import ready_request
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.readiness import confirmation_time, is_proven
 from stackd.engine.slots.releases.untried_images import has_untried_image
-from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.replacement_order import task_starts_first
 from stackd.engine.slots.routes.request_draining import finish_time
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
@@ -47,7 +47,7 @@ from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.dispatcher.copied_settings import copied_settings
 from stackd.manager.images.registry_logins import unseal_login
-from stackd.spec.stack import CONTAINER, Port, UpdateOrder
+from stackd.spec.stack import CONTAINER, Port
 
 log = logging.getLogger(__name__)
 
@@ -352,8 +352,8 @@ class NodeAssignments:
         endpoint, row = self._view.endpoints.get(service.id), self._view.specs.get(task.spec)
         if endpoint is None or row is None or all(port.published for port in row.spec.ports):
             return ()
-        order = task.order or update_config_of(service, self._view.rollouts.get(service.id)).order
-        if task.is_canary or (task.replaces and order is UpdateOrder.START_FIRST):
+        starts_first = task_starts_first(task, service, self._view.rollouts.get(service.id))
+        if task.is_canary or (task.replaces and starts_first):
             return ()
         unnumbered = {(port.protocol, port.target) for port in row.spec.ports if not port.published}
         return tuple(port for port in endpoint.ports if port.published and (port.protocol, port.target) in unnumbered)

@@ -9,18 +9,18 @@ from __future__ import annotations
 from stackd.base.time import Instant, after
 from stackd.engine.slots.ordering.restart_order import is_restart_due
 from stackd.engine.slots.releases.start_ports import is_same_program
+from stackd.engine.slots.replacement_order import Outgoing, replacement_order
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost
-from stackd.engine.slots.volumes.conditional_settings import is_silent, order_yields
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes, writable_mounts
 from stackd.engine.state.volumes.task_data import is_pinned
-from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
+from stackd.spec.stack import ServiceMode, UpdateOrder
 
 
 def is_move_replacement(task: Task) -> bool:
@@ -34,16 +34,19 @@ def drains_start_first(slots: SlotSet) -> bool:
     """Return True if the service's tasks leave a drained node start-first: `x-stackd.drain` says so, or it is unset and the
     service updates start-first and writes to no mount. Fenced tasks, and those that a volume pins to a node, never do.
     """
-    settings, spec = slots.service.settings, slots.wanted.spec
+    service = slots.service
+    settings = service.settings
+    spec = slots.wanted.spec
     if settings.mode is not ServiceMode.REPLICATED or spec.fence or persistent_volumes(spec):
         return False
     if settings.drain_start_first:
         return True
-    if is_silent(slots.draft, slots.service, None, slots.draft.each_task_of_service(slots.service.id)):
+    if settings.drain_stop_first or not service.knows_drain_order:
         return False
-    is_unset = slots.service.knows_drain_order and not (settings.drain_stop_first or order_yields(slots.draft, slots.service))
-    writes = any(not mount.read_only and mount.type is not MountType.TMPFS for mount in spec.container.mounts)
-    return is_unset and settings.update.order is UpdateOrder.START_FIRST and not writes and not spec.network_of
+    if writable_mounts(spec) or spec.network_of:
+        return False
+    outgoing = Outgoing(slots.draft.each_task_of_service(service.id))
+    return replacement_order(slots.draft, service, spec, outgoing=outgoing).starts_first
 
 
 def may_move(slots: SlotSet, slot: Slot, task: Task) -> bool:

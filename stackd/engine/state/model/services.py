@@ -196,7 +196,7 @@ class Task(Record, tag="task"):
     - `attachments`: the task's addresses, one per network. They are freed when it has stopped.
     - `generic`: the generic resources assigned on its node, by name if the node names them.
     - `iteration`: the job iteration, or 0 if the service is not a job.
-    - `order`: overrides the update order: stop-first if both tasks cannot fit at once, start-first for a move.
+    - `order`: overrides the update order: stop-first if both tasks must not or cannot run at once, start-first for a move.
     - `overlap_until`: the deadline for stopping the old task of a move; 0 waits until this task runs.
     - `failures`, `failing_since`: the number of earlier failed tasks of this spec in the slot, and the time of the first.
     - `is_canary`: the task runs beside its slot's old task, until the update adopts or stops it (`update.canary`).

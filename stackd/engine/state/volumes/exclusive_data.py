@@ -31,11 +31,6 @@ def keeps_exclusive_volume(view: View, service: Service, spec: TaskSpec, slot: i
     return any(not is_shareable(service.settings, spec.container, copy.target) for copy in copies)
 
 
-def mounts_exclusive_volume(settings: ServiceSettings, spec: TaskSpec) -> bool:
-    """Return True if a named volume on the node makes an update stop-first, whatever its `order` says."""
-    return bool(exclusive_volume_targets(settings, spec))
-
-
 def exclusive_volume_targets(settings: ServiceSettings, spec: TaskSpec) -> list[str]:
     """Return the paths of the named volumes on the node that two versions can't share. Read-only ones count too."""
     names = persistent_volumes(spec)

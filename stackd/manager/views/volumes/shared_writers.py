@@ -11,17 +11,17 @@ from typing import NamedTuple
 
 from stackd.api.views import KNOW, ProblemView, WarningView
 from stackd.base.ids import NodeId
+from stackd.engine.slots.replacement_order import replacement_order
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import reports_data
 from stackd.engine.state.volumes.disposable import disposable_targets
-from stackd.engine.state.volumes.exclusive_data import mounts_exclusive_volume
 from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_mounts
 from stackd.engine.state.volumes.written_directories import SHARING_HINT, Directory, written_directories
 from stackd.manager.core.lookup import node_name
-from stackd.spec.stack import TaskSpec, UpdateOrder
+from stackd.spec.stack import TaskSpec
 from stackd.spec.volumes.mount_targets import holds_database, is_database_directory
 from stackd.spec.volumes.shared_mounts import is_shareable
 
@@ -157,7 +157,7 @@ def _task_writes(view: View, service: Service, task: Task) -> Iterator[tuple[Dir
         return
     replica = f"{service.name}.{task.slot or node_name(view, task.node_id)}"
     names = [f"the canary of {replica}" if task.is_canary else replica]
-    if _overlaps(service, row.spec):
+    if replacement_order(view, service, row.spec).starts_first:
         names.append(f"the start-first successor of {replica}")
     disposable = disposable_targets(view, service, row.spec, task.slot)
     for directory, target in _task_directories(view, service, task, row.spec):
@@ -178,10 +178,5 @@ def _task_directories(view: View, service: Service, task: Task, spec: TaskSpec) 
             if has_reported and is_database_directory(spec.container, mount.target):
                 directory = directory._replace(node_id=_ANY_NODE)  # it is on a file server
         yield directory, mount.target
-    if _overlaps(service, spec) and not service.settings.unless_data:
+    if replacement_order(view, service, spec).starts_first and not service.settings.unless_data:
         yield from ((Directory(kept.name, "", task.node_id), kept.target) for kept in status.data if not is_folder(kept.name))
-
-
-def _overlaps(service: Service, spec: TaskSpec) -> bool:
-    """Return True if an update runs a replica's old and new task at once. A named local volume makes it stop-first."""
-    return service.settings.update.order is UpdateOrder.START_FIRST and not mounts_exclusive_volume(service.settings, spec)

@@ -5,7 +5,9 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import RollbackService
 from stackd.engine.slots.nodes.task_moves import drains_start_first
+from stackd.engine.slots.replacement_order import OrderReason, Outgoing, replacement_order
 from stackd.engine.slots.slot_set import SlotSet
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.task_state import TaskState
@@ -143,3 +145,21 @@ def test_a_service_is_replaced_in_its_recorded_order(name):
     columns, *rows = map(str.split, RECORDED.strip().splitlines())
     recorded = {service: dict(zip(columns, cells, strict=True)) for service, *cells in rows}
     assert answers(name) == recorded[name]
+
+
+@pytest.mark.parametrize(
+    ("name", "reason"),
+    [
+        ("stop-first", OrderReason.CONFIGURED),
+        ("volume", OrderReason.NAMED_VOLUME),
+        ("kept-unless-data", OrderReason.KEPT_VOLUME),
+        ("silent", OrderReason.SILENT),
+    ],
+)
+def test_stop_first_comes_with_its_reason(name, reason):
+    case = Case(**SERVICES[name])
+    case.deploy_image("v1")
+    case.settle()
+    service = case.service()
+    order = replacement_order(case.view, service, spec_of(case.view, service.spec), outgoing=Outgoing(case.running()))
+    assert order == (UpdateOrder.STOP_FIRST, reason)

@@ -1,0 +1,94 @@
+"""Decides whether a replica's new task starts before its old one stops, and why (design/062).
+
+The updater, drains, plans and warnings all ask `replacement_order`, so a new reason to stop first belongs there.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from stackd.engine.slots.rollout_state import update_config_of
+from stackd.engine.slots.slots import is_running
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.routes.inner_ports import inner_ports
+from stackd.engine.state.status import Rollout
+from stackd.engine.state.values import RolloutState
+from stackd.engine.state.view import View
+from stackd.engine.state.volumes.exclusive_data import exclusive_volume_targets, keeps_exclusive_volume
+from stackd.spec.stack import TaskSpec, UpdateOrder
+from stackd.spec.stack.service import UnlessData
+
+
+class OrderReason(enum.Enum):
+    CONFIGURED = enum.auto()
+    """Nothing overrides the `order` of `update_config` or, in a rollback, of `rollback_config`."""
+    NAMED_VOLUME = enum.auto()
+    """Both tasks would mount a named volume on the node that two versions can't share."""
+    KEPT_VOLUME = enum.auto()
+    """The node keeps such an anonymous volume, and `unless_data` lists the order."""
+    SILENT = enum.auto()
+    """The old task listens nowhere, so it may be a worker or a scheduler, and `unless_silent` lists the order."""
+
+
+class ReplacementOrder(NamedTuple):
+    order: UpdateOrder
+    reason: OrderReason
+
+    @property
+    def starts_first(self) -> bool:
+        return self.order is UpdateOrder.START_FIRST
+
+    @property
+    def override(self) -> UpdateOrder | None:
+        """Return the value for `Task.order`. A configured order isn't stored, so that the task follows a later change of it."""
+        if self.reason is OrderReason.CONFIGURED:
+            return None
+        return self.order
+
+
+class Outgoing(NamedTuple):
+    """The tasks to be replaced: those of one replica or, without a `slot`, of all."""
+
+    tasks: Iterable[Task]
+    slot: int | None = None
+
+
+def replacement_order(
+    view: View, service: Service, spec: TaskSpec, *, rollout: Rollout | None = None, outgoing: Outgoing | None = None
+) -> ReplacementOrder:
+    """Return the order in which a task of `spec` replaces another, in `rollout` or else in an ordinary update.
+
+    Without `outgoing`, nodes' reports are left out, so start-first means that two tasks may overlap.
+    """
+    settings = service.settings
+    if exclusive_volume_targets(settings, spec):
+        return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.NAMED_VOLUME)
+    if outgoing is not None:
+        key = _order_key(rollout)
+        if key in settings.unless_data and keeps_exclusive_volume(view, service, spec, outgoing.slot):
+            return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.KEPT_VOLUME)
+        if key in settings.unless_silent and not any(_listens(view, service, task) for task in outgoing.tasks):
+            return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.SILENT)
+    return ReplacementOrder(update_config_of(service, rollout).order, OrderReason.CONFIGURED)
+
+
+def task_starts_first(task: Task, service: Service, rollout: Rollout | None) -> bool:
+    """Return True if an existing task has the order start-first.
+
+    `Task.order` overrides the configured one. It is set by `replacement_order`, by a move, or by the scheduler if no node has
+    room for both tasks.
+    """
+    order = task.order or update_config_of(service, rollout).order
+    return order is UpdateOrder.START_FIRST
+
+
+def _order_key(rollout: Rollout | None) -> UnlessData:
+    if rollout is not None and rollout.state is RolloutState.ROLLBACK_STARTED:
+        return UnlessData.ROLLBACK_ORDER
+    return UnlessData.UPDATE_ORDER
+
+
+def _listens(view: View, service: Service, task: Task) -> bool:
+    return is_running(view, task) and bool(inner_ports(service, view.status_of(task.id)))
