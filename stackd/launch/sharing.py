@@ -13,6 +13,12 @@ from stackd.launch.repository import contains, joined
 from stackd.spec.document import MountDocument
 from stackd.spec.extension.defaults import PROPOSED_DEFAULTS, includes_defaults
 from stackd.spec.stack import MountType, StackSpec, UpdateOrder
+from stackd.spec.volumes.mount_kinds import (
+    HOST_PATHS,
+    VOLUMES,
+    mount_kind,
+    writes_to,
+)
 from stackd.spec.volumes.mount_targets import holds_database
 from stackd.spec.volumes.shared_mounts import outline_container
 
@@ -83,8 +89,8 @@ def _data_mounts(service: Service) -> list[MountDocument]:
     """Return the mounts that keep a service from starting first, including its image's volumes."""
     targets = {joined(mount.target) for mount in service.mounts}
     mounts = [MountDocument(type=MountType.VOLUME, target=path) for path in service.image.volumes if path not in targets]
-    mounts += [mount for mount in service.mounts if mount.type == MountType.VOLUME]
-    mounts += [mount for mount in service.mounts if mount.type == MountType.BIND and not mount.read_only]
+    mounts += [mount for mount in service.mounts if mount_kind(mount) in VOLUMES]
+    mounts += [mount for mount in service.mounts if writes_to(mount, HOST_PATHS)]
     return mounts
 
 

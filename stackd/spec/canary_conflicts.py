@@ -6,8 +6,14 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from stackd.spec.nodes import shortened
-from stackd.spec.stack import Mount, MountType, PublishMode, ServiceMode, TaskSpec
+from stackd.spec.stack import Mount, PublishMode, ServiceMode, TaskSpec
 from stackd.spec.volumes.docker_socket import is_usual_socket
+from stackd.spec.volumes.mount_kinds import (
+    HOST_PATHS,
+    NAMED_VOLUMES,
+    MountKind,
+    writes_to,
+)
 
 
 class CanaryConflict(NamedTuple):
@@ -21,7 +27,7 @@ def canary_conflicts(spec: TaskSpec, mode: ServiceMode) -> Iterator[CanaryConfli
     """Yield the reasons why a task of `spec` must not run beside another task of the same replica."""
     if mode in (ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB):
         yield CanaryConflict("a job has no rolling update", "use mode: replicated")
-    for mount in filter(_is_written, spec.container.mounts):
+    for mount in filter(_is_written_by_both, spec.container.mounts):
         reason = f"the old and the new task would both write to the volume at {shortened(mount.target)}"
         yield CanaryConflict(reason, "mount the volume read-only")
     for port in spec.ports:
@@ -39,8 +45,8 @@ def canary_conflicts(spec: TaskSpec, mode: ServiceMode) -> Iterator[CanaryConfli
         yield CanaryConflict("`fence` forbids running a replica's old and new task at the same time", "remove `fence`")
 
 
-def _is_written(mount: Mount) -> bool:
-    """Return True if tasks can write to a mount that outlives them."""
-    if mount.type is MountType.BIND:
-        return not (mount.read_only or mount.content or is_usual_socket(mount))
-    return mount.type in (MountType.VOLUME, MountType.CLUSTER) and bool(mount.source) and not mount.read_only
+def _is_written_by_both(mount: Mount) -> bool:
+    """Return True if tasks can write to a mount that outlives them. Of the sockets, only Docker's is exempt."""
+    if writes_to(mount, HOST_PATHS):
+        return not is_usual_socket(mount)
+    return writes_to(mount, NAMED_VOLUMES | {MountKind.CLUSTER_VOLUME}) and bool(mount.source)

@@ -33,10 +33,18 @@ from stackd.spec.extension.defaults import includes_defaults
 from stackd.spec.load_context import COMPOSE_FORMAT, LoadContext
 from stackd.spec.resolve.volumes_from import with_inherited_volumes
 from stackd.spec.routing.tiers import has_route, is_known_store, is_known_worker, services_behind
-from stackd.spec.stack import CONTAINER, FailureAction, MountType, PublishMode, ServiceMode, UpdateOrder, WhenLost
+from stackd.spec.stack import CONTAINER, FailureAction, PublishMode, ServiceMode, UpdateOrder, WhenLost
 from stackd.spec.stack.loose_pins import HOST_FOLDERS, PIN_IMAGE
 from stackd.spec.stack.service import ORDER_KEYS, HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
 from stackd.spec.syntax.mounts import is_node_local
+from stackd.spec.volumes.mount_kinds import (
+    HOST_PATHS,
+    VOLUMES,
+    MountKind,
+    is_socket_name,
+    is_written,
+    mount_kind,
+)
 from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS
 from stackd.spec.volumes.shared_mounts import without_shareable_mounts
 
@@ -87,10 +95,10 @@ def _filled(service: ServiceDocument, stack: StackDocument, line: str, *, as_com
         service = _with_extension(service, fence=True)
     if includes_defaults(line, "1.3"):
         service = _with_shared_logs(service, meant, as_compose=as_compose)
-    if any(mount.type == MountType.BIND and _is_log_or_cache(mount) for mount in written):
+    if any(mount_kind(mount) in HOST_PATHS and _is_log_or_cache(mount) for mount in written):
         is_pinned = service.extension.host_folders == HostFolders.LOCAL
         service = _with_correction(service, "logs_and_caches", LogsAndCaches.DATA if is_pinned else LogsAndCaches.DISPOSABLE)
-    if any(one.type == MountType.BIND for one in written):
+    if any(mount_kind(mount) in HOST_PATHS for mount in written):
         service = _with_loose_pin(service, HOST_FOLDERS, HostFolders.LOCAL.value)
     if service.deploy.restart_policy is None or service.deploy.restart_policy.delay is None:
         service = _with_extension(service, max_restart_delay=MAX_RESTART_DELAY)
@@ -132,7 +140,7 @@ def _starts_first(service: ServiceDocument) -> bool:
 
 def _written_mounts(service: ServiceDocument) -> list[MountDocument]:
     mounts = (located.value for located in service.volumes)
-    return [mount for mount in mounts if mount.type != MountType.TMPFS and not mount.read_only]
+    return [mount for mount in mounts if is_written(mount)]
 
 
 def _with_shared_logs(service: ServiceDocument, meant: ServiceDocument, *, as_compose: bool) -> ServiceDocument:
@@ -141,7 +149,8 @@ def _with_shared_logs(service: ServiceDocument, meant: ServiceDocument, *, as_co
     if not mounts and not as_compose:  # under Compose's rules, its image may have such a VOLUME
         return service
     chosen = service.extension.logs_and_caches
-    is_pinned = service.extension.host_folders == HostFolders.LOCAL and any(mount.type == MountType.BIND for mount in mounts)
+    has_host_path = any(mount_kind(mount) in HOST_PATHS for mount in mounts)
+    is_pinned = has_host_path and service.extension.host_folders == HostFolders.LOCAL
     if chosen == LogsAndCaches.DATA or (is_pinned and not chosen):
         return service
     extension = replace(service.extension, logs_and_caches=LogsAndCaches.SHARED.value)
@@ -206,7 +215,7 @@ def _may_be_database(service: ServiceDocument, stack: StackDocument) -> bool:
     if mode_of(service) in JOB_MODES or service.name in awaited_to_complete(stack):
         return False
     mounts = _written_mounts(without_shareable_mounts(service))
-    return is_known_store(service) or any(not (_is_log_or_cache(mount) or mount.source.endswith(".sock")) for mount in mounts)
+    return is_known_store(service) or any(not (_is_log_or_cache(mount) or is_socket_name(mount.source)) for mount in mounts)
 
 
 def _services_behind_routes(stack: StackDocument) -> set[str]:
@@ -244,8 +253,9 @@ def _as_member(service: ServiceDocument, stack: StackDocument, written: Sequence
 
 
 def _is_on_node(mount: MountDocument, stack: StackDocument) -> bool:
-    if mount.type == MountType.BIND:
-        return not mount.source.endswith(".sock")
+    kind = mount_kind(mount)
+    if kind in HOST_PATHS:
+        return kind is not MountKind.SOCKET
     volume = stack.volumes.get(mount.source)
     return volume is None or is_node_local(volume.driver, volume.driver_opts)
 
@@ -294,5 +304,5 @@ def _can_run_twice(service: ServiceDocument, stack: StackDocument) -> bool:
         or service.gpus
         or (reserved and reserved.devices)
         or service.deploy.placement.max_replicas_per_node
-        or any(one.value.type == MountType.VOLUME for one in service.volumes)  # even a reader is updated stop-first
+        or any(mount_kind(mount.value) in VOLUMES for mount in service.volumes)  # even a reader is updated stop-first
     )

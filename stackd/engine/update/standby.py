@@ -21,12 +21,16 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PAUSED, StandbyHandover
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.persistent_volumes import is_folder, is_per_task, writable_folders, writable_mounts
+from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_folders, writable_mounts
 from stackd.engine.update.replicas import read_replicas
 from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import awaited_members
 from stackd.engine.update.versions import version_with_spec
 from stackd.spec.stack import ServiceSettings, TaskSpec
+from stackd.spec.volumes.mount_kinds import (
+    is_per_task,
+    is_socket_name,
+)
 from stackd.spec.volumes.shared_mounts import is_shareable
 
 _NEVER_LOCKED = ("/etc/localtime", "/etc/timezone", "/proc", "/sys")
@@ -43,12 +47,12 @@ def allows_handover(view: View, service: Service) -> bool:
 def lockable_sources(settings: ServiceSettings, spec: TaskSpec) -> set[str]:
     """Return the host paths and volumes in which a task could hold a lock against its successor."""
     exclusive = (mount for mount in writable_mounts(spec) if not is_shareable(settings, spec.container, mount.target))
-    sources = {mount.source for mount in exclusive if mount.source and not is_per_task(mount)}
+    sources = {mount.source for mount in exclusive if mount.source and not is_per_task(mount.source)}
     return {source for source in sources if _may_hold_lock(source)}
 
 
 def _may_hold_lock(source: str) -> bool:
-    return not source.endswith(".sock") and not any(is_within(source, path) for path in _NEVER_LOCKED)
+    return not is_socket_name(source) and not any(is_within(source, path) for path in _NEVER_LOCKED)
 
 
 def hand_over(draft: Draft, service: Service, rollout: Rollout) -> bool:

@@ -34,7 +34,10 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.jobs.results import Outcome, outcome_of
 from stackd.manager.views.images.newer_images import kept_build_warnings
 from stackd.manager.views.services.runs import wait_reason
-from stackd.spec.stack import MountType
+from stackd.spec.volumes.mount_kinds import (
+    NAMED_VOLUMES,
+    writes_to,
+)
 
 log = logging.getLogger(__name__)
 
@@ -159,7 +162,7 @@ def _is_undecided(view: View, job: Service) -> bool:
 def _shared_volume_warning(view: View, origin: Service) -> str:
     """Return a warning if a one-off command mounts a volume that running tasks of its service write to, or else ""."""
     mounts = spec_of(view, origin.spec).container.mounts
-    names = [mount.source for mount in mounts if mount.type is MountType.VOLUME and mount.source and not mount.read_only]
+    names = [mount.source for mount in mounts if writes_to(mount, NAMED_VOLUMES)]
     if not names or not view.ledger.running.count(origin.id):
         return ""
     return f"warning: {origin.name} is running, and writes to the same volume as this command: {', '.join(names)}"

@@ -15,9 +15,14 @@ from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.engine.state.volumes.slot_volumes import service_volumes
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.spec.stack import MountType, TaskSpec
+from stackd.spec.stack import TaskSpec
 from stackd.spec.stack.image_pin import NO_PIN, ImagePin, pin_of
 from stackd.spec.stack.loose_pins import PIN_IMAGE
+from stackd.spec.volumes.mount_kinds import (
+    HOST_PATHS,
+    VOLUMES,
+    writes_to,
+)
 
 _SHORT_DIGEST = len("sha256:") + 12
 
@@ -87,8 +92,10 @@ def reason_to_stay(spec: TaskSpec, *, is_pinned: bool) -> str:
     """Return why an unchanged service must not follow a moved tag with the rest of its stack, or "" if it may."""
     if is_pinned:
         return "it has pin_image"
-    writable = (one for one in spec.container.mounts if one.type in (MountType.VOLUME, MountType.BIND) and not one.read_only)
-    return next((f"it keeps data in {one.source or one.target}" for one in writable), "")
+    for mount in spec.container.mounts:
+        if writes_to(mount, VOLUMES | HOST_PATHS):
+            return f"it keeps data in {mount.source or mount.target}"
+    return ""
 
 
 def left_behind_warnings(view: View, prepared: PreparedStacks, moved: Container[str]) -> Iterator[WarningView]:

@@ -26,8 +26,11 @@ from stackd.manager.sources.cluster_file.losses import shortfalls
 from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.cluster_file.keys import Entries
 from stackd.spec.cluster_file.write import HIDDEN, differences
-from stackd.spec.stack import MountType
 from stackd.spec.syntax.shorthand import image_with_tag
+from stackd.spec.volumes.mount_kinds import (
+    HOST_PATHS,
+    writes_to,
+)
 
 _SYSTEM_PATHS = ("/dev/", "/proc/", "/sys/", "/run/", "/var/run/", "/tmp/", "/etc/localtime/")
 _LOGIN_OPTIONS = {"ssh key": "--ssh-key FILE --known-hosts FILE", "token": "--token-file FILE", "CA certificate": "--ca FILE"}
@@ -133,9 +136,8 @@ def _service_gaps(live: View, trial: RebuildTrial) -> Iterator[GapView]:
         elif image_with_tag(image) in pushed:
             yield _gap(GapKind.IMAGE, image, "it was pushed to the cluster", "push it to a registry, and use that name")
         for mount in row.spec.container.mounts:
-            is_written = mount.type is MountType.BIND and not (mount.read_only or mount.content)
             is_recorded = any(one.holders for one in live.copies_of(posixpath.normpath(mount.source)))  # see `DataForecast`
-            if is_written and not is_recorded and not f"{mount.source}/".startswith(_SYSTEM_PATHS):
+            if writes_to(mount, HOST_PATHS) and not is_recorded and not f"{mount.source}/".startswith(_SYSTEM_PATHS):
                 why = f"{service.name} can write to this path of its host, which stackd doesn't back up"
                 yield _gap(GapKind.DATA, mount.source, why, "use a volume with `x-stackd.backup`, or mount it read-only")
 

@@ -16,6 +16,9 @@ from stackd.spec.stack import (
     ServiceSettings,
     TaskSpec,
 )
+from stackd.spec.volumes.mount_kinds import (
+    is_socket_name,
+)
 
 LIFECYCLE_LEVEL = 7
 
@@ -39,7 +42,7 @@ def with_lifecycle(task: TaskSpec, settings: ServiceSettings, rules: LifecycleRu
 
 def _mount(mount: Mount, rules: LifecycleRules) -> Mount:
     """Leave sockets alone: a folder in the place of a missing one would keep its server from starting."""
-    if mount.type is not MountType.BIND or mount.source.endswith(".sock") or ":" in mount.source + mount.target:
+    if mount.type is not MountType.BIND or is_socket_name(mount.source) or ":" in mount.source + mount.target:
         return mount
     is_created = mount.create_host_path or (mount.target in rules.created and not mount.content)
     return replace(mount, create_host_path=is_created, relabel=dict(rules.relabels).get(mount.target, ""))

@@ -24,7 +24,12 @@ from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.stack_files import StackFile
 from stackd.cli.wait.poll import poll_until
 from stackd.engine.state.values import VolumeLocation
-from stackd.spec.stack import MountType, PublishMode, ServiceMode, ServiceSpec, TaskSpec
+from stackd.spec.stack import PublishMode, ServiceMode, ServiceSpec, TaskSpec
+from stackd.spec.volumes.mount_kinds import (
+    HOST_PATHS,
+    NAMED_VOLUMES,
+    writes_to,
+)
 
 DRAIN_SECONDS = 10.0
 """Time allowed, during a migration from Docker Swarm to stackd, for open connections to the old Swarm tasks to finish before
@@ -48,14 +53,12 @@ def is_stateful(spec: TaskSpec) -> bool:
     """Return True if the task has a writable named volume or data bind mount, so that two tasks could write to the same
     data.
     """
-    return any(
-        not mount.read_only
-        and (
-            (mount.type is MountType.VOLUME and bool(mount.source))
-            or (mount.type is MountType.BIND and not mount.source.startswith(_STATELESS_PATHS))
-        )
-        for mount in spec.container.mounts
-    )
+    for mount in spec.container.mounts:
+        if writes_to(mount, NAMED_VOLUMES):
+            return True
+        if writes_to(mount, HOST_PATHS) and not mount.source.startswith(_STATELESS_PATHS):
+            return True
+    return False
 
 
 @dataclass(frozen=True, slots=True)

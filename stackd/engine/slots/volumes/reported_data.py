@@ -18,7 +18,10 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import copy_on, reports_data
 from stackd.engine.state.volumes.persistent_volumes import is_folder, kept_volume_name, writable_folders
 from stackd.engine.state.volumes.task_data import holder_of
-from stackd.spec.stack import MountType
+from stackd.spec.volumes.mount_kinds import (
+    MountKind,
+    mount_kind,
+)
 
 
 def record_reported_data(draft: Draft, task: Task, before: TaskStatus) -> None:
@@ -96,6 +99,6 @@ def assumed_data(view: View, task: Task, shared: set[str]) -> tuple[DataMount, .
         return ()
     found = {path: mount for path, mount in writable_folders(spec).items() if path not in shared}
     for mount in spec.container.mounts if spec.lifecycle else ():
-        if mount.type is MountType.VOLUME and not mount.source:
+        if mount_kind(mount) is MountKind.ANONYMOUS_VOLUME:
             found[kept_volume_name(service.id, service.name, task.slot, mount.target)] = mount
     return tuple(DataMount(name=name, target=mount.target) for name, mount in found.items())

@@ -8,7 +8,6 @@ from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.spec.stack import (
     Mount,
-    MountType,
     RestartCondition,
     RestartPolicy,
     ServiceMode,
@@ -16,7 +15,12 @@ from stackd.spec.stack import (
     TaskSpec,
     WhenLost,
 )
-from stackd.spec.syntax.mounts import is_node_local
+from stackd.spec.volumes.mount_kinds import (
+    VOLUMES,
+    MountKind,
+    has_remote_driver,
+    mount_kind,
+)
 
 SHORT_RUN = Duration(60 * SECOND)
 """A task that has run for this long ends a crash loop."""
@@ -67,6 +71,7 @@ def has_movable_data(spec: TaskSpec, settings: ServiceSettings) -> bool:
 
 
 def _may_be_shared(mount: Mount) -> bool:
-    if mount.type is MountType.VOLUME:
-        return not is_node_local(mount.driver, dict(mount.driver_options))
-    return mount.type is not MountType.TMPFS and not mount.content
+    kind = mount_kind(mount)
+    if kind in VOLUMES:
+        return has_remote_driver(mount)
+    return kind not in (MountKind.MEMORY, MountKind.PACKED_FILES)

@@ -11,10 +11,15 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.backup_folders import protected_folders
-from stackd.engine.state.volumes.persistent_volumes import is_socket, normalize_name, persistent_volumes, writable_mounts
+from stackd.engine.state.volumes.persistent_volumes import normalize_name, persistent_volumes, writable_mounts
 from stackd.engine.state.volumes.slot_volumes import kept_copies, with_slot
 from stackd.spec.stack import Mount, MountType, ServiceSettings, TaskSpec, WhenLost
 from stackd.spec.stack.service import HostFolders, LogsAndCaches
+from stackd.spec.volumes.mount_kinds import (
+    HOST_PATHS,
+    MountKind,
+    mount_kind,
+)
 from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, holds_database
 
 
@@ -38,7 +43,7 @@ def disposable_targets(view: View, service: Service, spec: TaskSpec, slot: int |
 
 def writes_only_disposable(view: View, service: Service, spec: TaskSpec) -> bool:
     """Return True if all writable mounts of a service, including its image's volumes, are logs, caches or sockets."""
-    written = {mount.target for mount in writable_mounts(spec) if not is_socket(mount)}
+    written = {mount.target for mount in writable_mounts(spec) if mount_kind(mount) is not MountKind.SOCKET}
     if not written <= LOG_AND_CACHE_TARGETS:
         return False
     written.update(copy.target for copy in kept_copies(view, service, spec))
@@ -105,7 +110,8 @@ def _with_image_volumes(view: View, service: Service, spec: TaskSpec, slot: int 
 
 def _may_lose(settings: ServiceSettings, mount: Mount) -> bool:
     """Return True unless a service's settings pin or back up a mount of this kind."""
-    if mount.type is MountType.BIND:
+    kind = mount_kind(mount)
+    if kind in HOST_PATHS or kind is MountKind.PACKED_FILES:
         is_exempt = settings.logs_and_caches in (LogsAndCaches.DISPOSABLE, LogsAndCaches.SHARED)
         return is_exempt or settings.host_folders is not HostFolders.LOCAL
     if mount.source:

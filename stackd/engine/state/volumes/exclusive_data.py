@@ -8,19 +8,24 @@ from __future__ import annotations
 
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.persistent_volumes import is_per_task, persistent_volumes, writable_folders, writable_mounts
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.volumes.slot_volumes import kept_copies
-from stackd.spec.stack import MountType, ServiceSettings, TaskSpec
+from stackd.spec.stack import ServiceSettings, TaskSpec
+from stackd.spec.volumes.mount_kinds import (
+    LASTING_VOLUMES,
+    MountKind,
+    writes_to,
+)
 from stackd.spec.volumes.shared_mounts import is_shareable
 
 
 def exclusive_data(view: View, service: Service, spec: TaskSpec) -> list[str]:
     """Return the paths in the container at which a service writes data that another of its versions must not use."""
     targets = {mount.target for mount in writable_folders(spec).values()}
-    for mount in writable_mounts(spec):
-        outlives_task = bool(mount.source or spec.lifecycle) and not is_per_task(mount)
-        if mount.type is MountType.VOLUME and outlives_task:
-            targets.add(mount.target)
+    lasting = LASTING_VOLUMES
+    if spec.lifecycle:
+        lasting = lasting | {MountKind.ANONYMOUS_VOLUME}
+    targets.update(mount.target for mount in spec.container.mounts if writes_to(mount, lasting))
     targets.update(copy.target for copy in kept_copies(view, service, spec))
     return sorted(target for target in targets if not is_shareable(service.settings, spec.container, target))
 

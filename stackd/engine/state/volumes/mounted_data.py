@@ -9,6 +9,7 @@ from typing import NamedTuple
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.sources.ownership import expand_volume_name
 from stackd.spec.stack import Mount, MountType
+from stackd.spec.volumes.mount_kinds import HOST_PATHS, is_socket_name, mount_kind
 
 
 class MountedData(NamedTuple):
@@ -31,7 +32,7 @@ def data_of(mount: Mount, service: str) -> Iterator[MountedData]:
     if mount.type in (MountType.VOLUME, MountType.CLUSTER) and mount.source and ".Task.ID" not in mount.source:
         yield MountedData(True, expand_volume_name(mount.source, service), not mount.read_only)
     options = dict(mount.driver_options)
-    path = mount.source if mount.type is MountType.BIND and not mount.content else options.get("device", "")
-    if "/" in path and not path.endswith(".sock") and not is_within(path, "/dev"):
+    path = mount.source if mount_kind(mount) in HOST_PATHS else options.get("device", "")
+    if "/" in path and not is_socket_name(path) and not is_within(path, "/dev"):
         server = next((one for one in options.get("o", "").split(",") if one.startswith("addr=")), "")
         yield MountedData(False, server.removeprefix("addr=") + posixpath.normpath(path), not mount.read_only)

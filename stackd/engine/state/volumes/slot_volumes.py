@@ -12,7 +12,11 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import is_folder, kept_volume_name, persistent_volumes
-from stackd.spec.stack import MountType, TaskSpec
+from stackd.spec.stack import TaskSpec
+from stackd.spec.volumes.mount_kinds import (
+    MountKind,
+    mount_kind,
+)
 
 if TYPE_CHECKING:  # workers import this module, and have no store
     from stackd.engine.state.draft import Draft
@@ -67,7 +71,7 @@ def kept_copies(view: View, service: Service, spec: TaskSpec, slot: int | None =
     """Return the copies of the recorded anonymous volumes that one replica, or any, gets again with `spec`."""
     if not spec.lifecycle:
         return []
-    covered = {mount.target for mount in spec.container.mounts if mount.source or mount.type is not MountType.VOLUME}
+    covered = {mount.target for mount in spec.container.mounts if mount_kind(mount) is not MountKind.ANONYMOUS_VOLUME}
     return [copy for copy in own_anonymous_volumes(view, service, slot) if copy.target not in covered]
 
 

@@ -10,7 +10,11 @@ from stackd.base.ids import NodeId
 from stackd.engine.state.model import Service
 from stackd.engine.state.sources.ownership import expand_volume_name
 from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_folders
-from stackd.spec.stack import Mount, MountType, TaskSpec
+from stackd.spec.stack import Mount, TaskSpec
+from stackd.spec.volumes.mount_kinds import (
+    LASTING_VOLUMES,
+    writes_to,
+)
 
 SHARING_HINT = "if they are meant to share it, set `x-stackd: {volumes: {shared: true}}`"
 
@@ -35,7 +39,7 @@ def written_directories(service: Service, spec: TaskSpec, node_id: NodeId) -> It
         if ".Task" not in path:
             yield Directory(expand_volume_name(path, service.name, service.id), "", node_id), mount
     for mount in spec.container.mounts:
-        if mount.type is MountType.VOLUME and mount.source and not mount.read_only and ".Task" not in mount.source:
+        if writes_to(mount, LASTING_VOLUMES) and ".Task" not in mount.source:
             options = dict(mount.driver_options)
             is_everywhere = options.get("type") in _FILE_SERVERS and "{{" not in options.get("device", "")
             name = expand_volume_name(mount.source, service.name, service.id)

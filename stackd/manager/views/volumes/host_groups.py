@@ -17,8 +17,12 @@ from stackd.engine.state.volumes.disposable import disposable_targets
 from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_folders
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.stacks.warnings import describe_placement
-from stackd.spec.stack import MountType, TaskSpec
+from stackd.spec.stack import TaskSpec
 from stackd.spec.stack.service import HostFolders
+from stackd.spec.volumes.mount_kinds import (
+    MountKind,
+    mount_kind,
+)
 
 _EFFECTS = {
     TieKind.BRIDGE: (ACT, "they can't reach each other on it"),
@@ -85,7 +89,7 @@ def _movable_data(view: View, service: Service, task: Task, spec: TaskSpec) -> I
         for path, mount in writable_folders(spec).items():
             if mount.target not in disposable and (path in reported or not is_known):
                 yield f"the host folder {path}"
-    targets = [mount.target for mount in spec.container.mounts if mount.type is MountType.VOLUME and not mount.source]
+    targets = [mount.target for mount in spec.container.mounts if mount_kind(mount) is MountKind.ANONYMOUS_VOLUME]
     targets += (one.target for one in found if not is_folder(one.name))
     yield from (f"the anonymous volume at {target}" for target in dict.fromkeys(targets) if target not in disposable)
     if spec.lifecycle and not is_known:

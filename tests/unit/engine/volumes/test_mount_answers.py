@@ -30,6 +30,7 @@ from stackd.spec import defaults
 from stackd.spec.canary_conflicts import canary_conflicts
 from stackd.spec.document import Located, MountDocument, ServiceDocument, StackDocument, VolumeDocument
 from stackd.spec.stack import ContainerSpec, Mount, MountType
+from stackd.spec.volumes.mount_kinds import MountKind, mount_kind
 from tests.support.builders.engine import a_spec, settings
 from tests.unit.engine.volumes.task_data_support import COMPOSE, DataCluster
 from tests.unit.engine.volumes.unless_data_support import SAFE
@@ -277,3 +278,9 @@ def rows(ask, table):
 )
 def test_each_rule_gives_its_recorded_answer_for_a_mount(ask, name, recorded):
     assert answers(ask, name) == recorded
+
+
+@pytest.mark.parametrize("table", [MEANINGS, DECISIONS, FILE_RULES], ids=["meanings", "decisions", "file_rules"])
+def test_a_table_has_every_kind_of_mount(table):
+    names = [line.split()[0] for line in table.strip().splitlines()[1:]]
+    assert {mount_kind(MOUNTS.get(name) or bind(name)) for name in names} == set(MountKind)

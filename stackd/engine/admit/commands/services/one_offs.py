@@ -36,7 +36,6 @@ from stackd.spec.stack import (
     Healthcheck,
     Lifecycle,
     LogDriver,
-    MountType,
     Placement,
     Resources,
     RestartCondition,
@@ -46,6 +45,10 @@ from stackd.spec.stack import (
     TaskSpec,
 )
 from stackd.spec.stack.run import RunSettings
+from stackd.spec.volumes.mount_kinds import (
+    HOST_PATHS,
+    mount_kind,
+)
 
 RETENTION = HOUR
 """Time for which a finished one-off command is kept, so that its result and log can be read."""
@@ -176,7 +179,7 @@ def _node_constraint(view: View, origin: Service, spec: TaskSpec) -> tuple[str, 
     """Return a placement constraint that keeps a one-off command on the node of the service's first replica. It is needed only
     for data that the scheduler does not track: a host directory, or a volume that is named after the service.
     """
-    has_host_directory = any(mount.type is MountType.BIND and not mount.content for mount in spec.container.mounts)
+    has_host_directory = any(mount_kind(mount) in HOST_PATHS for mount in spec.container.mounts)
     volumes = persistent_volumes(spec)
     if not any(".Service" in name for name in volumes) and (volumes or not has_host_directory):
         return ()
