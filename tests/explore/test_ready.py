@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from stackd.engine.slots.routes.request_waits import serves
+from stackd.engine.slots.routes.request_waits import takes_traffic_on_all_ports
 from stackd.engine.state.values.ready_checks import ReadyAnswer
 from tests.released.untidy.cluster import Program, ProgramCluster
 from tests.support.simulator.loop import run
@@ -59,7 +59,9 @@ class Site(ProgramCluster):
 
     def serving(self, name):
         view = self.simulated.view
-        return [process for process in self.of(name) if serves(view, view.tasks.get(process.container.task_id))]
+        return [
+            process for process in self.of(name) if takes_traffic_on_all_ports(view, view.tasks.get(process.container.task_id))
+        ]
 
     async def until_serving(self, name, image):
         async with asyncio.timeout(60):

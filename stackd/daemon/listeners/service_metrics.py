@@ -6,7 +6,7 @@ import asyncio
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from stackd.engine.slots.readiness import is_ready
+from stackd.engine.slots.readiness import is_running_and_healthy
 from stackd.engine.slots.slots import is_live, is_lost
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.view import View
@@ -44,7 +44,7 @@ async def replica_metrics(view: View) -> list[Metric]:
     desired = GaugeMetricFamily("stackd_service_replicas_desired", "Replicas that a service should have.", labels=_LABELS)
     for service in [one for one in view.services.values() if not one.iteration and not one.removing]:
         tasks = (task for task in view.each_task_of_service(service.id) if is_live(task) and not task.is_canary)
-        ready = {slot_key(task) for task in tasks if is_ready(view, task) and not is_lost(view, task)}
+        ready = {slot_key(task) for task in tasks if is_running_and_healthy(view, task) and not is_lost(view, task)}
         serving.add_metric((service.stack, service.name), len(ready))
         desired.add_metric((service.stack, service.name), desired_task_count(view, service))
         await asyncio.sleep(0)

@@ -32,7 +32,7 @@ from stackd.engine.slots.nodes.silent_peers import release_wait, replaces_workin
 from stackd.engine.slots.nodes.stranded import may_strand
 from stackd.engine.slots.nodes.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
 from stackd.engine.slots.ordering.stop_order import may_delay_eviction, stays_for_database, waits_for_dependents
-from stackd.engine.slots.readiness import is_ready, takes_over_at
+from stackd.engine.slots.readiness import is_running_and_healthy, takes_over_at
 from stackd.engine.slots.restart_attempts import (
     attempts_after,
     attempts_so_far,
@@ -106,7 +106,7 @@ def _finish_moves(slots: SlotSet, slot: Slot) -> None:
     for replacement in [task for task in slot.live if is_move_replacement(task)]:
         left = next((task for task in slot.live if task.id == replacement.replaces), None)
         draft.wake(due := takes_over_at(draft, slots.service, slot, replacement), slots.service.id)
-        runs = is_ready(draft, replacement) and (left is None or due <= draft.now)
+        runs = is_running_and_healthy(draft, replacement) and (left is None or due <= draft.now)
         if left is not None and runs:
             slots.stop(left, "the replacement task is running")
         elif left is not None and members_holding_eviction(draft, slots.service, left):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.engine.slots.readiness import is_ready
+from stackd.engine.slots.readiness import is_running_and_healthy
 from stackd.engine.slots.slots import is_live, is_running
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
@@ -19,8 +19,8 @@ def withdraw_unhealthy(draft: Draft, service: Service) -> None:
     if not (keeping := {row.digest for row in rows if row is not None and row.spec.unhealthy is WhenUnhealthy.KEEP}):
         return
     running = [task for task in draft.tasks_of_service(service.id) if is_live(task) and is_running(draft, task)]
-    has_healthy = any(is_ready(draft, task) for task in running)
+    has_healthy = any(is_running_and_healthy(draft, task) for task in running)
     for task in running:
-        is_withdrawn = has_healthy and task.spec in keeping and not is_ready(draft, task)
+        is_withdrawn = has_healthy and task.spec in keeping and not is_running_and_healthy(draft, task)
         if is_withdrawn is not task.is_withdrawn:
             draft.put(replace(task, is_withdrawn=is_withdrawn))

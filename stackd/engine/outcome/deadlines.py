@@ -21,7 +21,7 @@ from stackd.engine.slots.jobs.attempts import is_finishing
 from stackd.engine.slots.ordering.group_turns import find_group_wait
 from stackd.engine.slots.ordering.restart_order import is_restart_due
 from stackd.engine.slots.ordering.stop_order import databases_holding_update, is_ready_to_stop
-from stackd.engine.slots.readiness import is_ready, ready_at, stable_at, start_period, takes_over_at
+from stackd.engine.slots.readiness import is_running_and_healthy, ready_at, stable_at, start_period, takes_over_at
 from stackd.engine.slots.releases.port_waits import find_port_wait
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.routes.unreachable_tasks import nodes_holding_update
@@ -163,7 +163,7 @@ def _deadline_after(view: View, service: Service, progress_at: Instant) -> Insta
     due = after(start, allowed)
     for slot in slots if active_rollout(view, service) is not None else ():
         for task in slot.live:
-            if task.spec == service.spec and is_ready(view, task) and ready_at(view, task) <= due:
+            if task.spec == service.spec and is_running_and_healthy(view, task) and ready_at(view, task) <= due:
                 start = max(start, stable_at(view, service, slot, task), takes_over_at(view, service, slot, task))
     return after(start, allowed)
 

@@ -12,7 +12,7 @@ from stackd.base.time import SECOND, Duration, Instant, after
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.crash_loops import has_only_crashed
 from stackd.engine.slots.ordering.start_order import dependencies_of, reachable
-from stackd.engine.slots.readiness import is_ready, ready_at, was_stable
+from stackd.engine.slots.readiness import is_running_and_healthy, ready_at, was_stable
 from stackd.engine.slots.slots import is_live, is_lost
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.manifest import StackManifest
@@ -73,7 +73,7 @@ def _give_up_at(view: View, service: Service) -> Instant | None:
     if not _has_failed_start(view, service) or outcome_of(view, service).has_converged:
         return None
     attempts = [task for task in _attempts(view, service) if task.revision == service.revision]
-    ready = [task for task in attempts if is_live(task) and is_ready(view, task)]
+    ready = [task for task in attempts if is_live(task) and is_running_and_healthy(view, task)]
     if not attempts or any(was_stable(view, service, task) for task in ready):
         return None
     statuses = [view.status_of(task.id) for task in attempts]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from stackd.base.time import MINUTE, Duration, Instant, after
-from stackd.engine.slots.readiness import consecutive_failures, is_ready, is_stable, ready_at
+from stackd.engine.slots.readiness import consecutive_failures, is_running_and_healthy, is_stable, ready_at
 from stackd.engine.slots.restart_attempts import failure_count
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, slots_of
@@ -52,7 +52,7 @@ def schedule_crash_loop_check(slots: SlotSet) -> None:
 
 def _loop_end(view: View, slot: Slot, task: Task) -> Instant:
     """Return when a running task will have lasted twice as long as the last crashed ones, or 0 if it follows no loop."""
-    if task.failures < CRASHES_IN_A_LOOP or not is_ready(view, task):
+    if task.failures < CRASHES_IN_A_LOOP or not is_running_and_healthy(view, task):
         return Instant(0)
     crashed = consecutive_failures(view, slot, task)[-CRASHES_IN_A_LOOP:]
     if len(crashed) < CRASHES_IN_A_LOOP:

@@ -1,7 +1,7 @@
 """Defines when a task is ready, a version is proven, and a new task has failed, for both executors (design/062).
 
 Only this module reads the `monitor` period. A program that crashes at its start is briefly ready too, so each judgement beyond
-`is_ready` is a time for which the task must have stayed so.
+`is_running_and_healthy` is a time for which the task must have stayed so.
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ EXTRA_MONITOR_MAX = Duration(MINUTE)
 """Most that a replica's failures add to its monitor period."""
 
 
-def is_ready(view: View, task: Task) -> bool:
-    """Return True if a task's health check passes or, without one, if it has listened where its predecessor did. Its node
-    reports it as RUNNING only then (design/065).
+def is_running_and_healthy(view: View, task: Task) -> bool:
+    """Return True if a task is ready: its health check passes or, without one, it has listened where its predecessor did. Its
+    node reports it as RUNNING only then (design/065).
     """
     status = view.status_of(task.id)
     return status.state is TaskState.RUNNING and not status.failed_check
@@ -64,7 +64,7 @@ def early_failure_end(view: View, service: Service, start: Instant) -> Instant:
 def loading_time(view: View, service: Service, task: Task) -> Duration:
     """Return how long a task must have listened before it is ready. Only an unproven one beside its predecessor has to wait."""
     old = view.tasks.get(task.replaces)
-    if old is None or not (is_live(old) and is_ready(view, old)) or is_proven(view, service, task):
+    if old is None or not (is_live(old) and is_running_and_healthy(view, old)) or is_proven(view, service, task):
         return Duration(0)
     return Duration(min(LOADING_TIME, monitor_end(view, service, Instant(0))))
 
@@ -96,7 +96,11 @@ def _owes_confirmation(view: View, task: Task, period: Duration) -> bool:
 
 
 def is_stable(view: View, service: Service, slot: Slot, task: Task) -> bool:
-    return is_ready(view, task) and is_confirmed(view, service, task) and view.has_passed(stable_at(view, service, slot, task))
+    return (
+        is_running_and_healthy(view, task)
+        and is_confirmed(view, service, task)
+        and view.has_passed(stable_at(view, service, slot, task))
+    )
 
 
 def was_stable(view: View, service: Service, task: Task) -> bool:
@@ -136,7 +140,9 @@ def proves(view: View, service: Service, rollout: Rollout, started: Sequence[tup
     rollback to a version that has worked, it is enough that they are ready.
     """
     is_known = rollout.state is RolloutState.ROLLBACK_STARTED and service.has_worked
-    passed = sum(is_ready(view, task) if is_known else is_stable(view, service, slot, task) for slot, task in started)
+    passed = sum(
+        is_running_and_healthy(view, task) if is_known else is_stable(view, service, slot, task) for slot, task in started
+    )
     return 0 < min(update_config_of(service, rollout).parallelism or len(started), len(started)) <= passed
 
 
@@ -195,7 +201,9 @@ def schedule_stability_check(slots: SlotSet) -> None:
     """Set a timer for when all ready tasks are stable. It writes a log entry, because readers know only the last one's time."""
     draft, service = slots.draft, slots.service
     if not service.iteration:
-        times = (stable_at(draft, service, slot, task) for slot in slots for task in slot.live if is_ready(draft, task))
+        times = (
+            stable_at(draft, service, slot, task) for slot in slots for task in slot.live if is_running_and_healthy(draft, task)
+        )
         draft.wake(max(times, default=Instant(0)), stability_wakeup_key(service.id))
 
 

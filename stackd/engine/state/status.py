@@ -183,8 +183,8 @@ class TaskStatus(Record, tag="task-status"):
         return self.state in (TaskState.FAILED, TaskState.REJECTED) and not self.is_interrupted
 
     @property
-    def is_ready(self) -> bool:
-        """Return True if the task can take traffic."""
+    def is_running_or_serves_early(self) -> bool:
+        """Return True if the task's node lets it take traffic. A failed health check doesn't change that."""
         return self.state is TaskState.RUNNING or (self.state is TaskState.STARTING and self.serves_early)
 
     @property

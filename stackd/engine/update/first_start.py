@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import Instant
 from stackd.engine.slots.ordering.start_order import desired_task_count
-from stackd.engine.slots.readiness import has_converged, has_proof, is_ready, monitor_end
+from stackd.engine.slots.readiness import has_converged, has_proof, is_running_and_healthy, monitor_end
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import accepts_tasks, is_live, is_unplaceable
@@ -56,7 +56,9 @@ def for_needed_member(slots: SlotSet) -> SlotSet | None:
     draft, service = slots.draft, slots.service
     if service.previous is None or not has_members(draft, service):
         return None
-    starts = (draft.status_of(one.id).started_at for slot in slots for one in slot.live if not is_ready(draft, one))
+    starts = (
+        draft.status_of(one.id).started_at for slot in slots for one in slot.live if not is_running_and_healthy(draft, one)
+    )
     draft.wake(due := min((monitor_end(draft, service, at) for at in starts if at), default=Instant(0)), service.id)
     return slots.at_version(service.previous, service.revision) if 0 < due <= draft.now else None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterable
 
-from stackd.engine.slots.readiness import consecutive_failures, is_proven, is_ready, is_stable, stable_at
+from stackd.engine.slots.readiness import consecutive_failures, is_proven, is_running_and_healthy, is_stable, stable_at
 from stackd.engine.slots.replacement_order import task_starts_first
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
@@ -37,7 +37,7 @@ def _task_fitness(slots: SlotSet, slot: Slot, task: Task) -> Fitness:
         return Fitness.BROKEN
     has_failed = bool(consecutive_failures(draft, slot, task))
     is_trusted = is_proven(draft, service, task) and not has_failed
-    if not is_ready(draft, task):
+    if not is_running_and_healthy(draft, task):
         is_first_attempt = state is TaskState.STARTING and not has_failed and _stops_first(slots, task)
         may_serve = is_trusted or is_first_attempt or state is TaskState.RUNNING or _is_kept_back(slots, task)
         return Fitness.DOUBTFUL if may_serve else Fitness.BROKEN

@@ -39,7 +39,7 @@ def complete_if_recovered(slots: SlotSet, rollout: Rollout, replicas: Sequence[R
 def _has_recovered(slots: SlotSet, rollout: Rollout, replica: Replica) -> bool:
     draft = slots.draft
     task = replica.new
-    if task is None or not readiness.is_ready(draft, task):
+    if task is None or not readiness.is_running_and_healthy(draft, task):
         return False
     due = readiness.stable_at(draft, slots.service, replica.slot, task)
     if replica.slot.key in rollout.failed_slots:

@@ -8,7 +8,7 @@ from itertools import islice
 
 from stackd.base.time import SECOND, Duration, Instant, after
 from stackd.engine.slots.nodes.task_moves import is_move_replacement
-from stackd.engine.slots.readiness import is_ready, monitor_end, ready_at, takes_over_at
+from stackd.engine.slots.readiness import is_running_and_healthy, monitor_end, ready_at, takes_over_at
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
@@ -82,7 +82,7 @@ def load_replicas(slots: SlotSet, rollout: Rollout, *, outdated: int, updated: i
         key = slot_key(task)
         if not is_live(task):
             (needed if view.status_of(task.id).state in SELF_TERMINATED else stopped).add(key)
-        elif key in calm or task.failures or not is_ready(view, task) or ready_at(view, task) > ready_by:
+        elif key in calm or task.failures or not is_running_and_healthy(view, task) or ready_at(view, task) > ready_by:
             needed.add(key)
         else:
             calm[key] = task
@@ -121,7 +121,7 @@ def _phase(slots: SlotSet, slot: Slot, new: Task | None, *, has_old: bool) -> Ph
         return Phase.UNPLACED
     if not new.replaces and _is_end_accepted(slots, slot):
         return Phase.ENDED
-    if not is_ready(draft, new):
+    if not is_running_and_healthy(draft, new):
         return Phase.STARTING
     draft.wake(due := takes_over_at(draft, service, slot, new), service.id)
     return Phase.WATCHED if new.replaces or due > draft.now else Phase.UPDATED

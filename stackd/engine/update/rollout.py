@@ -11,7 +11,7 @@ import msgspec
 
 from stackd.base.ids import SpecDigest
 from stackd.engine.slots.health import explain_task
-from stackd.engine.slots.readiness import has_failed, is_ready
+from stackd.engine.slots.readiness import has_failed, is_running_and_healthy
 from stackd.engine.slots.releases.failed_preparation import has_failed_before_start
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout, failure_action_yields, update_config_of
 from stackd.engine.slots.slot_set import SlotSet, task_name
@@ -128,7 +128,7 @@ def describe_blocking_task(view: View, service: Service) -> str:
         if (task.replaces or task.gate or task.is_canary) and is_unplaceable(view, task):
             return f"a node for {task_name(service, task)}: {view.status_of(task.id).error}"
     for task in sorted(tasks, key=lambda task: task.desired is TaskState.READY and task.gate is None):  # prepared ones last
-        if not is_ready(view, task):
+        if not is_running_and_healthy(view, task):
             return f"{task_name(service, task)}: {explain_task(view, task)}"
     return "cause unknown"
 

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from stackd.base.time import SECOND, Instant
 from stackd.engine.slots.canary_state import describe_verdict
 from stackd.engine.slots.ordering.stop_order import awaited_dependents, is_ready_to_stop
-from stackd.engine.slots.readiness import is_ready, monitor_end, ready_at
+from stackd.engine.slots.readiness import is_running_and_healthy, monitor_end, ready_at
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.state.draft import Draft
@@ -48,7 +48,11 @@ def _describe_wait(view: View, service: Service, rollout: Rollout) -> str:
         return f"waiting for {', '.join(sorted(dependents))} to stop first"
     config, left = update_config_of(service, rollout), rollout.total - rollout.done
     new = (task for task in view.transitioning_tasks(service.id) if task.rollout == rollout.generation and task.replaces)
-    first = [monitor_end(view, service, ready_at(view, task)) for task in new if is_ready(view, task) and not rollout.done]
+    first = [
+        monitor_end(view, service, ready_at(view, task))
+        for task in new
+        if is_running_and_healthy(view, task) and not rollout.done
+    ]
     if (until := rollout.monitor_until or max(first, default=Instant(0))) > view.now:
         return f"monitoring the {'first batch' if left > len(first) else 'new tasks'} until {_format_time(until)} (monitor)"
     delays = [at for at in rollout.not_before if at > view.now]

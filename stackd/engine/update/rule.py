@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from stackd.base.time import after
 from stackd.engine.slots.ordering.members import Member, Members, members_of
-from stackd.engine.slots.readiness import is_ready, is_stable, monitor_end, takes_over_at
+from stackd.engine.slots.readiness import is_running_and_healthy, is_stable, monitor_end, takes_over_at
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.routes.unreachable_tasks import would_cut_off
 from stackd.engine.slots.slot_set import SlotSet
@@ -40,7 +40,7 @@ def is_missing(view: View, replica: Replica) -> bool:
     """Return True if a replica should be ready and isn't. One without a node isn't missing, or it would block every fix."""
     if replica.phase in (Phase.UNPLACED, Phase.ENDED) or replica.fitness is Fitness.UNPLACEABLE:
         return False
-    return not any(is_ready(view, task) for task in replica.slot.live)
+    return not any(is_running_and_healthy(view, task) for task in replica.slot.live)
 
 
 def spare_replicas(view: View, replicas: Iterable[Replica], parallelism: int) -> int:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from stackd.base.levels import field_level
 from stackd.engine.slots.ordering.members import members_of
-from stackd.engine.slots.readiness import is_ready, ready_at
+from stackd.engine.slots.readiness import is_running_and_healthy, ready_at
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import Slot, accepts_tasks, spec_of
@@ -63,7 +63,11 @@ def hand_over(draft: Draft, service: Service, rollout: Rollout) -> bool:
     holders: list[Task] = []
     for replica in read_replicas(slots):
         if replica.is_switching and replica.new is not None and _listens_nowhere(draft, replica.new):
-            holders += [old for old in replica.old if is_ready(draft, old) and _share_mount(draft, service, old, replica.new)]
+            holders += [
+                old
+                for old in replica.old
+                if is_running_and_healthy(draft, old) and _share_mount(draft, service, old, replica.new)
+            ]
     if not holders or awaited_members(members_of(draft, service), holders):
         return False
     reason = "the new task listens nowhere, and may be waiting for a lock of the old one"

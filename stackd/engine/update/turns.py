@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from stackd.base.time import after
 from stackd.engine.slots.ordering.stop_order import awaited_dependents, waits_for_dependents
-from stackd.engine.slots.readiness import is_checked, is_ready
+from stackd.engine.slots.readiness import is_checked, is_running_and_healthy
 from stackd.engine.slots.releases.ready_answers import awaits_old_answers
 from stackd.engine.slots.replacement_order import Outgoing, replacement_order, task_starts_first
 from stackd.engine.slots.restart_attempts import attempts_so_far
@@ -58,7 +58,7 @@ class Turns:
             return  # further tasks could take the ports or memory that these need
         started = [one.new for one in replicas if one.new and draft.status_of(one.new.id).started_at]
         ahead = min(self._config.parallelism, LOOKAHEAD_MAX if started else LOOKAHEAD)
-        if any(is_ready(draft, task) and is_checked(draft, task) for task in started):
+        if any(is_running_and_healthy(draft, task) and is_checked(draft, task) for task in started):
             ahead = max(ahead, LOOKAHEAD)
         wanted = max(self._allowance.turns, 0) + ahead - sum(one.prepared is not None for one in waiting)
         for one in draft.budgeted(self._service.id, [one for one in waiting if not one.new and one.is_up][: max(wanted, 0)]):
@@ -88,7 +88,7 @@ class Turns:
             free = allowance.turns - reserved + (allowance.overdue if allowance.overdue and self._fails_its_check(one) else 0)
             if free <= 0 and one.fitness is not Fitness.UNPLACEABLE:
                 continue
-            stops_ready = not self._starts_first(one) and any(is_ready(draft, task) for task in one.old)
+            stops_ready = not self._starts_first(one) and any(is_running_and_healthy(draft, task) for task in one.old)
             if self._can_start(one) and (allowance.stops > 0 or not stops_ready):
                 if not self._waits_for_dependents(one):
                     self._start_turn(one)

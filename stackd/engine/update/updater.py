@@ -90,12 +90,12 @@ def _drop_superseded(slots: SlotSet, replica: Replica) -> Replica:
     draft, slot, new, live = slots.draft, replica.slot, replica.new, replica.slot.live
     if len(live) < 2 or not replica.old:
         return replica
-    kept = max(replica.old, key=lambda task: (fitness_of(slots, slot, [task]), readiness.is_ready(draft, task)))
+    kept = max(replica.old, key=lambda task: (fitness_of(slots, slot, [task]), readiness.is_running_and_healthy(draft, task)))
     prepared = [task for task in replica.old if slot.is_held(task)]
     for task in replica.old:
         if task in prepared:
             slots.remove(task, "created for an update that a newer one has superseded")
-        elif new is not None and not new.replaces and readiness.is_ready(draft, new):
+        elif new is not None and not new.replaces and readiness.is_running_and_healthy(draft, new):
             slots.stop(task, "the new task is running")
         elif replica.is_up and task is not kept and not (is_move_replacement(task) and task.replaces == kept.id):
             slots.stop(task, "started by an update that was superseded")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import SpecDigest
 from stackd.engine.slots.crash_loops import has_only_crashed
-from stackd.engine.slots.readiness import has_converged, is_ready, is_stable, was_stable
+from stackd.engine.slots.readiness import has_converged, is_running_and_healthy, is_stable, was_stable
 from stackd.engine.slots.releases.ready_answers import is_in_doubt
 from stackd.engine.slots.releases.start_ports import remember_start_ports
 from stackd.engine.slots.slots import DesiredSpec, group_by_slot, is_live, is_unplaceable
@@ -37,7 +37,7 @@ def has_worked(view: View, service: Service) -> bool:
             return True
         for slot in group_by_slot(tasks).values():
             for task in (task for task in slot.live if not is_unplaceable(view, task)):
-                serves = is_stable(view, service, slot, task) if task.failures else is_ready(view, task)
+                serves = is_stable(view, service, slot, task) if task.failures else is_running_and_healthy(view, task)
                 if not (serves and wanted.is_up_to_date(task)):
                     return False
     own = [task for task in tasks if wanted.is_up_to_date(task) and not task.is_canary]

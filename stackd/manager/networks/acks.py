@@ -157,7 +157,7 @@ def served_by_others(view: View, stopping: Iterable[Task]) -> list[TaskId]:
 
 def is_stopping(view: View, task: Task) -> bool:
     """Return True if the task is running but its desired state is to stop."""
-    return task.desired > TaskState.COMPLETE and view.status_of(task.id).is_ready
+    return task.desired > TaskState.COMPLETE and view.status_of(task.id).is_running_or_serves_early
 
 
 def _has_replacement(view: View, service_id: ServiceId) -> bool:

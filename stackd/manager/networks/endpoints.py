@@ -309,7 +309,7 @@ def endpoint_owners_on(view: View, node_id: NodeId) -> Iterable[Task | AttachedC
 
 def is_running(view: View, id: TaskId) -> bool:
     container = view.guests.get(id)
-    return container.runs if container is not None else view.status_of(id).is_ready
+    return container.runs if container is not None else view.status_of(id).is_running_or_serves_early
 
 
 def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, NetworkMember]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from stackd.base.ids import ServiceId, TaskId
-from stackd.engine.slots.routes.request_waits import requests_wait, serves
+from stackd.engine.slots.routes.request_waits import requests_wait, takes_traffic_on_all_ports
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import ServiceOutcome
 from stackd.engine.state.status import TaskStatus
@@ -31,7 +31,7 @@ class WaitingServices:
         for row in changes.puts:
             if isinstance(row, (Task, TaskStatus)) and (task := self._view.tasks.get(row.id)) is not None:
                 touched.add(task.service_id)
-                if serves(self._view, task):
+                if takes_traffic_on_all_ports(self._view, task):
                     self._serving[task.service_id] = task.id
             elif isinstance(row, (Service, ServiceOutcome)):
                 touched.add(ServiceId(row.key))
@@ -40,7 +40,9 @@ class WaitingServices:
         return changed
 
     def _waits(self, id: ServiceId) -> bool:
-        if (task := self._view.tasks.get(self._serving.get(id, ""))) is not None and serves(self._view, task):
+        if (task := self._view.tasks.get(self._serving.get(id, ""))) is not None and takes_traffic_on_all_ports(
+            self._view, task
+        ):
             return False
         self._serving.pop(id, None)
         if (service := self._view.services.get(id)) is None:

@@ -12,7 +12,7 @@ from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL, required_level
 from stackd.engine.schedule.node_info import shared_listeners
 from stackd.engine.slots.nodes.task_moves import is_move_replacement
-from stackd.engine.slots.readiness import is_ready
+from stackd.engine.slots.readiness import is_running_and_healthy
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import DesiredSpec, accepts_tasks, is_live, is_unplaceable, slots_of, task_eviction_reason
 from stackd.engine.state.indexes.ledger import UNUSED, Listener, Usage, charge_of, listeners
@@ -196,7 +196,7 @@ def _was_replaced(old: View, new: View, task: Task) -> bool:
     before = old.tasks.get(task.id)
     if before is None or task.is_canary or not is_live(before) or task.desired is not TaskState.SHUTDOWN:
         return False
-    return not task_eviction_reason(new, task) and is_ready(new, task)
+    return not task_eviction_reason(new, task) and is_running_and_healthy(new, task)
 
 
 def _slots_in_transition(old: View, view: View, service: Service) -> int:

@@ -33,7 +33,7 @@ def may_strand(view: View, task: Task) -> bool:
     """Return True if a task that is being evicted may go on serving. A fenced task is stopped by its own node."""
     node = view.node_statuses.get(task.node_id)
     is_silent = node is not None and node.state is NodeState.DOWN and not node.is_unhealthy
-    return is_silent and _serves(view, task) and not task.is_canary and not spec_of(view, task.spec).fence
+    return is_silent and _runs_as_desired(view, task) and not task.is_canary and not spec_of(view, task.spec).fence
 
 
 def is_tied_to_node(view: View, task: Task) -> bool:
@@ -51,7 +51,7 @@ def review_stranded(draft: Draft, dirty: Dirty) -> None:
         tasks, service = draft.stranded_tasks(service_id), draft.services.get(service_id)
         if not tasks or service is None:
             continue
-        is_served = any(_serves(draft, task) for task in draft.each_task_of_service(service_id))
+        is_served = any(_runs_as_desired(draft, task) for task in draft.each_task_of_service(service_id))
         for task in tasks:
             stranded = None if _is_superseded(draft, service, task) else Stranded.IDLE if is_served else Stranded.SERVING
             if stranded is task.stranded:
@@ -112,7 +112,7 @@ def _is_superseded(view: View, service: Service, task: Task) -> bool:
         return True
     writes = writable_mounts(spec_of(view, task.spec))
     return any(
-        _serves(view, other) or (writes and is_live(other) and view.status_of(other.id).state >= TaskState.ASSIGNED)
+        _runs_as_desired(view, other) or (writes and is_live(other) and view.status_of(other.id).state >= TaskState.ASSIGNED)
         for other in _rivals(view, task)
     )
 
@@ -123,5 +123,5 @@ def _rivals(view: View, task: Task) -> list[Task]:
     return [other for other in others if (is_live(other) or other.version > task.version) and not other.is_canary]
 
 
-def _serves(view: View, task: Task) -> bool:
+def _runs_as_desired(view: View, task: Task) -> bool:
     return task.desired is TaskState.RUNNING and view.status_of(task.id).state is TaskState.RUNNING

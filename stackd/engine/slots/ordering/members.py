@@ -10,7 +10,7 @@ from itertools import chain, count, islice
 from typing import NamedTuple
 
 from stackd.base.ids import NodeId
-from stackd.engine.slots.readiness import is_ready, takes_over_at
+from stackd.engine.slots.readiness import is_running_and_healthy, takes_over_at
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.slots import Slot, is_finished, is_lost, node_matches, slots_of, spec_of
 from stackd.engine.state.dirty import SlotKey
@@ -75,7 +75,7 @@ def _own_members(view: View, service: Service) -> Iterator[Member]:
         by_data.setdefault(slot.key if is_separate else frozenset(one.key for one in copies), (copies, []))[1].append(slot)
     for copies, slots in by_data.values():
         tasks = [(slot, task) for slot in slots for task in slot.live if not task.is_canary]
-        serving = [(slot, task) for slot, task in tasks if is_ready(view, task) and not is_lost(view, task)]
+        serving = [(slot, task) for slot, task in tasks if is_running_and_healthy(view, task) and not is_lost(view, task)]
         is_present = any(_can_be_relied_on(view, service, slot, task) for slot, task in serving)
         number, node_id = slots[0].key
         yield Member(

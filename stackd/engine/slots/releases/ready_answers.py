@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from stackd.base.time import Instant
-from stackd.engine.slots.readiness import has_converged, is_ready
+from stackd.engine.slots.readiness import has_converged, is_running_and_healthy
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import is_live, is_lost
 from stackd.engine.state.model import Service, Task
@@ -32,7 +32,7 @@ def check_of(view: View, service: Service) -> ReleaseCheck | None:
 def ready_tasks(view: View, service: Service) -> Iterator[Task]:
     """Yield a service's tasks that have started, and can be counted on to serve."""
     for task in view.each_task_of_service(service.id):
-        if is_live(task) and is_ready(view, task) and not is_lost(view, task):
+        if is_live(task) and is_running_and_healthy(view, task) and not is_lost(view, task):
             yield task
 
 

@@ -24,7 +24,7 @@ def requests_wait(view: View, service: Service) -> bool:
         return False
     if service.previous is None and not service.has_worked and not has_converged(view, service):
         return False
-    if any(serves(view, task) for task in view.each_task_of_service(service.id)):
+    if any(takes_traffic_on_all_ports(view, task) for task in view.each_task_of_service(service.id)):
         return False
     return any(_is_expected(view, service, slot, task) for slot in slots_of(view, service).values() for task in slot.live)
 
@@ -42,7 +42,7 @@ def connections_wait(view: View, service: Service) -> bool:
     return not any(is_live(task) and is_loading(view, task) for task in view.each_task_of_service(service.id))
 
 
-def serves(view: View, task: Task) -> bool:
+def takes_traffic_on_all_ports(view: View, task: Task) -> bool:
     """Return True if a task takes traffic on all the ports that it must serve."""
     status = view.status_of(task.id)
     has_listened = status.answer is not None or not is_loading(view, task)  # its node asks it only afterwards

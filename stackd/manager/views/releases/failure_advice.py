@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.slots.ordering.start_order import reachable
-from stackd.engine.slots.readiness import is_ready
+from stackd.engine.slots.readiness import is_running_and_healthy
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.routes.public_services import outline_of
 from stackd.engine.slots.slots import is_live, slots_of, spec_of
@@ -125,7 +125,7 @@ def advise_line(view: View, service: Service, failed: ServiceSettings) -> str:
 
 def _has_working_old_task(view: View, service: Service) -> bool:
     old_tasks = (task for task in view.each_task_of_service(service.id) if task.spec != service.spec)
-    return any(is_live(task) and is_ready(view, task) for task in old_tasks)
+    return any(is_live(task) and is_running_and_healthy(view, task) for task in old_tasks)
 
 
 def _has_stopped_all_first(view: View, service: Service, failed: ServiceSettings) -> bool:

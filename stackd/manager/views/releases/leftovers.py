@@ -15,7 +15,7 @@ from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.ids import SpecDigest
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.outcome.staying_services import has_opened_data
-from stackd.engine.slots.readiness import is_ready
+from stackd.engine.slots.readiness import is_running_and_healthy
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.manifest import ServiceManifest
@@ -95,7 +95,7 @@ def _lasting_specs(view: View, service: Service) -> set[SpecDigest]:
     """Return a service's spec, and those of the tasks that keep serving because the change to it has failed."""
     if outcome_of(view, service).cause is None:
         return {service.spec}
-    serving = (task for task in view.each_task_of_service(service.id) if is_live(task) and is_ready(view, task))
+    serving = (task for task in view.each_task_of_service(service.id) if is_live(task) and is_running_and_healthy(view, task))
     return {service.spec, *(task.spec for task in serving)}
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from stackd.engine.slots.crash_loops import find_crash_loop
 from stackd.engine.slots.health import DEGRADED, FAILED, service_condition
 from stackd.engine.slots.ordering.start_order import dependencies_of, reachable
-from stackd.engine.slots.readiness import is_ready
+from stackd.engine.slots.readiness import is_running_and_healthy
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
@@ -44,5 +44,5 @@ def _is_broken(view: View, service: Service) -> bool:
     condition = service_condition(view, service)
     if condition is None or condition.health not in (DEGRADED, FAILED):
         return False
-    ready = (task for task in view.each_task_of_service(service.id) if is_live(task) and is_ready(view, task))
+    ready = (task for task in view.each_task_of_service(service.id) if is_live(task) and is_running_and_healthy(view, task))
     return all(task.failures for task in ready)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from stackd.api.views import ACT, ProblemView
 from stackd.engine.slots.readiness import was_stable
-from stackd.engine.slots.routes.request_waits import serves
+from stackd.engine.slots.routes.request_waits import takes_traffic_on_all_ports
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes.lookups import has_ingress_node, routes_of
 from stackd.engine.state.view import View
@@ -53,7 +53,7 @@ def _is_down(view: View, service: Service) -> bool:
     """Return True if no task serves, except for a moment between two crashes."""
     if service.stop is not None or not desired_task_count(view, service):
         return False
-    serving = (task for task in view.each_task_of_service(service.id) if serves(view, task))
+    serving = (task for task in view.each_task_of_service(service.id) if takes_traffic_on_all_ports(view, task))
     return all(task.failures and not was_stable(view, service, task) for task in serving)
 
 

@@ -37,7 +37,7 @@ def test_a_task_runs_right_after_it_has_begun_to_listen(seconds, delay):
         async with starting(host, WEB, sockets=on(80), listen_seconds=seconds) as bench:
             await asyncio.sleep(0.9)
             await asyncio.sleep(host.containers[bench.assignment.id].listens_at - asyncio.get_running_loop().time() - 0.001)
-            assert not bench.runner.status.is_ready
+            assert not bench.runner.status.is_running_or_serves_early
             await asyncio.sleep(delay)
             assert (bench.state, bench.runner.status.missing_ports) == (TaskState.RUNNING, ())
 
@@ -59,7 +59,7 @@ def test_an_unreachable_task_reports_the_cause_within_seconds_and_then_stays_qui
             assert (bench.reports[-1].message, bench.reports[-1].last_lines) == (cause, ("started",))
             sent = len(bench.reports)
             await asyncio.sleep(600)
-            assert (len(bench.reports), bench.runner.status.is_ready) == (sent, False)
+            assert (len(bench.reports), bench.runner.status.is_running_or_serves_early) == (sent, False)
 
     scenario(main)
 
@@ -69,7 +69,7 @@ def test_the_only_task_serves_a_part_of_its_ports_and_runs_once_the_other_is_giv
         async with starting(host, AwaitedPorts(ports=(22, 80), is_alone=True), sockets=on(80)) as bench:
             await asyncio.sleep(100)
             status = bench.runner.status
-            assert (status.state, status.is_ready, status.missing_ports) == (TaskState.STARTING, True, (22,))
+            assert (status.state, status.is_running_or_serves_early, status.missing_ports) == (TaskState.STARTING, True, (22,))
             bench.runner.assign(replace(bench.assignment, awaited=WEB))
             await asyncio.sleep(2)
             assert bench.state is TaskState.RUNNING
@@ -144,7 +144,7 @@ def test_a_health_check_excuses_neither_a_loopback_address_nor_a_mistyped_port(a
     async def main(host):
         async with starting(host, awaited, CHECKED, sockets=sockets) as bench:
             await asyncio.sleep(7)
-            assert (bench.runner.status.is_ready, bench.runner.status.missing_ports) == (False, (80,))
+            assert (bench.runner.status.is_running_or_serves_early, bench.runner.status.missing_ports) == (False, (80,))
 
     scenario(main)
 

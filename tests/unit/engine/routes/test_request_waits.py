@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.inputs import RollbackService, ScaleService
-from stackd.engine.slots.routes.request_waits import requests_wait, serves
+from stackd.engine.slots.routes.request_waits import requests_wait, takes_traffic_on_all_ports
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.networks.routing_mesh import MeshPorts
@@ -35,7 +35,13 @@ class WatchedShop(Shop):
         for service in self.services():
             waits = requests_wait(self.view, service)
             assert waits == (service.id in self.index.ids)
-            self.seen.append(WAITING if waits else SERVED if any(serves(self.view, one) for one in self.tasks()) else REFUSED)
+            self.seen.append(
+                WAITING
+                if waits
+                else SERVED
+                if any(takes_traffic_on_all_ports(self.view, one) for one in self.tasks())
+                else REFUSED
+            )
         return decision
 
     def phases(self):
