@@ -27,7 +27,7 @@ from stackd.daemon.state.ca_copy import CaCopy
 from stackd.daemon.state.credentials import Credentials
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.daemon.state.identity import Identity
-from stackd.engine.admit import admit
+from stackd.engine.admit.admission import admit
 from stackd.engine.admit.inputs import (
     RaiseLevel,
     ReportClusterRestore,

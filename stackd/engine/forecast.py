@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
-from stackd.engine.admit import admit
+from stackd.engine.admit.admission import admit
 from stackd.engine.admit.inputs import (
     Input,
     JudgeCanary,

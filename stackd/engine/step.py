@@ -20,7 +20,7 @@ import msgspec
 
 from stackd.base.ids import Entropy, ServiceId
 from stackd.base.time import Instant
-from stackd.engine.admit import admit
+from stackd.engine.admit.admission import admit
 from stackd.engine.admit.commands.releases.holds import free_recovered_groups
 from stackd.engine.admit.commands.releases.legacy import store_implied_releases
 from stackd.engine.admit.commands.releases.previews import delete_discarded_volumes, expire_previews

@@ -146,7 +146,7 @@ BUGS = (
     Bug("the scheduler ignores port conflicts", "stackd.engine.schedule.filters:FILTERS", _without("schedule.port_in_use")),
     Bug("the scheduler uses unavailable nodes", "stackd.engine.schedule.filters:FILTERS", _without("schedule.not_ready")),
     Bug("drained nodes keep their tasks", "stackd.engine.slots.slots:node_eviction_reason", _ignores_drains),
-    Bug("a new leader forgets the failures of an update", "stackd.engine.admit:_full_pass", _forgets_failures),
+    Bug("a new leader forgets the failures of an update", "stackd.engine.admit.dispatch:full_pass", _forgets_failures),
     Bug("restarts are not counted", "stackd.engine.orchestrate.lifecycle:attempts_after", _returns_empty),
     Bug("a replacement doesn't wait for the old task", "stackd.engine.slots.slot_set:still_stopping", _returns_none),
     Bug("a slot number is allocated twice", "stackd.engine.orchestrate.replicated:free_numbers", _all_numbers),

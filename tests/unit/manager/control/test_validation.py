@@ -75,7 +75,7 @@ def test_stack_stored_with_invalid_values_still_deploys_and_warns(number: str, m
 
     async def story(live: LiveManager) -> None:
         with monkeypatch.context() as earlier_release:
-            earlier_release.setattr("stackd.engine.admit.validate", lambda view, given: None)
+            earlier_release.setattr("stackd.engine.admit.admission.validate", lambda view, given: None)
             await live.apply(shop(caddy(number), vxlan_id=vxlan_id))
         await live.submit(UpdateNode(id=NODE, principal=ANN.principal, labels=((ENTRY_LABEL, "80:443"),)))
         assert (await live.apply(shop(caddy(number), replicas=2, vxlan_id=vxlan_id))).changed
