@@ -6,6 +6,7 @@ convergence are confirmed by reading them all.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 from itertools import islice
 
@@ -19,7 +20,7 @@ from stackd.engine.outcome.silent_nodes import nodes_awaited_until
 from stackd.engine.schedule.scheduler import Guard
 from stackd.engine.slots.health import ConditionKind, ServiceCondition, service_condition
 from stackd.engine.slots.ordering.start_order import reachable
-from stackd.engine.state.dirty import Dirty, Scope, slot_key
+from stackd.engine.state.dirty import Dirty, Scope, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import OUTCOMES_LEVEL, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
@@ -29,8 +30,9 @@ from stackd.engine.state.view import View
 def outcome_of(view: View, service: Service) -> ServiceOutcome:
     """Return a service's stored outcome, or compute it if the cluster has none for the submitted version yet."""
     stored = view.outcomes.get(service.id)
-    is_current = stored is not None and stored.spec_version == service.submitted.spec_version
-    return stored if stored is not None and is_current else judge_service(view, service, None)
+    if stored is not None and stored.spec_version == service.submitted.spec_version:
+        return stored
+    return judge_service(view, service, None)
 
 
 def judge_service(view: View, service: Service, stored: ServiceOutcome | None, marked: Scope = None) -> ServiceOutcome:
@@ -59,10 +61,14 @@ def judge_service(view: View, service: Service, stored: ServiceOutcome | None, m
         return replace(outcome, state=OutcomeState.FAILED, cause=cause)
     if condition is not None and condition.kind is ConditionKind.PAUSED:
         return replace(outcome, state=OutcomeState.PAUSED)
-    outcome, crashes = count_crashes(view, service, outcome, None if stored.state is OutcomeState.FAILED else marked)
+    if stored.state is OutcomeState.FAILED:
+        marked = None
+    outcome, crashes = count_crashes(view, service, outcome, marked)
     deadline = Deadline(is_missed=True) if crashes else next_deadline(view, service, stored, list(awaited.values()))
     if deadline.is_missed:
-        cause = stored.cause if stored.deadline.is_missed else crashes or describe_missed_deadline(view, service)
+        cause = stored.cause
+        if not stored.deadline.is_missed:
+            cause = crashes or describe_missed_deadline(view, service)
         return replace(outcome, state=OutcomeState.FAILED, cause=cause, deadline=deadline)
     return replace(outcome, state=OutcomeState.WAITING if awaited else OutcomeState.ROLLING, deadline=deadline)
 
@@ -77,25 +83,43 @@ def _inspect(
     """Return something that keeps a service from converging, and its failure. Read all slots unless the marked ones show that
     neither answer has changed. A failure keeps its stored description for as long as its slot fails in the same way.
     """
-
-    def read(scope: Scope) -> tuple[ServiceCondition | None, Cause | None]:
-        condition = service_condition(view, service, scope)
-        return condition, find_failure(view, service, condition, scope)
-
-    known = stored.cause if stored.cause is not None and stored.cause.slot is not None else None
-    if known is not None and known.slot is not None and _kind_of(read({known.slot})[1]) is not known.kind:
-        known, marked = None, None
+    known = None
+    if stored.cause is not None and stored.cause.slot is not None:
+        _, cause = _read_slots(view, service, {stored.cause.slot})
+        if _kind_of(cause) is not stored.cause.kind:
+            return _read_slots(view, service, None)
+        known = stored.cause
     if marked is not None:
-        leaving = filter(None, map(view.tasks.get, islice(view.keys(Task, f"leaving:{service.id}"), 1)))
-        condition, cause = read({*marked, *map(slot_key, leaving), *([known.slot] if known and known.slot else ())})
-        if _kind_of(cause) is CauseKind.UNREACHABLE:
-            return read(None)  # it counts only if no slot has a failure of its own
-        if cause is not None and (cause.slot is None or cause.kind is _kind_of(known)):
-            return condition, cause if cause.slot is None else known
-        if cause is None and (condition or _is_starting(view, service) or stored.state is OutcomeState.CONVERGED):
-            return condition, None
-    condition, cause = read(None)
-    return condition, known if _kind_of(cause) is _kind_of(known) else cause
+        condition, cause = _read_slots(view, service, _telling_slots(view, service, marked, known))
+        if cause is None:
+            if condition or _is_starting(view, service) or stored.state is OutcomeState.CONVERGED:
+                return condition, None
+        elif cause.kind is CauseKind.UNREACHABLE:
+            return _read_slots(view, service, None)  # it counts only if no slot has a failure of its own
+        elif cause.slot is None:
+            return condition, cause
+        elif cause.kind is _kind_of(known):
+            return condition, known
+    condition, cause = _read_slots(view, service, None)
+    if _kind_of(cause) is _kind_of(known):
+        return condition, known
+    return condition, cause
+
+
+def _read_slots(view: View, service: Service, scope: Scope) -> tuple[ServiceCondition | None, Cause | None]:
+    condition = service_condition(view, service, scope)
+    return condition, find_failure(view, service, condition, scope)
+
+
+def _telling_slots(view: View, service: Service, marked: Iterable[SlotKey], known: Cause | None) -> set[SlotKey]:
+    """Return the marked slots, one with a task that is leaving, and that of the `known` failure."""
+    slots = {*marked}
+    for task_id in islice(view.keys(Task, f"leaving:{service.id}"), 1):
+        if (task := view.tasks.get(task_id)) is not None:
+            slots.add(slot_key(task))
+    if known is not None and known.slot is not None:
+        slots.add(known.slot)
+    return slots
 
 
 def _kind_of(cause: Cause | None) -> CauseKind | None:
@@ -106,10 +130,7 @@ def record_outcomes(draft: Draft, dirty: Dirty, guard: Guard) -> None:
     """Store the outcomes of the services that this step has reconciled or whose tasks it has changed."""
     if draft.level < OUTCOMES_LEVEL:
         return
-    left = dict(dirty.services)
-    for task in filter(None, map(draft.tasks.get, draft.changed_tasks())):
-        if task.service_id not in dirty.services and (slots := left.setdefault(task.service_id, set())) is not None:
-            slots.add(slot_key(task))
+    left = _changed_slots(draft, dirty)
     for key in left:  # first, because a service of any stack may wait for one that is being removed
         if (service := draft.services.get(key)) is None or service.removing:
             draft.delete(ServiceOutcome, key)
@@ -135,11 +156,22 @@ def record_outcomes(draft: Draft, dirty: Dirty, guard: Guard) -> None:
                 left.update(dict.fromkeys(reopened))
 
 
+def _changed_slots(draft: Draft, dirty: Dirty) -> dict[ServiceId, Scope]:
+    """Return the marked slots of each reconciled service, and the slots with changed tasks of the others."""
+    unmarked: dict[ServiceId, set[SlotKey]] = {}
+    for task in filter(None, map(draft.tasks.get, draft.changed_tasks())):
+        if task.service_id not in dirty.services:
+            unmarked.setdefault(task.service_id, set()).add(slot_key(task))
+    return {**dirty.services, **unmarked}
+
+
 def _record(draft: Draft, key: ServiceId, earlier: ServiceOutcome | None, marked: Scope) -> None:
     service = draft.services.get(key)
     if service is None or service.removing:
         return
-    outcome = judge_service(draft, service, earlier, None if key in draft.changed(Service) else marked)
+    if key in draft.changed(Service):
+        marked = None
+    outcome = judge_service(draft, service, earlier, marked)
     if draft.full and key not in draft.changed(ServiceOutcome) and outcome != draft.outcomes.get(key):
         draft.more[key] = None
         return
@@ -153,10 +185,12 @@ def _reopen_neighbours(view: View, changed: Service) -> dict[ServiceId, ServiceO
     """Return new outcomes for the services of a stack that had missed their deadline without the change that has just
     converged. That change may be their repair, as when a database gets the right password.
     """
-    missed = (one for one in view.outcomes_in(OutcomeState.FAILED) if one.deadline.is_missed)
-    return {
-        row.id: with_time_to_recover(view, row, with_crashes_excused(view, row, one))
-        for one in missed
-        if (row := view.services.get(one.service_id)) is not None
-        if row.stack == changed.stack and row.spec_version < changed.spec_version and not row.frozen
-    }
+    reopened = {}
+    for outcome in view.outcomes_in(OutcomeState.FAILED):
+        service = view.services.get(outcome.service_id)
+        if service is None or service.frozen or not outcome.deadline.is_missed:
+            continue
+        if service.stack == changed.stack and service.spec_version < changed.spec_version:
+            excused = with_crashes_excused(view, service, outcome)
+            reopened[service.id] = with_time_to_recover(view, service, excused)
+    return reopened

@@ -60,18 +60,21 @@ class ServiceHistory:
         """Add a data point to a service's resource usage history from the `samples` of one polling interval, and keep only the
         last `keep` points.
         """
-        totals, cpus, received, sent = self.totals, 0.0, 0.0, 0.0
+        totals = self.totals
+        cpus = received = sent = 0.0
         for now, before, seconds in samples:
-            if before is not None:  # a counter goes down when a process or an interface goes away
-                cpu_seconds = max(0, now.cpu_ns - before.cpu_ns) / SECOND
-                more_in, more_out = (
-                    max(0, now.received_bytes - before.received_bytes),
-                    max(0, now.sent_bytes - before.sent_bytes),
-                )
-                totals.cpu_seconds += cpu_seconds
-                totals.received_bytes += more_in
-                totals.sent_bytes += more_out
-                cpus, received, sent = cpus + cpu_seconds / seconds, received + more_in / seconds, sent + more_out / seconds
+            if before is None:
+                continue
+            # A counter goes down when a process or an interface goes away.
+            cpu_seconds = max(0, now.cpu_ns - before.cpu_ns) / SECOND
+            more_in = max(0, now.received_bytes - before.received_bytes)
+            more_out = max(0, now.sent_bytes - before.sent_bytes)
+            totals.cpu_seconds += cpu_seconds
+            totals.received_bytes += more_in
+            totals.sent_bytes += more_out
+            cpus += cpu_seconds / seconds
+            received += more_in / seconds
+            sent += more_out / seconds
         if has_tasks and all(sample.before is None for sample in samples):
             cpus = received = sent = UNKNOWN
         totals.memory_bytes = sum(sample.now.memory_bytes for sample in samples) if samples or not has_tasks else None

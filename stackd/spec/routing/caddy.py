@@ -37,6 +37,7 @@ _ADDRESS = re.compile(r"(?:(https?)://)?([^/:]+)(?::(80|443))?/?")
 _MAX_DEPTH = 8
 
 _BLOCKS = ("handle", "handle_path", "route")
+_DENIALS = ("abort", "respond", "error")
 _LOG_DIRECTIVES = ("log", "log_append", "log_name", "log_skip", "skip_log")
 _AUTOMATIC_PROXY_OPTIONS = ("flush_interval", "health_", "lb_", "transport", "trusted_proxies")
 _PRIVATE_RANGES = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "127.0.0.0/8", "fd00::/8", "::1/128")
@@ -162,7 +163,10 @@ class _Site:
             above = [scope for key, scope in sorted(self.scopes.items()) if scope is own or _covers(key, path)]
             serving = next((scope for scope in reversed(above) if scope.upstream is not None), above[0])
             is_handled = serving is not above[0] and any(scope.has_handle for scope in above)
-            rules = combine([*(one for scope in above for one in scope.rules), *(() if is_handled else self._fallback)])
+            inherited = [rule for scope in above for rule in scope.rules]
+            if not is_handled:
+                inherited += self._fallback
+            rules = combine(inherited)
             if serving.upstream is not None or rules.redirects_everything:
                 served += 1
                 scheme, host, port = serving.upstream or _Upstream()
@@ -180,17 +184,23 @@ class _Site:
                 continue
             if directive.name == "tls" and not any(directive.find("client_auth")):
                 continue
-            words = directive.words
-            has_matcher = bool(words) and words[0].startswith(("/", "@", "*")) and (directive.name != "redir" or len(words) > 1)
-            paths, networks, is_negated = self._matched(directive, words[0] if has_matcher else "*", path)
-            is_denial = directive.name in ("abort", "respond", "error")
-            if is_denial != is_negated or (networks and directive.name not in (*_BLOCKS, "reverse_proxy") and not is_denial):
-                raise directive.unsupported()
-            for one in paths:
-                scope = self.scopes.setdefault(one, _Scope())
-                scope.rules += [Rules(allow=(networks,))] if networks else []
-                if not is_denial:
-                    self._read_directive(directive, words[has_matcher:], one, scope)
+            self._read_on_matched_paths(directive, path)
+
+    def _read_on_matched_paths(self, directive: _Directive, outer: _Path) -> None:
+        """Apply a directive to each path of its matcher. IP ranges are supported only where they amount to an allowlist."""
+        matcher, words = _split_matcher(directive)
+        paths, networks, is_negated = self._matched(directive, matcher, outer)
+        is_denial = directive.name in _DENIALS
+        if is_denial != is_negated:
+            raise directive.unsupported()
+        if networks and directive.name not in (*_BLOCKS, *_DENIALS, "reverse_proxy"):
+            raise directive.unsupported()
+        for path in paths:
+            scope = self.scopes.setdefault(path, _Scope())
+            if networks:
+                scope.rules.append(Rules(allow=(networks,)))
+            if not is_denial:
+                self._read_directive(directive, words, path, scope)
 
     def _matched(self, directive: _Directive, word: str, outer: _Path) -> tuple[list[_Path], tuple[str, ...], bool]:
         """Return the paths and client IP ranges that a Caddy matcher selects, and whether the IP ranges are negated."""
@@ -202,14 +212,16 @@ class _Site:
             lines = list(_lines(matcher))
         else:
             raise directive.unsupported()
-        paths, networks, is_negated = [outer], tuple[str, ...](), False
+        paths = [outer]
+        networks: tuple[str, ...] = ()
+        is_negated = False
         for line in lines:
             match line:
                 case ["path", *patterns] if patterns and paths == [_ROOT]:
                     paths = [_path(directive, pattern) for pattern in patterns]
                 case ["remote_ip" | "client_ip", *ranges] | ["not", "remote_ip" | "client_ip", *ranges] if not networks:
-                    expanded = (one for text in ranges for one in (_PRIVATE_RANGES if text == "private_ranges" else (text,)))
-                    networks, is_negated = tuple(map(values.network, expanded)), line[0] == "not"
+                    networks = tuple(_networks(ranges))
+                    is_negated = line[0] == "not"
                     if not networks:
                         raise directive.unsupported()
                 case _:
@@ -219,7 +231,8 @@ class _Site:
     def _read_handler(self, directive: _Directive, path: _Path, scope: _Scope) -> None:
         """Read a `handle`, `handle_path` or `route` block."""
         if directive.name == "handle" and path == _ROOT and not self._is_in_fallback:
-            inherited, self._is_in_fallback = len(scope.rules), True
+            inherited = len(scope.rules)
+            self._is_in_fallback = True
             self._read_block(directive, path)
             self._is_in_fallback = False
             if scope.upstream is not None:
@@ -227,8 +240,10 @@ class _Site:
                 del scope.rules[inherited:]
             return
         if path != _ROOT:
-            scope.has_handle |= directive.name != "route" and not self._is_in_fallback
-            scope.rules += [Rules(strip_prefixes=(path[0],))] if directive.name == "handle_path" else []
+            if directive.name != "route" and not self._is_in_fallback:
+                scope.has_handle = True
+            if directive.name == "handle_path":
+                scope.rules.append(Rules(strip_prefixes=(path[0],)))
         self._read_block(directive, path)
 
     def _read_directive(self, directive: _Directive, words: list[str], path: _Path, scope: _Scope) -> None:
@@ -264,11 +279,31 @@ class _Site:
                 raise directive.unsupported()
 
 
+def _split_matcher(directive: _Directive) -> tuple[str, list[str]]:
+    """Return a directive's matcher, which is `*` if it has none, and its other words."""
+    words = directive.words
+    if not words or not words[0].startswith(("/", "@", "*")):
+        return "*", words
+    if directive.name == "redir" and len(words) == 1:
+        return "*", words  # the path is its target
+    return words[0], words[1:]
+
+
+def _networks(ranges: list[str]) -> Iterator[str]:
+    for text in ranges:
+        if text == "private_ranges":
+            yield from map(values.network, _PRIVATE_RANGES)
+        else:
+            yield values.network(text)
+
+
 def _covers(outer: _Path, path: str) -> bool:
     prefix, match = outer
-    return match is not PathMatch.EXACT and f"{path}/".startswith(
-        prefix if match is PathMatch.TEXT else f"{prefix.rstrip('/')}/"
-    )
+    if match is PathMatch.EXACT:
+        return False
+    if match is not PathMatch.TEXT:
+        prefix = f"{prefix.rstrip('/')}/"
+    return f"{path}/".startswith(prefix)
 
 
 def _lines(matcher: _Directive) -> Iterator[list[str]]:
@@ -283,13 +318,21 @@ def _path(directive: _Directive, pattern: str) -> _Path:
     prefix = pattern.removesuffix("*")
     if "*" in prefix:
         raise directive.unsupported()
-    match = PathMatch.EXACT if prefix == pattern else PathMatch.SEGMENTS if prefix.endswith("/") else PathMatch.TEXT
+    if prefix == pattern:
+        match = PathMatch.EXACT
+    elif prefix.endswith("/"):
+        match = PathMatch.SEGMENTS
+    else:
+        match = PathMatch.TEXT
     return values.path_prefix(prefix), match
 
 
 def _upstream(directive: _Directive, word: str) -> _Upstream:
     match = _UPSTREAMS.fullmatch(word) or _NAMED_UPSTREAM.fullmatch(word)
-    port = whole_number(match[3] or ("443" if match[1] == "https" else "80"), 1, LARGEST_PORT) if match else None
+    port = None
+    if match is not None:
+        default_port = "443" if match[1] == "https" else "80"
+        port = whole_number(match[3] or default_port, 1, LARGEST_PORT)
     if match is None or port is None:
         message = f"the label {directive.label} does not lead to a port of this service"
         raise StackdError("spec.route.bad", message, hint='write "{{upstreams PORT}}" on the service that gets the requests')

@@ -6,10 +6,11 @@ deleted once its last service is gone. Anonymous volumes go with their service, 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from stackd.base.ids import SpecDigest
 from stackd.base.time import DAY, SECOND, Duration, after
 from stackd.engine.admit.commands.releases.removal import drop_stack
 from stackd.engine.admit.inputs import DeployRevision, Violation
@@ -18,7 +19,7 @@ from stackd.engine.admit.policy.held_access import HOST_INTERFACE_DRIVERS
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Stack
+from stackd.engine.state.model import Service, Stack
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.routes.lookups import label_routing
 from stackd.engine.state.sources.ownership import Claims, is_preview
@@ -61,22 +62,32 @@ def check_preview_hosts(view: View, given: DeployRevision) -> None:
     """
     if given.environment is None or not given.environment.preview_id:
         return
-    claims, violations = Claims(view, (row.submitted for row in view.services.values() if not row.removing)), []
-    for service in (row.submitted for stack in given.stacks for row in view.services_of_stack(stack.name) if not row.removing):
-        for route in service.settings.routes or label_routing(view, service).routes:
-            others = (one for one in claims.on_host(route.host) if one.stack != service.stack and one.route.host == route.host)
-            if rival := next((one for one in others if one.route.path == route.path or not is_preview(view, one.stack)), None):
-                key = "x-stackd.route" if service.settings.routes else "deploy.labels"
-                violations.append(
-                    Violation(
-                        code=_SHARED,
-                        message=f"{service.name} is a preview, and cannot share the host {route.host} with {rival.service}",
-                        hint="give the service its own host name in the preview's overlay file, with `!override`",
-                        stack=service.stack,
-                        key=f"services.{service.name.removeprefix(f'{service.stack}_')}.{key}",
-                    )
-                )
+    claims = Claims(view, (service.submitted for service in view.services.values() if not service.removing))
+    violations: list[Violation] = []
+    for stack in given.stacks:
+        for service in view.services_of_stack(stack.name):
+            if not service.removing:
+                violations += _host_violations(view, service.submitted, claims)
     refuse(dict.fromkeys(violations))
+
+
+def _host_violations(view: View, service: Service, claims: Claims) -> Iterator[Violation]:
+    """Yield a violation for each route of a preview's service that has a rival. Previews may share a host, but not a path."""
+    key = "x-stackd.route" if service.settings.routes else "deploy.labels"
+    for route in service.settings.routes or label_routing(view, service).routes:
+        for rival in claims.on_host(route.host):
+            if rival.stack == service.stack or rival.route.host != route.host:
+                continue
+            if rival.route.path != route.path and is_preview(view, rival.stack):
+                continue
+            yield Violation(
+                code=_SHARED,
+                message=f"{service.name} is a preview, and cannot share the host {route.host} with {rival.service}",
+                hint="give the service its own host name in the preview's overlay file, with `!override`",
+                stack=service.stack,
+                key=f"services.{service.name.removeprefix(f'{service.stack}_')}.{key}",
+            )
+            break
 
 
 def preview_id_of(view: View, stack: str, environment: DeployEnvironment) -> str:
@@ -89,13 +100,15 @@ def preview_after(draft: Draft, given: DeployRevision, stack: StackManifest, pre
     """Return a stack's preview record after a deployment, and set the preview's expiry timer. A rollback leaves the record
     unchanged.
     """
-    before, environment = present.preview if present is not None else None, given.environment
+    before = present.preview if present is not None else None
+    environment = given.environment
     if environment is None:
         return before
     if not environment.preview_id:
         return None
-    rows = filter(None, (draft.specs.get(service.spec) for service in stack.services))
-    volumes = {*(before.volumes if before else ()), *(name for row in rows for name in persistent_volumes(row.spec))}
+    volumes = _volumes_of(draft, (service.spec for service in stack.services))
+    if before is not None:
+        volumes.update(before.volumes)
     expires_at = after(draft.now, environment.preview_ns)
     draft.wake(expires_at, PREVIEWS)
     message = f"the preview expires in {environment.preview_ns // SECOND} s"
@@ -119,19 +132,30 @@ def expire_previews(draft: Draft, dirty: Dirty) -> None:
 def delete_discarded_volumes(draft: Draft) -> None:
     """Delete the volumes of removed previews once no service mounts them. One that another stack still uses is kept."""
     copies = [copy for copy in draft.volumes.values() if copy.discarded and not copy.removing]
-    specs = ((row, digest) for row in (draft.services.values() if copies else ()) for digest in {row.spec, row.submitted.spec})
-    users = [(row, name) for row, digest in specs if (one := draft.specs.get(digest)) for name in persistent_volumes(one.spec)]
-    needed = {name for row, name in users if not row.removing}
+    if not copies:
+        return
+    mounted: set[str] = set()
+    needed: set[str] = set()
+    for service in draft.services.values():
+        volumes = _volumes_of(draft, {service.spec, service.submitted.spec})
+        mounted |= volumes
+        if not service.removing:
+            needed |= volumes
     stopping = {row.name for row in draft.removed_services()}
     for copy in copies:
         if copy.name in needed:
             draft.put(replace(copy, discarded=False, identity=copy.identity and replace(copy.identity, is_scratch=False)))
-        elif all(holder.service not in stopping for holder in copy.holders) and all(name != copy.name for _, name in users):
+        elif copy.name not in mounted and all(holder.service not in stopping for holder in copy.holders):
             if copy.node_id in draft.nodes:
                 draft.put(replace(copy, holders=(), removing=True))
             else:
                 draft.delete(Volume, copy.key)
             draft.event("volume.removed", copy.name, f"volume of a removed preview deleted on {copy.hostname}")
+
+
+def _volumes_of(view: View, specs: Iterable[SpecDigest]) -> set[str]:
+    rows = filter(None, map(view.specs.get, specs))
+    return {name for row in rows for name in persistent_volumes(row.spec)}
 
 
 def _violations(view: View, stack: StackManifest, preview_id: str) -> Iterator[Violation]:
