@@ -197,7 +197,16 @@ def data_key(invocation: Invocation, file: EncryptedFile) -> bytes:
     if own is not None:
         return own
     with invocation.daemon() as daemon:
-        return daemon.call(OPEN_FILE_KEY, OpenFileKeyRequest(messages=file.metadata.encrypted_keys)).key
+        try:
+            return daemon.call(OPEN_FILE_KEY, OpenFileKeyRequest(messages=file.metadata.encrypted_keys)).key
+        except StackdError as error:
+            if error.code == "api.access.denied":
+                error.message = f"cannot open {file.name}: you have no age key for it, and {error.message}"
+                error.hint = (
+                    "keep a key from `age-keygen` in ~/.config/sops/age/keys.txt, and ask an admin to add its public key: "
+                    f"`stackd secret encrypt {shlex.quote(file.name)} --for KEY`"
+                )
+            raise
 
 
 def _own_identities(environment: Mapping[str, str]) -> Iterator[str]:

@@ -16,7 +16,7 @@ from stackd.api.control.environment_keys import (
 )
 from stackd.api.control.file_keys import ADD_FILE_KEY, FILE_KEYS, OPEN_FILE_KEY, AddFileKeyRequest, FileKeys, OpenedFileKey
 from stackd.api.views import FileKeyView
-from stackd.base.errors import Unavailable
+from stackd.base.errors import Refused, Unavailable
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile
 from tests.support.fakes.cli_runner import CliRunner
@@ -162,6 +162,16 @@ def test_secret_edit_keeps_the_ciphertext_of_unchanged_values(keeper: CliRunner,
     assert rights.startswith("-rw-------")
     assert path.startswith("/dev/shm/")
     assert not Path(path).parent.exists()
+
+
+def test_secret_edit_tells_a_deployer_how_to_get_a_key(keeper: CliRunner, tmp_path: Path) -> None:
+    file = tmp_path / "db.env"
+    file.write_text("A=1\n")
+    keeper("secret", "encrypt", str(file))
+    keeper.control.failure = Refused("api.access.denied", "ben has the role deployer")
+    ended = keeper("secret", "edit", str(file))
+    assert f"error[api.access.denied]: cannot open {file}" in ended.err
+    assert f"`stackd secret encrypt {file} --for KEY`" in ended.err
 
 
 def test_secret_edit_with_a_local_age_key_needs_no_cluster(keeper: CliRunner, tmp_path: Path) -> None:
