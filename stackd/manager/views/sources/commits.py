@@ -21,6 +21,7 @@ from stackd.engine.state.model.releases import Release
 from stackd.engine.state.releases.history import release_histories
 from stackd.engine.state.sources.progress import stacks_of_source, undeployed_stacks
 from stackd.engine.state.sources.promotion import promotion_of, revisions_of
+from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReason
 from stackd.engine.state.values.revision_kind import RevisionKind
@@ -316,6 +317,8 @@ class _Commit:
     def _unpromoted(self, upstream: Source) -> Finding:
         promotion = promotion_of(self._view, self._source, self._now)
         if promotion.commit == self._commit:
+            if stack_offer(self._view, self._source) is not None:  # it is offered before any of its stacks has passed
+                return Finding(CommitState.PENDING, f"waiting for {upstream.name}")
             return Finding(CommitState.PENDING, f"has passed {upstream.name}")
         if found := self._on_upstream(upstream, self._focus.stacks):
             return found

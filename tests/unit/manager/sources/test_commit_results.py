@@ -16,7 +16,7 @@ from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.unit.manager.sources.promotion_support import Pipeline
-from tests.unit.manager.sources.stack_promotion_support import BY_STACK, ENVIRONMENTS, with_teams
+from tests.unit.manager.sources.stack_promotion_support import BY_STACK, ENVIRONMENTS, Teams, with_teams
 
 
 async def commit(source, stack):
@@ -85,6 +85,20 @@ def test_production_waits_through_the_promotion_and_stops_at_an_approval_or_a_fa
         assert "waiting for approval; run `stackd approve production`" in (await result(pipeline.production, good)).message
 
     play(story, FaultyNode())
+
+
+def test_commit_that_staging_has_only_begun_is_not_said_to_have_passed():
+    async def story(manager):
+        teams = Teams(manager)
+        await teams.staging.add(environment="staging", suffix="-staging")
+        await teams.production.add(environment="production", after="staging")
+        teams.staging.commit({".stackd.yaml": BY_STACK})
+        begun = await commit(teams.staging, app())
+        await teams.staging.sync()
+        found = await result(teams.production, begun)
+        assert (found.state, found.message) == ("pending", "waiting for staging")
+
+    play(story)
 
 
 def test_waiting_canary_is_named_and_aborting_it_rolls_the_commit_back():
