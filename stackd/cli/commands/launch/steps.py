@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
 from stackd.api.control.sources import PutSourceRequest
 from stackd.cli.commands.launch.access import Access
 from stackd.cli.commands.launch.draft import Draft
@@ -19,6 +20,7 @@ from stackd.cli.commands.launch.target import Target
 from stackd.cli.commands.launch.typed_values import forget_typed
 from stackd.cli.commands.objects.sops_files import replace_file
 from stackd.cli.commands.sources.builder import put_source
+from stackd.engine.state.model import ENTRY_LABEL
 from stackd.gitops.onboarding.stack_needs import allowlist_entries, denied_host_access
 
 _SHOWN_COMMITS = 20
@@ -103,8 +105,9 @@ class Deployment:
         checkout.commit(list(files))
 
     def _open_entry(self) -> None:
-        target = self.session.target
-        target.run("node", "update", "--entry", "on", target.facts.main_node.id)
+        request = UpdateNodeRequest(name=self.session.target.facts.main_node.id, labels={ENTRY_LABEL: "on"})
+        with self.session.invocation.daemon() as daemon:
+            daemon.call(UPDATE_NODE, request)
 
     def _push_title(self, unpushed: list[str]) -> str:
         title = f"push {self.session.checkout.branch} to {self.session.checkout.remote}"
