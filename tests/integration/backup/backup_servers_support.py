@@ -9,7 +9,7 @@ from pathlib import Path
 
 
 @contextmanager
-def s3_server(place: Path, enter=()) -> Iterator[tuple[subprocess.Popen[str], str]]:
+def s3_server(place: Path, enter=(), host="127.0.0.1") -> Iterator[tuple[subprocess.Popen[str], str]]:
     """Run an S3 server with an empty bucket, and yield the process and the repository location."""
     (place / "bucket").mkdir(parents=True)
     command = [
@@ -18,7 +18,7 @@ def s3_server(place: Path, enter=()) -> Iterator[tuple[subprocess.Popen[str], st
         "serve",
         "s3",
         "--addr",
-        "127.0.0.1:0",
+        f"{host}:0",
         "--auth-key",
         "some-id,some-key",
         "--config",

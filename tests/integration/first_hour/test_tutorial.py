@@ -1,108 +1,145 @@
-"""The commands of docs/getting-started/tutorial.md work as they are printed, with a real daemon and real servers.
+"""The commands of docs/getting-started/tutorial.md work as printed, on the shop that the quickstart has launched."""
 
-The host is a network namespace without systemd or access to a registry, which makes three differences:
-
-- The test starts the daemon instead of installing it. `tests/vm` covers the package.
-- The images of Docker Hub are built from Debian's packages, and pushed to the new cluster.
-- The `docker` command is a script that hands out such an image with the shop's code. Tasks run on a real Docker Engine.
-"""
-
-from __future__ import annotations
-
-import os
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
-from pathlib import Path
+from contextlib import ExitStack
+from unittest.mock import patch
 
 import pytest
 
-from tests.support.hosts.cluster import cluster_of
-from tests.support.hosts.dockerd import private_dockerd
-from tests.support.hosts.namespaces import network_of_hosts
-from tests.support.hosts.node import STACKD
-from tests.support.images import applications
-from tests.support.images.archives import entry, layer
-from tests.support.transcripts import Shell, Step, steps
+from stackd.security import age
+from tests.integration.backup.backup_servers_support import s3_server
+from tests.integration.first_hour.shop_owner import NEEDS, left_out, shop_owner
+from tests.manual.pages import Page
+from tests.support.builders.sources import write
+from tests.support.servers.recording_http import recording_server
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.needs("root", "net", "docker", "git", "haproxy", "restic", "postgres", "applications"),
-    pytest.mark.timeout(2400),
-]
+pytestmark = [pytest.mark.long, pytest.mark.needs(*NEEDS, "restic", "s3", "wireguard"), pytest.mark.timeout(3600)]
 
-CHECKOUT = Path(__file__).parents[3]
-PAGE = CHECKOUT / "docs/getting-started/tutorial.md"
-SECONDS = 600.0
-SETTLE_SECONDS = 60.0
-"""How long a response may take to show what happens in the background, such as a shipped order or a new certificate."""
-
-DOCKER = """#!/bin/sh
-case "$*" in
-  "build -t shop:1 shop") test -f shop/Dockerfile ;;
-  "save shop:1") cat ~/shop.tar ;;
-  *) echo "the test has no stand-in for docker $*" >&2; exit 1 ;;
-esac
-"""
+PRODUCTION = "version 2, new-key, 1 orders, 1 uploads"
+STAGING = "version 2, test-key, 2 orders, 2 uploads"
 
 
-class Reader:
-    """A person who follows the tutorial on a host where stackd is installed."""
-
-    def __init__(self, home: Path) -> None:
-        self.home = home
-        (home / "stackd").symlink_to(CHECKOUT)
-        (home / "bin").mkdir()
-        (home / "bin/docker").write_text(DOCKER)
-        (home / "bin/docker").chmod(0o755)
-        code = layer(entry("app/shop.py", (CHECKOUT / "examples/stacks/shop/shop.py").read_bytes(), mode=0o644))
-        (home / "shop.tar").write_bytes(applications.gunicorn_image("shop:1", code))
-
-    @contextmanager
-    def on_a_new_host(self) -> Iterator[None]:
-        """Provide a host that runs Docker Engine and an idle daemon after the installation. Only `home` outlives it."""
-        path = os.pathsep.join([str(self.home / "bin"), str(Path(STACKD[0]).parent), os.environ["PATH"]])
-        with (
-            network_of_hosts(1) as network,
-            private_dockerd(namespace=network.hosts[0].namespace, hostname="node1", firewall=True) as engine,
-            cluster_of(1, engines=[engine], network=network) as cluster,
-        ):
-            self.node = node = cluster[0]
-            self.shell = Shell(self.home, node.where, {"PATH": path, "LANG": "C.UTF-8", "STACKD_DATA_DIR": str(node.data)})
-            self.follow(Step("", (f"export STACKD_DATA_DIR={node.data}", "if test -d ~/ops; then cd ~/ops; fi"), None))
-            yield
-
-    def follow(self, step: Step) -> str:
-        """Run a step, check its result and return its output. A step that only reads pages is repeated until it matches."""
-        only_reads = all(command.startswith("curl") and "POST" not in command for command in step.commands)
-        deadline = time.monotonic() + (SETTLE_SECONDS if only_reads else 0)
-        while not step.matches(done := self.shell.run(step, SECONDS)):
-            assert time.monotonic() < deadline, f"{step}\nexit code {done.returncode}\n{done.stdout}\n{self.node.report()}"
-            time.sleep(0.5)
-        if "stackd cluster init" in step.commands:
-            self._push_public_images()
-        return done.stdout
-
-    def _push_public_images(self) -> None:
-        for image in (applications.postgres_image, applications.redis_image, applications.nginx_image):
-            (self.home / "image.tar").write_bytes(image())
-            done = self.node.cli("image", "push", "--file", self.home / "image.tar", seconds=SECONDS)
-            assert done.code == 0, done.err
+def start_bucket_and_chat(owner, exits):
+    laptop = owner.laptop
+    _, bucket = exits.enter_context(s3_server(laptop.home / "s3", laptop.where, laptop.addresses[-1]))
+    chat = laptop.cluster[0].host_of.call(lambda: exits.enter_context(recording_server()))
+    owner.words |= {"s3:https://s3.example.org/backups": bucket, "https://chat.example.org": chat.address}
+    return chat
 
 
-@pytest.fixture
-def reader(tmp_path: Path) -> Iterator[Reader]:
-    reader = Reader(tmp_path)
-    with reader.on_a_new_host():
-        yield reader
+def await_alert(owner, chat, text):
+    owner.until(lambda: any(text in request.body["text"] for request in chat.requests), f"an alert names {text}")
 
 
-def test_tutorial_commands_work_as_printed(tmp_path: Path) -> None:
-    reader, printed = Reader(tmp_path), list(steps(PAGE))
-    loss = [step.section for step in printed].index("Rebuild on a new host")
-    assert loss > 25
-    for part in (printed[:loss], printed[loss:]):
-        with reader.on_a_new_host():
-            for step in part:
-                print(f"--- {step.section}", *step.commands, reader.follow(step), sep="\n")
-            reader.node.eventually(lambda: reader.node.status().health == "healthy", "the tutorial leaves a healthy cluster")
+def switch_off(owner, number):
+    cluster = owner.laptop.cluster
+    cluster.network.disconnect(cluster[number].host_of)
+    cluster[number].clear()
+
+
+def change_variables(owner, page):
+    node = owner.laptop.cluster[0]
+    (database,) = node.running_tasks("shop_db")
+    (web,) = node.running_tasks("shop_web")
+    owner.type_in_editor(page.quoted("PAYMENT_KEY="))
+    owner.follow(page["Change a variable"])
+    assert [task.id for task in node.running_tasks("shop_db")] == [database.id]
+    assert {task.image for task in node.running_tasks("shop_web")} == {web.image}
+
+    owner.type_in_editor(page.quoted("DB_PASSWORD="))
+    owner.follow(page["Rotate the database password"])
+    assert owner.visit(path="order") == "version 1, new-key, 1 orders, 1 uploads"
+
+
+def add_colleague(owner, page):
+    home = owner.laptop.home / "ben"
+    as_ben = patch.dict(owner.laptop.environment, HOME=str(home), EDITOR="cat")
+    identity = age.new_identity()
+    write(home, {".config/sops/age/keys.txt": identity})
+    owner.words["age1..."] = age.recipient_of(identity)
+    owner.follow(page["Add a colleague"])
+    owner.run("mv ~/ben.json ~/ben/")
+    with as_ben:
+        owner.follow(page["Add a colleague", 1])
+        owner.run("! stackd secret edit .env.production.enc")
+    owner.follow(page["Add a colleague", 2])
+    with as_ben:
+        assert "new-key" in owner.run("stackd secret edit .env.production.enc")
+
+
+def back_up_and_restore(owner, page):
+    credentials = page["Back up the data"].text.replace("...", "{}").format("password", "some-id", "some-key")
+    write(owner.laptop.home, {"offsite.env": credentials})
+    owner.follow(page["Back up the data", 1])
+    owner.add_keys("compose.stackd.yaml", page["Back up the data", 2])
+    owner.follow(page["Back up the data", 3])
+    assert "DELETE 1" in owner.run("stackd exec shop_db psql -U postgres -c 'delete from orders'")
+    owner.follow(page["Restore it"])
+    owner.await_page("version 1, new-key, 1 orders, 1 uploads")
+
+
+def add_staging(owner, page):
+    owner.add_keys(".stackd.yaml", page["Add staging"])
+    write(owner.laptop.folder, {"compose.stackd.staging.yaml": owner.reworded(page["Add staging", 1].text)})
+    owner.type_in_editor("DB_PASSWORD=test-password", "PAYMENT_KEY=test-key")
+    owner.follow(page["Add staging", 2])
+    owner.await_page("version 1, test-key, 0 orders, 0 uploads", "staging.test")
+    for _ in range(2):
+        owner.visit("staging.test", "order")
+
+
+def hear_of_a_release_that_fails_on_staging(owner, page, chat):
+    owner.follow(page["Get alerts"])
+    owner.set_version("misspelt")
+    owner.run("git commit -qam Misspell && git push -q && stackd sync staging --wait", code=6)
+    await_alert(owner, chat, "shop-staging")
+    assert "NameError" not in owner.run("stackd logs shop_web --grep NameError")
+    owner.set_version(2)
+    owner.run("git commit -qam Repair && git push -q && stackd sync shop --wait --commit $(git rev-parse HEAD)")
+    assert (owner.visit(), owner.visit("staging.test")) == (PRODUCTION, STAGING)
+
+
+def add_server(owner, page):
+    owner.follow(page["Add a second server"])
+    owner.follow(page["Add a second server", 1])
+    owner.await_page(STAGING, "staging.test")
+    assert len(owner.laptop.cluster[1].engine.docker("ps", "-q", "--filter=name=shop-staging").split()) == 2
+
+
+def lose_server(owner, page, chat):
+    assert "shop-staging_data: last backed up" in owner.follow(page["Lose a server"])
+    chat.requests.clear()
+    switch_off(owner, 1)
+    await_alert(owner, chat, "node2")
+    assert owner.visit() == PRODUCTION
+    owner.follow(page["Lose a server", 1])
+    owner.await_page(STAGING, "staging.test")
+
+
+def describe_cluster(owner, page):
+    assert "everything would come back" in owner.follow(page["Lose the whole cluster"])
+
+
+def rebuild_cluster(owner, page):
+    switch_off(owner, 0)
+    owner.check_output(page["Rebuild it", 1], owner.follow(page["Rebuild it"]))
+    owner.await_page(PRODUCTION, server=2)
+    owner.await_page(STAGING, "staging.test", server=2)
+    owner.follow(page["Rebuild it", 2])
+    owner.until(lambda: owner.laptop.cluster[2].status().health == "healthy", "the new cluster is healthy")
+
+
+def test_tutorial_commands_work_as_printed(tmp_path):
+    page = Page("getting-started/tutorial.md")
+    with shop_owner(tmp_path, servers=3) as owner, ExitStack() as exits:
+        chat = start_bucket_and_chat(owner, exits)
+        owner.launch()
+        change_variables(owner, page)
+        add_colleague(owner, page)
+        back_up_and_restore(owner, page)
+        add_staging(owner, page)
+        hear_of_a_release_that_fails_on_staging(owner, page, chat)
+        add_server(owner, page)
+        lose_server(owner, page, chat)
+        describe_cluster(owner, page)
+        rebuild_cluster(owner, page)
+    assert left_out(page) == []

@@ -131,6 +131,6 @@ def test_every_module_named_in_the_architecture_and_the_design_notes_exists() ->
 
 
 def test_readme_deploys_an_application_with_the_commands_that_are_tested_for_the_quickstart():
-    set_up, deploy, *_ = steps(ROOT / "docs/getting-started/quickstart.md")
+    launch, *_ = steps(ROOT / "docs/getting-started/quickstart.md")
     (shown,) = (step for step in steps(ROOT / "README.md") if step.section == "Deploy your application")
-    assert shown.commands == set_up.commands + deploy.commands
+    assert shown.commands == launch.commands
