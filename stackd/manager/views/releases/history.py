@@ -112,6 +112,7 @@ def _hold_problem(view: View, source: Source, hold: StackHold) -> ProblemView:
         subject=hold.stack,
         stack=hold.stack,
         source=source.name,
+        revision=hold.commit,
         what=f"stack {hold.stack} is {AFTER_STACK_ROLLBACK}",
         why=why,
         next=then,

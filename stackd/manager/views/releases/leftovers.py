@@ -180,6 +180,7 @@ def failed_revert_problems(view: View) -> Iterator[ProblemView]:
             subject=stack.name,
             stack=stack.name,
             source=stack.owner.source,
+            revision=rejected.label,
             since=rfc3339(current.created_at),
             what=f"the revert of release {rejected.number} of {stack.name} failed, because {_describe_failed_start(current)}",
             why=attempt.cause.message if attempt.cause is not None else "its tasks have failed",

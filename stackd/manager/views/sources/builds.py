@@ -99,6 +99,7 @@ def _problem(view: View, source: Source, build: Build) -> ProblemView:
         subject=build.stack,
         stack=build.stack,
         source=source.name,
+        revision=build.commit,
         what=what,
         why=why,
         since=rfc3339(build.requested_at),
