@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.control.actions import ACTION_METHODS
+from stackd.api.control.applications import APPLICATION_METHODS
 from stackd.api.control.backups import BACKUP_METHODS
 from stackd.api.control.build_logs import BUILD_LOG_METHODS
 from stackd.api.control.builders import BUILDER_METHODS
@@ -60,6 +61,7 @@ METHODS = (
     *RUN_METHODS,
     *WHY_METHODS,
     *URL_METHODS,
+    *APPLICATION_METHODS,
     *BUILDER_METHODS,
     *BUILD_LOG_METHODS,
     *STATS_METHODS,

@@ -13,6 +13,7 @@ from stackd.base.time import Instant
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.render.formats import list_document, table, truncate_middle
 from stackd.cli.render.humanize import SHORT_ID, ago, count, ports, replicas, yes_no
+from stackd.cli.render.image_labels import with_image_labels
 from stackd.cli.render.runs import last_run, next_run
 
 _ERROR_WIDTH = 60
@@ -51,7 +52,7 @@ def print_services(invocation: Invocation, services: Sequence[ServiceView]) -> N
             for service in services:
                 click.echo(service.name)
         case form:
-            click.echo(_service_table(services, invocation.now(), wide=form == "wide"))
+            click.echo(_service_table(with_image_labels(invocation, services), invocation.now(), wide=form == "wide"))
 
 
 def _service_table(services: Sequence[ServiceView], now: Instant, *, wide: bool) -> str:
@@ -99,6 +100,8 @@ def print_tasks(invocation: Invocation, tasks: Sequence[TaskView], services: Ite
             for task in tasks:
                 click.echo(task.id)
         case form:
+            if not no_trunc:
+                tasks = with_image_labels(invocation, tasks)
             click.echo(task_table(tasks, services, invocation.now(), no_trunc=no_trunc or form == "wide", wide=form == "wide"))
 
 

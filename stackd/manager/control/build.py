@@ -16,6 +16,7 @@ from stackd.manager.builds.handlers import BuilderHandlers
 from stackd.manager.builds.log_handlers import BuildLogHandlers
 from stackd.manager.builds.progress import BuildProgress
 from stackd.manager.control.actions import ActionHandlers
+from stackd.manager.control.applications import ApplicationHandlers
 from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.docker_api import DockerApiHandlers
 from stackd.manager.control.exec import ExecHandlers
@@ -143,6 +144,7 @@ class Control(DaemonHandlers):
             RunHandlers(writer, session_of, tags),
             OneOffHandlers(writer, execs, tags),
             WhyHandlers(show),
+            ApplicationHandlers(view),
             DashboardHandlers(writer, identity.node_id, status.current),
             BackupHandlers(view, execute, sealer, backups, surveyor),
             SignInHandlers(writer),

@@ -38,6 +38,7 @@ from stackd.manager import views
 from stackd.manager.auth.scope_filter import filter_dashboard
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
+from stackd.manager.views.applications.listing import application_views
 
 MIN_REFRESH_SECONDS = 0.4
 """Minimum time between refreshes, each of which sends a message to every viewer. A change after idle time is sent at once."""
@@ -182,7 +183,7 @@ class DashboardHandlers:
             "clusters": (status,),
             "problems": status.problems or (),
             "sources": status.sources,
-            "stacks": status.stacks,
+            "stacks": application_views(self._show, status),
             "services": sorted((known.shown for known in self._services.values()), key=lambda shown: shown.name),
             "nodes": sorted((known.shown for known in self._nodes.values()), key=lambda shown: shown.hostname),
             "volumes": [self._show.volume(copy) for copy in view.volumes.values()],

@@ -7,13 +7,12 @@ from collections.abc import Iterable
 from stackd.api.control.images import ImageUse, PushedImages, PushedImageView
 from stackd.api.views import rfc3339
 from stackd.engine.state.images.built_images import waiting_images
-from stackd.engine.state.images.pushed_images import images_of_history, images_of_manifests, is_among, running_images
-from stackd.engine.state.releases.history import releases_of
+from stackd.engine.state.images.pushed_images import images_of_history, is_among, running_images
 from stackd.engine.state.values import LAYOUTS_LEVEL, PushedImage
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.restore_history import is_image_lost
+from stackd.manager.images.commits import image_commits
 from stackd.manager.images.retention import retained_images
-from stackd.spec.builds.recipe import is_built_name
 
 
 def list_images(view: View, images: Iterable[PushedImage]) -> PushedImages:
@@ -23,7 +22,7 @@ def list_images(view: View, images: Iterable[PushedImage]) -> PushedImages:
         "rollback": set(retained_images(view)),
         "history": images_of_history(view),
     }
-    commits = _commits(view)
+    commits = {image: commit for built in image_commits(view).values() for image, commit in built.items()}
     items = (
         PushedImageView(
             name=image.name,
@@ -44,14 +43,3 @@ def _use_of(image: PushedImage, uses: dict[ImageUse, set[str]]) -> ImageUse:
         if is_among(image, names):
             return use
     return "unused"
-
-
-def _commits(view: View) -> dict[str, str]:
-    """Return the commit of each built image: that of its build or, once that is forgotten, of its first release."""
-    commits = {image.name: build.hotfix or build.commit for build in view.builds.values() for image in build.images}
-    built_stacks = {build.stack for build in view.builds.values()}
-    for stack in sorted(built_stacks):
-        for release in releases_of(view, stack):
-            for name in filter(is_built_name, images_of_manifests(view, [release.manifest])):
-                commits.setdefault(name, release.label)
-    return commits

@@ -43,6 +43,15 @@ def url_views(show: ContainedViews, stacks: Iterable[str]) -> Iterator[UrlView]:
             )
 
 
+def site_url(view: View, stack: str, routes: Iterable[NameView]) -> str:
+    """Return the address that a stack's visitors most likely use: its shortest route, or else a published web port, or ""."""
+    pages = [route for route in routes if route.port and "*" not in route.name]  # a redirect has no port
+    if pages:
+        return _route_url(view, min(pages, key=lambda route: (not route.served, len(route.name), route.name)))
+    urls = (url for service in view.services_of_stack(stack) for url, _ in _port_urls(view, service))
+    return min((url for url in urls if url.startswith("http")), default="")
+
+
 def _route_url(view: View, route: NameView) -> str:
     """Return a route's URL, with a port number if no entry node uses the default one."""
     default = DEFAULT_INGRESS_PORTS[route.https]

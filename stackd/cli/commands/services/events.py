@@ -15,6 +15,7 @@ from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.core.time_options import SINCE, since_ns
 from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import json_line, list_document
+from stackd.cli.render.image_labels import ImageLabeler
 from stackd.cli.targets import Resolver, complete_target
 
 DEFAULT_LIMIT = 100
@@ -82,8 +83,14 @@ def events(
         if invocation.as_json and not follow:
             click.echo(list_document("EventList", stream))
             return
+        images = ImageLabeler(invocation)
         for event in stream:
-            click.echo(json_line(event) if invocation.as_json or is_export else wrap(event_line(event)))
+            if invocation.as_json or is_export:
+                click.echo(json_line(event))
+            elif audit or event.kind == "build.recorded":  # these say exactly which image it was
+                click.echo(wrap(event_line(event)))
+            else:
+                click.echo(wrap(images.label_text(event_line(event))))
 
 
 def _is_since(event: EventView, begin: int) -> bool:

@@ -31,6 +31,7 @@ from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, override_option, wait_options
 from stackd.cli.render.formats import document, list_document
+from stackd.cli.render.image_labels import with_image_labels
 from stackd.cli.render.lists import print_services, print_tasks, services_of
 from stackd.cli.render.results import report, result_option
 from stackd.cli.render.services import format_service
@@ -127,7 +128,7 @@ def inspect(invocation: Invocation, name: str) -> None:
             list_document("ServiceDetailList", details) if target and target.is_stack else document("Service", details[0])
         )
     else:
-        click.echo("\n\n".join(format_service(one, invocation.now()) for one in details))
+        click.echo("\n\n".join(format_service(one, invocation.now()) for one in with_image_labels(invocation, details)))
 
 
 @service.command(epilog=example("stackd service scale work_worker=5"))

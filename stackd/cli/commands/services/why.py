@@ -13,6 +13,7 @@ from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import document, list_document, table
 from stackd.cli.render.humanize import SHORT_ID, ago, count
+from stackd.cli.render.image_labels import with_image_labels
 from stackd.cli.render.problems import problem_lines
 from stackd.cli.targets import complete_target, fetch_each
 
@@ -38,7 +39,7 @@ def why(invocation: Invocation, name: str) -> None:
     if invocation.as_json:
         click.echo(list_document("WhyList", found) if target and target.is_stack else document("Why", found[0]))
     else:
-        click.echo("\n\n".join(format_why(one, invocation.now()) for one in found))
+        click.echo("\n\n".join(format_why(one, invocation.now()) for one in with_image_labels(invocation, found)))
 
 
 def format_why(found: WhyView, now: Instant) -> str:

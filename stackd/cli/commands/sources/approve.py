@@ -22,6 +22,7 @@ from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document, format_details
+from stackd.cli.render.image_labels import with_image_labels
 from stackd.cli.render.plan import plan_text
 from stackd.cli.wait.builds import wait_for_hotfix_builds
 from stackd.cli.wait.commit import CommitWait
@@ -205,7 +206,7 @@ def _review(invocation: Invocation, plan: PlanView | None, commit: str, digest: 
     """
     asks = will_ask(invocation, yes=yes)
     if plan is not None:
-        click.echo(plan_text(plan), err=True)
+        click.echo(plan_text(with_image_labels(invocation, plan)), err=True)
         if digest is not None and (not digest or digest != plan.digest):
             message = f'the commit would not have the effect of plan "{digest}"'
             raise Refused("plan.stale", message, hint="review the current plan above, and pass its digest with --plan")

@@ -20,6 +20,7 @@ from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import document, format_details, table, truncate
 from stackd.cli.render.humanize import ago, count
+from stackd.cli.render.image_labels import with_image_labels
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.plan import plan_text
 from stackd.cli.targets import Resolver, complete_target
@@ -52,6 +53,7 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
         target = Resolver(daemon).find(revision) if revision and not names_revision(found, revision) else None
         if target is not None and (releases := _releases_of(daemon, target.stack)):
             shown = [release for release in releases if source in ("", release.source)][:limit]
+            shown = with_image_labels(invocation, shown)
             print_list(invocation, "RevisionList", shown, lambda wide: _release_table(shown, invocation.now(), wide=wide))
             if not invocation.as_json and (rejected := next((release for release in shown if release.is_held), None)):
                 retry = f"run `stackd sync {rejected.source} --stack {target.stack} --retry` to try that release again"
@@ -70,9 +72,9 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
             click.echo(document("Revision", msgspec.to_builtins(one) | ({"plan": plan} if plan else {})))
             return
         earlier = [other for other in found if (other.source, other.commit) == (one.source, one.commit) and other is not one]
-        click.echo(format_revision(one, invocation.now(), earlier))
+        click.echo(format_revision(with_image_labels(invocation, one), invocation.now(), earlier))
         if plan is not None:
-            click.echo(f"\n{plan_text(plan)}")
+            click.echo(f"\n{plan_text(with_image_labels(invocation, plan))}")
     else:
         print_list(invocation, "RevisionList", found, lambda wide: _revision_table(found, invocation.now(), wide=wide))
 

@@ -37,6 +37,7 @@ from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
 from stackd.cli.render.formats import document
 from stackd.cli.render.humanize import count
+from stackd.cli.render.image_labels import with_image_labels
 from stackd.cli.render.plan import plan_text
 from stackd.cli.targets import Resolver, complete_target, hint_with, source_of
 from stackd.cli.wait.progress import create_display
@@ -79,7 +80,7 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
             plan = daemon.call(
                 PLAN_SOURCE, PlanSourceRequest(source=source.name, commit=source.seen, hide_passwords=not invocation.as_json)
             )
-            click.echo(document("Plan", plan) if invocation.as_json else plan_text(plan))
+            click.echo(document("Plan", plan) if invocation.as_json else plan_text(with_image_labels(invocation, plan)))
             return
     if invocation.as_json:
         click.echo(document("Diff", found))
@@ -88,7 +89,7 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
     if found.before.source != found.after.source:
         old, new = f"{found.before.source} {old}".strip(), f"{found.after.source} {new}".strip()
     click.echo(f"{old} -> {new}: {count(len(found.changes), 'change')}")
-    for line in change_lines(found.changes):
+    for line in change_lines(with_image_labels(invocation, found.changes)):
         click.echo(line)
 
 
@@ -152,7 +153,7 @@ def rollback(
             return
         if dry_run:
             preview = _preview(daemon, request)
-            click.echo(document("RollbackPreview", preview) if invocation.as_json else _format_preview(preview))
+            click.echo(document("RollbackPreview", preview) if invocation.as_json else _format_preview(invocation, preview))
             return
         request = _confirmed(daemon, invocation, request, yes=yes)
         started = time.monotonic()
@@ -216,7 +217,7 @@ def _confirmed(daemon: Daemon, invocation: Invocation, request: _Request, *, yes
         click.echo("warning: the manager runs an older stackd, which cannot show the changes in advance", err=True)
         confirm(invocation, "Roll back?", yes=yes)
         return request
-    click.echo(_format_preview(preview), err=True)
+    click.echo(_format_preview(invocation, preview), err=True)
     confirm(invocation, f"Roll back to {preview.target.commit[:_REVISION]}?", yes=yes)
     return _as_previewed(request, preview, preview.latest if will_ask(invocation, yes=yes) else "")
 
@@ -227,7 +228,7 @@ def _previewed_with_data(daemon: Daemon, invocation: Invocation, request: _Reque
         preview = daemon.call(PREVIEW_STACK_DATA_ROLLBACK, request)
     else:
         preview = daemon.call(PREVIEW_DATA_ROLLBACK, request)
-    text = f"{_format_preview(preview.rollback)}\n{describe_returning_data(preview, invocation.now())}"
+    text = f"{_format_preview(invocation, preview.rollback)}\n{describe_returning_data(preview, invocation.now())}"
     click.echo(document("DataRollbackPreview", preview) if dry_run and invocation.as_json else text, err=not dry_run)
     return _as_previewed(request, preview.rollback, preview.rollback.latest)
 
@@ -246,14 +247,14 @@ def _roll_back(daemon: Daemon, request: _Request) -> RollbackRevisionResponse:
     return done
 
 
-def _format_preview(preview: RollbackPreview) -> str:
+def _format_preview(invocation: Invocation, preview: RollbackPreview) -> str:
     """Format the target of a rollback, the commits that it undoes, its changes and its warnings."""
     what = f"of {preview.target.stacks[0]} to release {preview.release}:" if preview.release else "to"
     lines = [f"Rollback {what} {_describe(preview.target)}"]
     lines += [f"     undoes {_describe(one)}" for one in preview.skipped[:_COMMITS_SHOWN]]
     if (more := len(preview.skipped) - _COMMITS_SHOWN) > 0:
         lines.append(f"     and {count(more, 'more revision')}")
-    lines += change_lines(preview.changes) or ["No running service changes."]
+    lines += change_lines(with_image_labels(invocation, preview.changes)) or ["No running service changes."]
     return "\n".join((*lines, *(f"warning: {warning}" for warning in preview.warnings)))
 
 

@@ -41,6 +41,7 @@ from stackd.cli.core.options import (
 )
 from stackd.cli.environment_overlaps import local_overlaps
 from stackd.cli.render.formats import document
+from stackd.cli.render.image_labels import with_image_labels
 from stackd.cli.render.node_loss import node_loss_text
 from stackd.cli.render.plan import annotate_plan, plan_markdown, plan_text, public_plan, refusal_error
 from stackd.cli.render.rebuild import rebuild_text
@@ -240,7 +241,7 @@ def _print(invocation: Invocation, found: PlanView, containers: Sequence[Contain
         case "markdown":
             click.echo(plan_markdown(found, lines))
         case form:
-            click.echo("\n".join((plan_text(found, every_step=form == "wide"), *lines)))
+            click.echo("\n".join((plan_text(with_image_labels(invocation, found), every_step=form == "wide"), *lines)))
 
 
 def _raise_if_blocked(found: PlanView) -> None:

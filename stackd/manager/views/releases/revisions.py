@@ -49,7 +49,7 @@ def _with_passed(view: View, source: str, shown: list[RevisionView], limit: int)
     by time, and a superseded one follows the commit that superseded it, unless its build had failed.
     """
     statuses = [status for status in view.source_statuses.values() if source in ("", status.name)]
-    others = [_passed_view(view, status.name, one) for status in statuses for one in reversed(status.passed)]
+    others = [passed_view(view, status.name, one) for status in statuses for one in reversed(status.passed)]
     overtaken: dict[str, list[RevisionView]] = {}
     rows = list(shown)
     for commit in others:
@@ -64,7 +64,8 @@ def _with_passed(view: View, source: str, shown: list[RevisionView], limit: int)
         waiting += reversed(overtaken.pop(row.commit, []))
 
 
-def _passed_view(view: View, source: str, one: SkippedCommit) -> RevisionView:
+def passed_view(view: View, source: str, one: SkippedCommit) -> RevisionView:
+    """Describe a commit that has no revision."""
     reasons = (("refused", one.error), ("overtaken", one.newer and f"superseded by {one.newer} before it was deployed"))
     result, message = next((known for known in reasons if known[1]), ("waiting", "run `stackd status` for the reason"))
     builds = commit_builds(view, source, one.commit, one.failed_builds, is_latest=result == "waiting")

@@ -1,0 +1,116 @@
+"""Stacks as their developers follow them: the site, the live commit, deployments and variables (design/055)."""
+
+from __future__ import annotations
+
+import enum
+
+from stackd.api.control.releases import StackReleaseView
+from stackd.api.control.revisions import RevisionView
+from stackd.api.rpc.method import Empty, Message, Unary, methods_in
+from stackd.api.rpc.scope import CHECKED_BY_HANDLER, FILTERED, Scope, Targets
+from stackd.api.views import StackView, View
+from stackd.engine.state.values import UserRole
+
+
+class ApplicationState(enum.StrEnum):
+    """The one thing to know about a stack. The first that applies counts."""
+
+    DOWN = "down"
+    STOPPED = "stopped"
+    DEPLOY_FAILED = "deploy_failed"
+    FAILING = "failing"
+    BUILD_FAILED = "build_failed"
+    BUILDING = "building"
+    PAUSED = "paused"
+    DEPLOYING = "deploying"
+    ROLLED_BACK = "rolled_back"
+    DEGRADED = "degraded"
+    SYNC_FAILED = "sync_failed"
+    NEEDS_APPROVAL = "needs_approval"
+    WAITING = "waiting"
+    STARTING = "starting"
+    LIVE = "live"
+
+
+class CommitSummary(View, frozen=True, kw_only=True):
+    """A commit, and the time `at` which it was deployed or, if it wasn't, first seen."""
+
+    source: str
+    commit: str
+    subject: str
+    at: str | None
+
+
+class ApplicationView(StackView, frozen=True, kw_only=True):
+    """A row of the dashboard's stacks. The stack may still wait for its first deployment.
+
+    - `live`: the commit whose tasks run. `newer` is a later one that is on its way, has failed or was rolled back.
+    - `progress`: how far the build of `newer` is.
+    - `image_labels`: as in `ImageLabelView`, by image.
+    """
+
+    state: ApplicationState
+    url: str
+    live: CommitSummary | None
+    newer: CommitSummary | None
+    progress: str
+    image_labels: dict[str, str]
+
+
+class ImageLabelView(View, frozen=True, kw_only=True):
+    """The name under which people see a built image, such as `shop@3f2a91c` after its commit."""
+
+    stack: str
+    image: str
+    label: str
+
+
+class ImageLabels(Message, frozen=True, kw_only=True):
+    items: tuple[ImageLabelView, ...] = ()
+
+
+class DeploymentRequest(Message, frozen=True, kw_only=True):
+    """Request for what a source has done with a `commit` (or a prefix). `id` chooses one of its revisions."""
+
+    source: str
+    commit: str
+    id: str = ""
+
+
+class Deployment(Message, frozen=True, kw_only=True):
+    """A commit's entries in the history, the requested one first, and the stacks that may have logs of its builds.
+
+    `releases` stand in for revisions that have expired, or that also concern stacks which the caller may not see.
+    """
+
+    items: tuple[RevisionView, ...] = ()
+    releases: tuple[StackReleaseView, ...] = ()
+    built_stacks: tuple[str, ...] = ()
+
+
+class VariablesRequest(Message, frozen=True, kw_only=True):
+    stack: str
+
+
+class VariableFileView(View, frozen=True, kw_only=True):
+    """The variables that a stack's services get from one encrypted file. If its path is unknown, it has no command."""
+
+    names: tuple[str, ...]
+    edit_command: str
+
+
+class VariableNames(Message, frozen=True, kw_only=True):
+    """A stack's encrypted variables, and the `others` of its services. Without any file, `add_command` creates one."""
+
+    files: tuple[VariableFileView, ...] = ()
+    others: tuple[str, ...] = ()
+    add_command: str = ""
+
+
+_OWN_STACK = Scope(lambda request: Targets(stacks=(request.stack,)))
+
+IMAGE_LABELS = Unary("Control.ImageLabels", Empty, ImageLabels, needs=UserRole.VIEWER, scope=FILTERED)
+DEPLOYMENT = Unary("Control.Deployment", DeploymentRequest, Deployment, needs=UserRole.VIEWER, scope=CHECKED_BY_HANDLER)
+VARIABLES = Unary("Control.Variables", VariablesRequest, VariableNames, needs=UserRole.VIEWER, scope=_OWN_STACK)
+
+APPLICATION_METHODS = methods_in(globals())

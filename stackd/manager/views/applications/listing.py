@@ -1,0 +1,115 @@
+"""Describes each stack by its site, one state and its commits. No I/O."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from msgspec.structs import asdict
+
+from stackd.api.control.applications import ApplicationState, ApplicationView, CommitSummary
+from stackd.api.views import NameView, ProblemView, StackView, StatusView, WaitView
+from stackd.engine.outcome.revisions import FAILURES
+from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.history import release_histories
+from stackd.engine.state.values import RevisionState, WaitReason
+from stackd.engine.state.view import View
+from stackd.manager.images.commits import image_labels
+from stackd.manager.views.applications.commits import live_release, release_commit, seen_commit
+from stackd.manager.views.contained import ContainedViews, placeholder
+from stackd.manager.views.releases.drift import requested_release, stack_hold
+from stackd.manager.views.sources.commits import is_refusal
+from stackd.manager.views.sources.sync_state import ERROR, OUT_OF_SYNC, SYNCED
+from stackd.manager.views.urls import site_url
+
+
+def application_views(show: ContainedViews, status: StatusView) -> Sequence[StackView]:
+    """Return the stacks of `status` and those that wait for their first deployment. After a fault, they lack the details."""
+    return show.whole("the applications", partial(_describe_all, show.view, status), lambda _: status.stacks)
+
+
+def _describe_all(view: View, status: StatusView) -> tuple[StackView, ...]:
+    stacks = {stack.name: stack for stack in (*_awaited_stacks(status), *status.stacks)}
+    applications = _Applications(view, status)
+    histories = release_histories(view, stacks)
+    return tuple(applications.describe(stacks[name], histories[name]) for name in sorted(stacks))
+
+
+def _awaited_stacks(status: StatusView) -> Iterator[StackView]:
+    for source in status.sources:
+        for name in {wait.stack for wait in source.waits if wait.stack}.difference(source.stacks):
+            yield placeholder(
+                StackView, name=name, source=source.name, environment=source.environment, health="unknown", sync=OUT_OF_SYNC
+            )
+
+
+class _Applications:
+    """The parts of one status, indexed by stack."""
+
+    def __init__(self, view: View, status: StatusView) -> None:
+        self._view = view
+        self._labels = image_labels(view)
+        self._sources = {source.name: source for source in status.sources}
+        self._seen = {source.name: seen_commit(view, source.name) for source in status.sources}
+        self._problems: defaultdict[str, list[ProblemView]] = defaultdict(list)
+        for problem in status.problems or ():
+            self._problems[problem.stack].append(problem)
+        self._routes: defaultdict[str, list[NameView]] = defaultdict(list)
+        for route in status.names:
+            if (service := view.service_named(route.service)) is not None:
+                self._routes[service.stack].append(route)
+        self._waits: defaultdict[tuple[str, str], list[WaitView]] = defaultdict(list)
+        for source in status.sources:
+            for wait in source.waits:
+                self._waits[source.name, wait.stack].append(wait)
+
+    def describe(self, stack: StackView, history: Sequence[Release]) -> ApplicationView:
+        waits = self._waits[stack.source, stack.name] + self._waits[stack.source, ""]
+        live = live_release(self._view, stack, history)
+        newer = self._newest_commit(stack, waits)
+        if live is not None and newer is not None and newer.commit == live.label:
+            newer = None
+        return ApplicationView(
+            **asdict(stack),
+            state=self._state(stack, history[-1].state if live else None, waits),
+            url=site_url(self._view, stack.name, self._routes[stack.name]),
+            live=release_commit(live) if live else None,
+            newer=newer,
+            progress=next((wait.progress for wait in waits if wait.progress), ""),
+            image_labels=self._labels.get(stack.name, {}),
+        )
+
+    def _newest_commit(self, stack: StackView, waits: Sequence[WaitView]) -> CommitSummary | None:
+        """Return the commit that a stack should get, or None if it is known to have that."""
+        source = self._sources.get(stack.source)
+        is_refused = source is not None and stack.sync == ERROR and is_refusal(source.error_code)
+        if waits or is_refused:
+            return self._seen[stack.source]
+        if stack.converged and stack.sync == SYNCED:
+            return None
+        requested = requested_release(self._view, stack.name)
+        return release_commit(requested) if requested else None
+
+    def _state(self, stack: StackView, result: RevisionState | None, waits: Sequence[WaitView]) -> ApplicationState:
+        """Return the first state that applies. `result` is that of the stack's last release."""
+        problems = self._problems[stack.name]
+        kinds = {problem.kind for problem in problems}
+        applies = {
+            ApplicationState.DOWN: any(problem.down for problem in problems),
+            ApplicationState.STOPPED: stack.health == "stopped",
+            ApplicationState.DEPLOY_FAILED: stack.health == "failed" and result in FAILURES,
+            ApplicationState.FAILING: stack.health == "failed",
+            ApplicationState.BUILD_FAILED: "build-failed" in kinds,
+            ApplicationState.BUILDING: any(problem.build for problem in problems),
+            ApplicationState.PAUSED: "paused" in kinds or "canary" in kinds,
+            ApplicationState.DEPLOYING: result is RevisionState.ROLLING and stack.health != "degraded",
+            ApplicationState.ROLLED_BACK: "rolled-back" in kinds or stack_hold(self._view, stack.name) is not None,
+            ApplicationState.DEGRADED: stack.health == "degraded",
+            ApplicationState.SYNC_FAILED: stack.sync == ERROR,
+            ApplicationState.NEEDS_APPROVAL: any(wait.reason == WaitReason.APPROVAL for wait in waits),
+            ApplicationState.WAITING: bool(waits),
+            ApplicationState.STARTING: stack.health == "progressing",
+            ApplicationState.LIVE: True,
+        }
+        return next(state for state in ApplicationState if applies[state])
