@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import mimetypes
+import re
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable
 from contextlib import aclosing, asynccontextmanager
@@ -11,6 +12,8 @@ from typing import Any
 
 import msgspec
 
+from stackd.api.control.applications import DEPLOYMENT, VARIABLES, DeploymentRequest, VariablesRequest
+from stackd.api.control.build_logs import BUILD_LOGS, READ_BUILD_LOG, BuildLogPageRequest, BuildLogsRequest
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.releases import RELEASES, ReleasesRequest
 from stackd.api.control.service import HISTORY, INSPECT, WHO, HistoryRequest, NameRequest
@@ -86,6 +89,10 @@ class DashboardApp:
             Route("GET", "/{home}/host-usage", self._host_usage),
             Route("GET", "/{home}/why", self._why),
             Route("GET", "/{home}/history", self._history),
+            Route("GET", "/{home}/deployment", self._deployment),
+            Route("GET", "/{home}/build-logs", self._build_logs),
+            Route("GET", "/{home}/build-log", self._build_log),
+            Route("GET", "/{home}/variables", self._variables),
             Route("GET", "/{home}/releases", self._releases),
             Route("GET", "/{home}/definition", self._definition),
             Route("GET", "/{home}/urls", self._urls),
@@ -174,6 +181,31 @@ class DashboardApp:
     async def _history(self, request: Request, home: str) -> Response:
         session, given = self._signin.authenticate(request.head, home), request.head.parameters
         return await _call_as_json(session, HISTORY, HistoryRequest(source=given.get("source", ""), passed=True))
+
+    async def _deployment(self, request: Request, home: str) -> Response:
+        session = self._signin.authenticate(request.head, home)
+        given = request.head.parameters
+        asked = DeploymentRequest(source=given.get("source", ""), commit=given.get("commit", ""), id=given.get("id", ""))
+        return await _call_as_json(session, DEPLOYMENT, asked)
+
+    async def _build_logs(self, request: Request, home: str) -> Response:
+        session = self._signin.authenticate(request.head, home)
+        given = request.head.parameters
+        asked = BuildLogsRequest(stack=given.get("stack", ""), commit=given.get("commit", ""))
+        return await _call_as_json(session, BUILD_LOGS, asked)
+
+    async def _build_log(self, request: Request, home: str) -> Response:
+        session = self._signin.authenticate(request.head, home)
+        given = request.head.parameters
+        first_line = given.get("first_line", "0")
+        if not re.fullmatch("[0-9]{1,15}", first_line):
+            raise HttpError(400, "first_line must be a line number")
+        asked = BuildLogPageRequest(stack=given.get("stack", ""), id=given.get("id", ""), first_line=int(first_line))
+        return await _call_as_json(session, READ_BUILD_LOG, asked)
+
+    async def _variables(self, request: Request, home: str) -> Response:
+        session = self._signin.authenticate(request.head, home)
+        return await _call_as_json(session, VARIABLES, VariablesRequest(stack=request.head.parameters.get("stack", "")))
 
     async def _releases(self, request: Request, home: str) -> Response:
         session, given = self._signin.authenticate(request.head, home), request.head.parameters

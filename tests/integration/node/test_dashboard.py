@@ -92,7 +92,7 @@ def test_dashboard_shows_services_and_failures_and_updates_live(process_node: Ru
         node.until(lambda services: services["work_job"].replicas == 1, "the dashboard has scaled the service")
         browser.wait_for("work_job was changed by hand")
 
-        for view, text in (("nodes", "1 node"), ("history", "Result"), ("events", "Users and sources"), ("", "Stacks")):
+        for view, text in (("nodes", "1 node"), ("history", "Result"), ("events", "Users and sources"), ("", "Applications")):
             browser.run(f"location.hash = '#/{view}'")
             browser.wait_for(text)
             assert browser.run("document.documentElement.scrollWidth <= innerWidth"), view
@@ -117,7 +117,7 @@ def test_dashboard_action_does_nothing_if_its_plan_has_changed_and_then_does_wha
     node.where = host.enter
     with node.cli_in_background("ui", "--no-browser") as ui, Browser(tmp_path / "browser", enter=host.enter) as browser:
         node.where = ()
-        browser.open(link_of(ui), "Stacks")
+        browser.open(link_of(ui), "Applications")
         browser.run("location.hash = '#/history'")
         browser.wait_for("Roll back to")
         browser.run(click % "Roll back to")

@@ -96,7 +96,7 @@ class Team:
 
     def become(self, user):
         self.browser.reset()
-        self.browser.open(self.homes[user], "Stacks")
+        self.browser.open(self.homes[user], "Applications")
 
     def running(self):
         return {task.id for task in self.node.running_tasks() if task.service == "shop_web"}
@@ -273,7 +273,7 @@ def test_link_in_a_notification_leads_to_the_log_of_the_failed_task(team, tmp_pa
         crash = stack_file("app:1").replace('[sleep, "3600"]', '[sh, -c, "echo port $$((79 + 1)) is taken; exit 3"]')
         commit = team.push({".stackd.yaml": "notify: [chat]", "shop.yaml": crash.replace("monitor: 100ms", "monitor: 10s")})
         link = team.node.eventually(lambda: re.search(rf"https://\S+?{commit}", str(chat.messages)), "a message has a link")
-    team.browser.open(re.search(r"https://\S+", team.cli("ui", "invite", "viewer"))[0], "Stacks")
+    team.browser.open(re.search(r"https://\S+", team.cli("ui", "invite", "viewer"))[0], "Applications")
     team.browser.reset()
     shown = team.browser.open(link[0], "port 80 is taken")
     assert all(text in shown for text in ("Change the shop", commit[:7], "Ann", "command", "Timeline", "Failed tasks"))

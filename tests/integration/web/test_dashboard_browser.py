@@ -16,7 +16,6 @@ from stackd.engine.state.values.disks import DiskUsage
 from stackd.http.messages import HttpError
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.ingress_activity import Series
-from stackd.manager.views.status import status_view
 from stackd.spec.stack import ContainerSpec, FailureAction, Mount, MountType, Placement, Route, TaskSpec, UpdateConfig
 from stackd.spec.stack.canary import CanarySettings
 from stackd.web.server import DashboardApp
@@ -31,7 +30,7 @@ MARKUP = "<img src=x onerror=document.title=1>"
 DATA = Mount(type=MountType.VOLUME, source="shop_data", target="/data")
 DATABASE = TaskSpec(container=ContainerSpec(image="postgres:16", mounts=(DATA,)))
 VIEWS = {
-    "": "Stacks",
+    "": "Applications",
     "nodes": "3 nodes",
     "names": "shop.example.com",
     "volumes": "no route to host",
@@ -163,7 +162,7 @@ def test_dashboard_disables_actions_for_a_viewer(browser: Browser) -> None:
     cluster.run(wanted=settings(2))
     cluster.rounds(10)
     with running_dashboard(cluster, role=UserRole.VIEWER) as server:
-        browser.open(server.link(), "Stacks")
+        browser.open(server.link(), "Applications")
         browser.run("location.hash = '#/stack/shop/shop_web'")
         browser.wait_for("Placement")
         title = browser.run("[...document.querySelectorAll('button')].find(one => one.textContent == 'Scale…').title")
@@ -212,7 +211,7 @@ def test_dashboard_shows_the_traffic_of_a_host_name(browser: Browser) -> None:
     responses = tuple({"2xx": 30, "5xx": 90}.get(status, 0) for status in STATUS_CLASSES)
     with running_dashboard(cluster) as server:
         server.ingress_activity.routes.setdefault("shop.example.com", Series()).add(cluster.now, responses)
-        browser.open(server.link(), "Stacks")
+        browser.open(server.link(), "Applications")
         browser.run("location.hash = '#/names'")
         browser.wait_for("Requests/s")
         assert browser.run("[...document.querySelectorAll('td')].slice(3, 6).map(cell => cell.textContent)") == [
@@ -286,21 +285,17 @@ def test_nodes_show_what_their_hosts_use_and_which_are_not_measured(browser):
         assert browser.console == []
 
 
-def test_header_has_the_summary_of_status_and_a_phone_reaches_the_logs_with_one_tap(browser):
+def test_a_phone_reaches_the_logs_with_one_tap(browser):
     cluster = a_recent_cluster(3)
     populate(cluster)
-    status = status_view(cluster.view, leader="host1", version="1.0", looks={})
-    assert not status.converged
     with running_dashboard(cluster, lines=["listening on port 80"]) as server:
-        browser.open(server.link(), f"Sync: {status.sync} · Health: {status.health} · Converged: no")
+        browser.open(server.link(), "3 of 3 nodes ready")
         browser.resize(390, 844)
         browser.visit("stack/shop", "Releases")
         assert browser.run("document.querySelector('.releases tbody tr:last-child').offsetHeight") < 140
         browser.activate("Logs")
         assert browser.run("Math.floor(document.querySelector('.logs ol').getBoundingClientRect().bottom) <= innerHeight")
         browser.resize(1280)
-        server.hosts = (HostStats(node_id="node1", busy_share=0.97, used_memory_bytes=300 << 20),)  # X
-        browser.visit("nodes", "97% of")  # X
 
 
 def test_dashboard_shows_the_runs_of_a_job_and_a_canary(browser: Browser) -> None:

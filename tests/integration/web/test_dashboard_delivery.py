@@ -7,102 +7,22 @@ import itertools
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
-from stackd.api.agent.networks import INGRESS_FEATURE, ROUTE_RULES_FEATURE
 from stackd.api.views import PlanView
-from stackd.base.levels import FEATURE_LEVEL
-from stackd.base.time import HOUR, SECOND
-from stackd.engine.admit.inputs import RaiseLevel, RecordBuildFailure, RegisterNode, ReportSource, UpdateNode
-from stackd.engine.state.model import ENTRY_LABEL, Source
+from stackd.base.time import HOUR
+from stackd.engine.admit.inputs import RecordBuildFailure, ReportSource
 from stackd.engine.state.model.builds import Build
 from stackd.engine.state.model.data_operations import Rehearsal, RehearsalSettings, RehearsalState, StackData
-from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
-from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SkippedCommit, SourceKind, Wait, WaitReason
-from stackd.engine.state.values.environments import DeployEnvironment
+from stackd.engine.state.values import SYSTEM, SkippedCommit, Wait, WaitReason
 from stackd.engine.state.values.pending_changes import progress_from_waits
-from stackd.manager.core.reply import accepted
 from stackd.spec.builds.recipe import BuildRecipe
-from stackd.spec.stack import ContainerSpec, Dependency, Mount, MountType, Route, TaskSpec
+from stackd.spec.stack import ContainerSpec, TaskSpec
 from stackd.spec.stack.canary import CanarySettings
-from tests.support.builders.engine import BAD, a_spec, settings
-from tests.support.builders.jobs import scheduled
-from tests.support.builders.network import FRONT, a_spec_on
-from tests.support.fakes.dashboard_cluster import a_recent_cluster, running_dashboard
+from tests.integration.web.delivery_support import BROKEN, NEW, OLD, SUBJECTS, TEXTS, TOOLS, a_cluster, deploy
+from tests.support.builders.engine import a_spec, settings
+from tests.support.fakes.dashboard_cluster import running_dashboard
 from tests.support.needs import AXE
 
 pytestmark = pytest.mark.needs("chromium", "root", "net")
-
-OLD, NEW, TOOLS, BROKEN = (start * 5 for start in ("a7e2ec61", "90f62384", "c2db5470", "888569c3"))
-SUBJECTS = {OLD: "Cache the catalogue", NEW: "Add gift cards", TOOLS: "Add the wiki", BROKEN: "Upgrade the wiki"}
-SUFFIXES = {"staging": "-staging", "production": ""}
-TEXTS = "[...document.querySelectorAll('%s')].map(one => one.textContent)"
-
-
-def networks(stack):
-    return {"networks": (replace(FRONT, name=f"{stack}_front"),)} if stack.startswith("shop") else {}
-
-
-def deploy(cluster, source, commit, stacks):
-    """Deploy a commit with these services for each stack."""
-    about = {"source": source, "label": commit, "author": "Ann", "subject": SUBJECTS[commit]}
-    parts = [cluster.deployment(*services, stack=name, objects=networks(name), **about) for name, services in stacks.items()]
-    environment = DeployEnvironment(name=source, suffix=SUFFIXES[source]) if source in SUFFIXES else parts[0].environment
-    principal = Principal(kind=PrincipalKind.SOURCE, name=source)
-    reply = cluster.submit(
-        replace(parts[0], principal=principal, stacks=tuple(one.stacks[0] for one in parts), environment=environment)
-    )
-    cluster.submit(ReportSource(name=source, seen=commit, revision=accepted(reply).revision))
-    cluster.rounds(20, SECOND)
-
-
-def shop(name):
-    data = Mount(type=MountType.VOLUME, source=f"{name}_data", target="/data")
-    needs = (Dependency(service="db"),)
-    return [
-        (
-            "web",
-            replace(a_spec("shop:1"), networks=a_spec_on(f"{name}_front").networks),
-            settings(2, routes=(Route(host=f"{name}.example.com", port=80),), depends_on=needs),
-        ),
-        ("db", TaskSpec(container=ContainerSpec(image="postgres:16", mounts=(data,))), settings()),
-        ("report", a_spec("shop:1"), scheduled("")),
-    ]
-
-
-def a_cluster(stacks):
-    """Build one stack, or several with staging, production, a waiting approval and a failed release."""
-    cluster = a_recent_cluster(2)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    cluster.put(replace(cluster.view.cluster, name="example"))
-    for number in (1, 2):
-        features = (
-            CLUSTER_NETWORKS_FEATURE,
-            INGRESS_FEATURE,
-            OVERLAY_FEATURE,
-            ROUTE_RULES_FEATURE,
-            LEVEL_6_SPECS,
-            LEVEL_7_SPECS,
-        )
-        described = cluster.view.node_statuses.get(f"node{number}").description
-        described = replace(described, features=(*described.features, *features))
-        cluster.submit(RegisterNode(id=f"node{number}", description=described, address=f"192.0.2.{number}"))
-    cluster.submit(UpdateNode(id="node1", principal=SYSTEM, labels=((ENTRY_LABEL, "80:443"),)))
-    for name in ("production", "staging", "tools")[:stacks]:
-        fields = {"environment": name, "suffix": SUFFIXES[name]} if name in SUFFIXES else {}
-        cluster.put(Source(name=name, kind=SourceKind.GIT, location="git@git.example.com:ops/apps.git", **fields))
-    web = [("web", a_spec("app:1"), settings(2))]
-    others = ["api", "blog", *(f"app{number}" for number in range(stacks))][: max(0, stacks // 2 - 2)]
-    deploy(cluster, "production", OLD, {"shop": shop("shop")} | dict.fromkeys(others, web))
-    if stacks > 1:
-        deploy(cluster, "staging", NEW, {"shop-staging": shop("shop-staging")} | {f"{one}-staging": web for one in others})
-        deploy(cluster, "tools", TOOLS, {"wiki": web, "grafana": web})
-        deploy(cluster, "tools", BROKEN, {"wiki": [("web", a_spec(BAD), settings(2))], "grafana": web})
-        cluster.put(
-            replace(cluster.view.sources.get("production"), after="staging", after_time_ns=10 * SECOND, needs_approval=True)
-        )
-        cluster.submit(ReportSource(name="production", seen=NEW, revision=cluster.view.stacks.get("shop").revision))
-        cluster.rounds(15, SECOND)
-    return cluster
 
 
 def test_overview_separates_failures_from_decisions_and_filters_stacks_through_the_url(browser):
@@ -119,15 +39,20 @@ def test_overview_separates_failures_from_decisions_and_filters_stacks_through_t
             "approval: needs a decision",
             "production: to come",
         ]
-        assert browser.run(TEXTS % ".stack:has(.earlier) h3") == ["wiki"]
+        assert browser.run(TEXTS % ".stack:has(.bad) :is(h3, .state, .commit code)") == [
+            "wiki",
+            "Deployment failed",
+            TOOLS[:7],
+            BROKEN[:7],
+        ]
         assert browser.run(TEXTS % ".stacks th") == ["staging", "production"]
-        assert browser.run(TEXTS % ".stacks tr:last-child a") == ["shop-staging", NEW[:7], "shop", OLD[:7]]
+        assert browser.run(TEXTS % ".stacks tr:last-child :is(h3, .running code)") == ["shop-staging", NEW[:7], "shop", OLD[:7]]
 
         browser.run("document.querySelector('select').focus()")
         browser.press("ArrowDown")
-        browser.wait_for("Stacks 3 of 8")
+        browser.wait_for("Applications 3 of 8")
         assert browser.run("[location.hash, document.activeElement.name]") == ["#/?environment=production", "environment"]
-        browser.visit("?source=tools&health=issues", "Stacks 1 of 8")
+        browser.visit("?source=tools&health=issues", "Applications 1 of 8")
         assert browser.run(TEXTS % ".stack h3") == ["wiki"]
         browser.visit("?source=gone", "No stack matches")
         assert SUBJECTS[OLD] not in browser.visit("history?source=staging", SUBJECTS[NEW])
@@ -140,7 +65,7 @@ def test_deployment_and_stack_pages_show_the_failure_the_commit_and_the_dependen
     drill = replace(drill, state=RehearsalState.PASSED, finished_at=cluster.now)
     cluster.put(replace(cluster.view.stacks.get("shop"), data=StackData(drill=drill)))
     with running_dashboard(cluster) as server:
-        browser.open(server.link(), "Stacks")
+        browser.open(server.link(), "Applications")
         assert "wiki_web." in browser.visit(f"deployment/tools/{BROKEN}", "Failed tasks")
         assert browser.run("document.querySelector('.facts a').href") == f"https://git.example.com/ops/apps/commit/{BROKEN}"
         browser.visit(f"deployment/production/{NEW}", "Approve…")
@@ -156,7 +81,7 @@ def test_grid_shows_the_running_versions_and_a_stack_lists_its_releases(browser)
     cluster = a_cluster(8)
     deploy(cluster, "staging", TOOLS, {"blog-staging": [("web", a_spec("example.com:5000/team/app:2"), settings(2))]})
     with running_dashboard(cluster) as server:
-        browser.open(server.link(), "Stacks")
+        browser.open(server.link(), "Applications")
         assert browser.run(TEXTS % ".stacks tr:nth-child(2) .images") == ["app:2", "app:1"]
         browser.visit("stack/blog-staging", "Roll back to 1")
         assert browser.run(TEXTS % ".releases .images") == ["app:2", "app:1"]
@@ -178,9 +103,9 @@ def test_a_commit_shows_the_phase_of_its_build(browser, phase):
     if phase == "build failed":
         cluster.submit(RecordBuildFailure(build=build.key, attempt=0, error="it broke", principal=SYSTEM))
     with running_dashboard(cluster) as server:
-        browser.open(server.link(), "Stacks")
+        browser.open(server.link(), "Applications")
         assert phase in " ".join(browser.run(TEXTS % ".gate"))
-        assert bool(browser.run(TEXTS % ".problem.progress")) == (phase == "building")
+        assert phase.capitalize() in browser.run(TEXTS % ".state")
         browser.visit(f"deployment/tools/{commit}", "Whole log: stackd logs notes --build --commit 5b5b5b5b")
         assert browser.run(TEXTS % ".title .badge") == [phase]
         assert browser.console == []
@@ -197,7 +122,7 @@ def test_sources_say_what_a_commit_waits_for(browser):
     deploy(cluster, "tools", TOOLS, {"grafana": [("web", a_spec("app:2"), settings(2, canary=CanarySettings()))]})
     cluster.submit(ReportSource(name="tools", seen=OLD, progress=progress_from_waits(waits)))
     with running_dashboard(cluster) as server:
-        browser.open(server.link(), "Stacks")
+        browser.open(server.link(), "Applications")
         gates = "\n".join(browser.run(TEXTS % ".gate"))
         for line in (
             f"{NEW[:7]} must stay healthy in staging until ",
@@ -215,8 +140,8 @@ def test_sources_say_what_a_commit_waits_for(browser):
 @pytest.mark.needs("axe")
 @pytest.mark.parametrize("stacks", [1, 8, 200])
 def test_pages_fit_the_screen_and_have_no_serious_accessibility_violation(browser, stacks, tmp_path):
-    """Leaves a screenshot of each page in `tmp_path`. `overview-1280-light.png` with 8 stacks is docs/page.png."""
-    views = {"": "Stacks"}
+    """Leaves a screenshot of each page in `tmp_path`."""
+    views = {"": "Applications"}
     if stacks == 8:
         views |= {f"deployment/tools/{BROKEN}": "Timeline", "stack/shop": "Placement", "history": "Result"}
         views |= {"nodes": "2 nodes", "names": "Requests/s", "volumes": "Cluster state", "events": "Failures"}
@@ -234,7 +159,7 @@ def test_pages_fit_the_screen_and_have_no_serious_accessibility_violation(browse
         browser.resize(1280)
 
     with running_dashboard(a_cluster(stacks), lines=["listening on port 80"]) as server:
-        browser.open(server.link(), f"Stacks {stacks}")
+        browser.open(server.link(), f"Applications {stacks}")
         browser.run(f"{AXE.read_text()}; null")
         for view, text in views.items():
             browser.visit(view, text)
@@ -246,7 +171,7 @@ def test_pages_fit_the_screen_and_have_no_serious_accessibility_violation(browse
             assert browser.run("scrollTo(0, 3000); document.querySelector('.home').getBoundingClientRect().top") >= 0
         if stacks == 8:
             server.plan = PlanView(base_version=1, changes=True, services=(), prune=(), outline=("a long line " * 20,))
-            browser.visit("", "Stacks")
+            browser.visit("", "Applications")
             browser.activate("Approve…")
             browser.wait_for("a long line")
             check("dialog")
@@ -259,6 +184,6 @@ def test_deployment_has_a_line_for_each_changed_variable(browser):
         spec = TaskSpec(container=ContainerSpec(image="app:1", env=env))
         deploy(cluster, "production", commit, {"blog": [("web", spec, settings())]})
     with running_dashboard(cluster) as server:
-        browser.open(server.link(), "Stacks")
+        browser.open(server.link(), "Applications")
         browser.visit(f"deployment/production/{NEW}", "SMTP_HOST")
         assert browser.run("document.querySelector('.entries').innerText") == "CDN added\nMODE changed\nSMTP_HOST removed"

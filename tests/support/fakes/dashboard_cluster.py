@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from stackd.api.control.build_logs import BUILD_LOGS, READ_BUILD_LOG, BuildLogLineView, BuildLogList, BuildLogPage, BuildLogView
 from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE
 from stackd.api.control.releases import RELEASES, ReleaseList
@@ -27,6 +28,7 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.values import UserRole
 from stackd.http.server import serve_tcp
 from stackd.manager import views
+from stackd.manager.control.applications import ApplicationHandlers
 from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.services import ServiceHandlers
 from stackd.manager.control.why import WhyHandlers
@@ -71,6 +73,7 @@ class DashboardServer:
         self.hosts = ()
         """The points of any service's usage history."""
         self.approvals: list[Any] = []
+        self.build_logs: dict[BuildLogView, list[str]] = {}
         self._role = role
         self._lines = lines
         self._ready = threading.Event()
@@ -120,6 +123,16 @@ class DashboardServer:
     @handles(HISTORY)
     async def history(self, request, caller):
         return Revisions(items=history(self.view, request.source, passed=request.passed))
+
+    @handles(BUILD_LOGS)
+    async def find_build_logs(self, request, caller):
+        return BuildLogList(items=tuple(log for log in self.build_logs if log.commit == request.commit))
+
+    @handles(READ_BUILD_LOG)
+    async def read_build_log(self, request, caller):
+        (log,) = (log for log in self.build_logs if log.id == request.id)
+        lines = tuple(BuildLogLineView(at=None, line=line) for line in self.build_logs[log][request.first_line :])
+        return BuildLogPage(lines=lines, next_line=request.first_line + len(lines), is_complete=log.state != "building")
 
     @handles(RELEASES)
     async def releases(self, request, caller):
@@ -178,7 +191,10 @@ class DashboardServer:
     async def _run(self) -> None:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         pictures = DashboardHandlers(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # only needs a changing view
-        calls = RpcRouter(handlers_of(self, pictures, WhyHandlers(lambda: ContainedViews(self.view, self.faults))))
+        applications = ApplicationHandlers(lambda: self.view)
+        calls = RpcRouter(
+            handlers_of(self, pictures, applications, WhyHandlers(lambda: ContainedViews(self.view, self.faults)))
+        )
         self._client = _DirectClient(calls)
         async with serve_tcp(LOOPBACK, self.port, DashboardApp(self._signin)) as self.port:
             self._ready.set()

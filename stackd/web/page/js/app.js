@@ -13,7 +13,7 @@ import { post } from './requests.js';
 import { stackView } from './stack.js';
 import { cluster, clusterName, connect, state } from './store.js';
 import { volumesView } from './volumes.js';
-import { ago, icon } from './format.js';
+import { ago, icon, isFinishedCommand } from './format.js';
 
 const VIEWS = {
   '': ['Overview', overviewView],
@@ -123,7 +123,7 @@ function header(current) {
             ]
           : [icon('idle'), state.live],
     ),
-    h('p.me', { title: 'Role: ' + state.me.role }, state.me.name, ' ', h('button.plain', { type: 'button', onclick: signOut }, 'Sign out')),
+    h('p.me', { title: 'Role: ' + state.me.role }, h('span', {}, state.me.name), ' ', h('button.plain', { type: 'button', onclick: signOut }, 'Sign out')),
     state.lost && h('p.lost', { role: 'status' }, state.lost),
   ];
 }
@@ -132,7 +132,9 @@ function header(current) {
 function openSearch() {
   const dialog = document.getElementById('dialog');
   const all = [
-    ...[...state.services.values()].map((service) => [service.name, 'service', `#/stack/${service.stack}/${service.name}`]),
+    ...[...state.services.values()]
+      .filter((service) => !isFinishedCommand(service))
+      .map((service) => [service.name, 'service', `#/stack/${service.stack}/${service.name}`]),
     ...[...state.stacks.keys()].map((name) => [name, 'stack', '#/stack/' + name]),
     ...[...state.nodes.values()].map((node) => [node.hostname, 'node', '#/nodes']),
     ...(cluster().names ?? []).map((route) => [route.name, 'host name', '#/names']),

@@ -1,16 +1,14 @@
-// The way of commits to production: sources in the order of promotion, and stacks against environments.
+// The way of commits to production: sources in the order of promotion, and what each commit waits for.
 
 import { actionButton } from './actions.js';
-import { h, memo } from './dom.js';
-import { filterMenus, sourcePasses, stackPasses } from './filters.js';
-import { ago, badge, duration, imageTags, labelled, revisionOf, showAllButton, squares } from './format.js';
+import { h } from './dom.js';
+import { sourcePasses } from './filters.js';
+import { ago, badge, duration, labelled, revisionOf } from './format.js';
 import { deploymentLink } from './links.js';
-import { slotsByService, state } from './store.js';
-
-const ROWS_SHOWN = 10; // so that the stacks without an environment stay within reach
+import { state } from './store.js';
 
 /** Return the names of the sources that a commit passes on its way to the source `name`, ending with that one. */
-function wayTo(name) {
+export function wayTo(name) {
   const way = [name];
   for (let after; (after = state.sources.get(way[0])?.after) && !way.includes(after); ) way.unshift(after);
   return way;
@@ -24,7 +22,7 @@ export function pipelines() {
 
 export function sourcesSection() {
   const shown = pipelines().filter((sources) => sources.some((source) => sourcePasses(source.name)));
-  return shown.length > 0 && h('section', { key: 'sources' }, h('h2', {}, 'Sources'), h('div.pipelines', {}, shown.map(pipeline)));
+  return shown.length > 0 && h('section.sources', { key: 'sources' }, h('h2', {}, 'Sources'), h('div.pipelines', {}, shown.map(pipeline)));
 }
 
 export const pipeline = (sources) => h('ol.pipeline', { key: sources[0].name }, sources.map(stage), sources.map(way));
@@ -85,7 +83,7 @@ function stage(source) {
       h('h3', { title: source.location }, source.after && h('span.muted', {}, source.after, ' → '), source.name),
       actionButton('sync', { source: source.name }, 'Sync now'),
     ),
-    h('p', {}, deploymentLink({ source: source.name, commit: source.label }) || 'No commit recorded', ' ', revision?.subject),
+    h('p', {}, deploymentLink({ source: source.name, commit: source.label }) || 'Nothing deployed yet', ' ', revision?.subject),
     h('p.muted', {}, source.label && source.state && badge(source.state), 'Last polled: ', ago(source.seen_at)),
     gates(source).map(([status, ...text]) => h('p.gate', {}, labelled(status, text))),
   );
@@ -126,74 +124,3 @@ function gates(source) {
     ]),
   ].filter(Boolean);
 }
-
-/** Return a stack's name without the suffix of its environment. */
-function baseName(stack) {
-  const suffix = state.sources.get(stack.source)?.suffix;
-  return stack.preview?.stack ?? (suffix && stack.name.endsWith(suffix) ? stack.name.slice(0, -suffix.length) : stack.name);
-}
-
-const isUnwell = (stack) => stack.health === 'failed' || stack.health === 'degraded';
-
-const runningTasks = (service) => [...(slotsByService.get(service.name)?.values() ?? [])].flat().filter((task) => task.state === 'running');
-
-/** Return the images that tasks really run, beginning with those of the services that changed last. */
-const runningImages = (services) =>
-  services
-    .toSorted((a, b) => b.spec_version - a.spec_version || a.name.localeCompare(b.name))
-    .flatMap((service) => runningTasks(service).map((task) => task.image));
-
-/** Return true if a service doesn't, or doesn't only, run what the commit of its stack defines. */
-const runsEarlierVersion = (stack, service) =>
-  (stack.sync !== 'synced' && service.rollout?.state === 'rollback_completed') ||
-  runningTasks(service).some((task) => !task.current);
-
-export function stacksSection(ui) {
-  const stacks = [...state.stacks.values()]
-    .filter(stackPasses)
-    .sort((a, b) => isUnwell(b) - isUnwell(a) || a.name.localeCompare(b.name, [], { numeric: true }));
-  const services = Map.groupBy(state.services.values(), (service) => service.stack);
-  const staged = stacks.filter((stack) => stack.environment),
-    others = stacks.filter((stack) => !stack.environment);
-  const cell = (stack) => stackCell(stack, services.get(stack.name) ?? []);
-  const amount = stacks.length < state.stacks.size ? `${stacks.length} of ${state.stacks.size}` : stacks.length;
-  return h(
-    'section',
-    { key: 'stacks', 'aria-label': 'Stacks' },
-    h('div.bar', {}, h('h2', {}, 'Stacks ', h('span.muted', {}, amount)), filterMenus('environment', 'source', 'health')),
-    staged.length > 0 && matrix(ui, staged, cell),
-    others.length > 0 && h('div.stacks.tiles', { key: 'others' }, staged.length > 0 && h('p.muted', {}, 'No environment'), others.map(cell)),
-    !stacks.length && state.stacks.size > 0 && h('p', { key: 'none' }, 'No stack matches. ', h('a', { href: '#/' }, 'Clear the filters')),
-  );
-}
-
-function matrix(ui, stacks, cell) {
-  const ordered = stacks.toSorted((a, b) => wayTo(a.source).length - wayTo(b.source).length);
-  const environments = [...new Set(ordered.map((stack) => stack.environment))];
-  const rows = [...Map.groupBy(stacks, baseName)];
-  const row = ([name, own]) =>
-    h('tr', { key: name }, environments.map((one) => h('td', { key: one }, own.filter((stack) => stack.environment === one).map(cell))));
-  return h(
-    'div.stacks.scroll',
-    { key: 'matrix' },
-    h(
-      'table',
-      { style: { '--columns': environments.length } },
-      h('thead', {}, h('tr', {}, environments.map((name) => h('th', { scope: 'col' }, name)))),
-      h('tbody', {}, (ui.open.has('matrix') ? rows : rows.slice(0, ROWS_SHOWN)).map(row)),
-    ),
-    rows.length > ROWS_SHOWN && showAllButton(ui, 'matrix', stacks.length),
-  );
-}
-
-const stackCell = (stack, services) =>
-  memo('stack ' + stack.name, [stack, baseName(stack), services.length, ...services, ...services.map((service) => slotsByService.get(service.name))], () =>
-    h(
-      'div.stack',
-      { key: stack.name },
-      h('div.bar', {}, h('h3', {}, h('a', { href: '#/stack/' + stack.name }, stack.name)), deploymentLink({ source: stack.source, commit: stack.revision })),
-      h('p', {}, badge(stack.health), stack.source && stack.sync !== 'synced' && badge(stack.sync), services.map((service) => squares(service))),
-      imageTags(runningImages(services)),
-      services.some((service) => runsEarlierVersion(stack, service)) && h('p.muted.earlier', {}, 'An earlier version is running'),
-    ),
-  );

@@ -1,61 +1,112 @@
-// The page of one deployment, to which commit statuses and notifications link. It also shows commits that weren't deployed.
+// The page of one deployment, from the push through the build to the result. Commit statuses and notifications link to it.
 
 import { actionButton } from './actions.js';
+import { buildsSection, findBuilds } from './builds.js';
+import { changeList } from './changes.js';
 import { pipeline, pipelines } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
-import { ago, authorOf, badge, clock, duration, plural, principalName, resultBadge, serviceLink, shortHash, showAllButton, table, withCode } from './format.js';
-import { deploymentLink, forgeLink } from './links.js';
-import { field } from './problems.js';
+import { ago, authorOf, badge, clock, duration, evidence, plural, principalName, resultBadge, shortHash, showAllButton, withCode } from './format.js';
+import { deploymentHref, deploymentLink, externalLink, forgeLink } from './links.js';
+import { rollout } from './overview.js';
+import { isRolling, isUndoneByRollback } from './problems.js';
 import { loaded } from './requests.js';
-import { state } from './store.js';
+import { steps } from './steps.js';
+import { problems, state } from './store.js';
 
 export function deploymentView(ui, name = '', commit = '', id = '') {
+  const found = findDeployment(ui, name, commit, id);
+  if (!found) return h('p.loading', {}, 'Loading…');
   const source = state.sources.get(name);
-  const find = (revisions) =>
-    revisions
-      .filter((one) => one.source === name && (id ? one.id === id : commit && one.commit.startsWith(commit)))
-      .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1))[0];
-  const recent = find([...state.revisions.values()]);
-  const buildStates = source?.waits?.map((wait) => wait.build_state);
-  const history = recent ? {} : loaded(ui, 'history', { source: name }, `${source?.seen} ${source?.standing} ${buildStates}`);
-  if (!history) return h('p.loading', {}, 'Loading…');
-  const revision = recent ?? find(history.items ?? []);
+  const [revision, ...others] = [...(found.items ?? []), ...(found.releases ?? [])];
   const sources = pipelines().find((one) => one.includes(source));
   const present = sources && h('section', { key: 'now' }, h('h2', {}, 'The source now'), h('div.pipelines', {}, pipeline(sources)));
   const approve = commit && source?.awaits.startsWith(commit) && actionButton('approve', { source: name, commit: source.awaits });
   if (!revision)
     return [
-      h('header.title', { key: 'none' }, h('h1', {}, `No deployment of ${shortHash(commit)}`), h('p.actions', {}, approve)),
-      h('p.wide', { key: 'why' }, history.error ?? 'The commit has not been deployed, is no longer in the history, or is not yours to see.'),
+      h('header.title', { key: 'none' }, h('h1', {}, `No deployment of ${shortHash(commit)} yet`), h('p.actions', {}, approve)),
+      h('p.wide', { key: 'why' }, found.error ?? NOT_SEEN),
       present,
     ];
-  const canReturn = revision.kept && revision.result === 'converged' && source?.label !== revision.commit;
+  const builtStacks = found.built_stacks ?? [...new Set((revision.builds ?? []).map((build) => build.stack))];
+  const builds = findBuilds(ui, revision, builtStacks);
+  const hasDetails = Boolean(revision.id) || builds.length > 0;
+  const live = [...state.stacks.values()].filter((stack) => stack.source === name && stack.live?.commit === revision.commit);
+  const rolling = [...state.services.values()].filter((service) => service.revision === revision.id && isRolling(service));
   return [
     h(
       'header.title',
       { key: 'title' },
-      h('h1', {}, revision.subject || `Deployment ${shortHash(revision.commit)}`),
+      h('h1.subject', { title: revision.subject }, revision.subject || `Deployment ${shortHash(revision.commit)}`),
       resultBadge(revision),
-      h('p.actions', {}, approve, canReturn && actionButton('revision', { source: name, commit: revision.commit, id: revision.id }, 'Roll back to this…')),
+      h('p.actions', {}, approve, rollbackButtons(revision, source, live)),
     ),
+    steps(revision, builds, live.length > 0),
+    outcome(revision),
     h(
-      'div.columns.even',
+      'div.columns',
       { key: 'deployment' },
-      h('div', {}, facts(ui, revision), buildsSection(revision), failures(revision), revision.id && changes(revision)),
-      h('div', {}, revision.id && timeline(revision), present),
+      h(
+        'div',
+        {},
+        rolling.length > 0 && h('section', { key: 'rolling' }, h('h2', {}, 'Rollouts'), rolling.slice(0, STACKS_SHOWN).map(rollout)),
+        failures(revision),
+        buildsSection(ui, builds, builtStacks),
+        revision.id && changes(revision),
+        !hasDetails && present,
+      ),
+      h('div', {}, facts(ui, revision, live, others), revision.id && timeline(revision), hasDetails && present),
     ),
   ];
 }
 
+const NOT_SEEN =
+  'If you have just pushed this commit, it appears here as soon as the source has it. ' +
+  'Otherwise it is no longer in the history, or is not yours to see.';
+
+/** Ask for a commit's deployments. Without a leader, or with one before 1.4, search the history instead. */
+function findDeployment(ui, source, commit, id) {
+  const found = loaded(ui, 'deployment', { source, commit, id }, state.lastUpdate);
+  if (!found?.error) return found;
+  const history = found.code === 'api.method.unknown' ? loaded(ui, 'history', { source }, state.lastUpdate) : found;
+  const items = (history?.items ?? [...state.revisions.values()])
+    .filter((one) => one.source === source && (id ? one.id === id : commit && one.commit.startsWith(commit)))
+    .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
+  return history && { items, error: history.error };
+}
+
+/** Render the buttons that undo a failed deployment, or that return to an earlier one that worked. */
+function rollbackButtons(revision, source, live) {
+  const { id, commit } = revision;
+  const broken = problems().filter((problem) => isUndoneByRollback(problem) && problem.failure.startsWith(id + '-'));
+  const stacks = [...new Set([...broken, ...(revision.remains ?? []).filter((remains) => remains.rollback)].map((one) => one.stack))];
+  if (stacks.length) return stacks.map((stack) => h('span', { key: stack }, actionButton('release', { stack }, `Roll back ${stack}…`)));
+  if (!revision.kept || revision.result !== 'converged') return null;
+  if (revision.number) return !live.length && actionButton('release', { stack: revision.stacks[0], id: String(revision.number) }, 'Roll back to this…');
+  return source?.label !== commit && actionButton('revision', { source: revision.source, commit, id }, 'Roll back to this…');
+}
+
+/** Render why a deployment waits or has failed, and what remains of it. A build explains itself. */
+function outcome(revision) {
+  if (!revision.message || revision.result === 'converged' || (revision.result === 'waiting' && revision.builds?.length)) return null;
+  const remains = (revision.remains ?? []).map((one) => one.message).filter(Boolean);
+  return h(
+    'div.wide.outcome',
+    { key: 'outcome', class: ['failed', 'rolled_back', 'refused'].includes(revision.result) ? 'bad' : '' },
+    h('p', {}, withCode(shortenHashes(revision.message))),
+    remains.length > 0 && h('p', {}, 'Now: ', remains.join('; ')),
+  );
+}
+
 const STACKS_SHOWN = 12;
 
-function facts(ui, revision) {
+function facts(ui, revision, live, others) {
   const stackLink = (name, i) => [i > 0 && ', ', state.stacks.has(name) ? h('a', { href: '#/stack/' + name }, name) : name];
+  const sites = live.filter((stack) => stack.url).slice(0, STACKS_SHOWN);
   const rows = {
-    Result: revision.message && withCode(shortenHashes(revision.message)),
-    Now: revision.remains?.map((remains) => remains.message).filter(Boolean).join('; ') || null,
+    Result: revision.result === 'converged' && withCode(shortenHashes(revision.message)),
     Commit: [h('code', {}, shortHash(revision.commit)), ' ', forgeLink(revision)],
+    Site: sites.length > 0 && sites.map((stack) => h('p.site', {}, externalLink(stack.url))),
     Author: authorOf(revision),
     Source: revision.source || 'applied by hand',
     'Approved by': principalName(revision.approved_by),
@@ -67,32 +118,23 @@ function facts(ui, revision) {
       revision.stacks.length > STACKS_SHOWN && [' ', showAllButton(ui, 'stacks', revision.stacks.length)],
     ],
     'Left waiting': revision.left.length > 0 && revision.left.map(stackLink),
+    'Newer commit': deploymentLink({ source: revision.source, commit: revision.newer }),
+    'Same commit':
+      others.length > 0 &&
+      others.map((other) => h('p', {}, resultBadge(other), h('a', { href: deploymentHref(other) }, other.back_from ? 'rollback' : other.changed?.join(', '), ' ', ago(other.deployed_at)))),
   };
   return h('dl.facts', {}, Object.entries(rows).map(([name, value]) => value && [h('dt', {}, name), h('dd', {}, value)]));
 }
 
-const buildsSection = ({ builds = [] }) =>
-  builds.length > 0 &&
-  h(
-    'section',
-    { key: 'builds' },
-    h('h2', {}, 'Builds'),
-    builds.map((build) => [
-      h('p', {}, h('b', {}, build.services), ': ', withCode(build.message || build.state)),
-      build.last_lines.length > 0 && h('pre.evidence', {}, build.last_lines.join('\n')),
-      build.state !== 'waiting' && h('p.muted', {}, 'Whole log: ', h('code', {}, build.log_command)),
-    ]),
-  );
-
-const failures = ({ evidence }) =>
-  evidence.length > 0 &&
+const failures = (revision) =>
+  revision.evidence.length > 0 &&
   h(
     'section',
     { key: 'failures' },
     h('h2', {}, 'Failed tasks'),
-    evidence.map((one) => [
+    revision.evidence.map((one) => [
       h('p', {}, h('b', {}, one.task), one.node && ` on ${one.node}`, ': ', one.message),
-      one.last_lines.length ? h('pre.evidence', {}, one.last_lines.join('\n')) : h('p.muted', {}, 'No log lines were recorded.'),
+      one.last_lines.length ? evidence(one.last_lines) : h('p.muted', {}, 'No log lines were recorded.'),
     ]),
   );
 
@@ -101,10 +143,7 @@ const changes = (revision) =>
     'section',
     { key: 'changes' },
     h('h2', {}, 'Changes'),
-    table(
-      ['Service', 'Change', 'File'],
-      revision.changes.map((one) => [serviceLink(one.service), [one.field || one.action, ' ', field(one)], one.file && `${one.file}:${one.line}`]),
-    ) || h('p', {}, 'No service changed.'),
+    changeList(revision.changes) || h('p', {}, 'No service changed.'),
     revision.more_changes > 0 && h('p.muted', {}, `And ${plural(revision.more_changes, 'more change')}.`),
   );
 

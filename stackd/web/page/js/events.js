@@ -2,7 +2,7 @@
 
 import { h } from './dom.js';
 import { state } from './store.js';
-import { ago, principalName } from './format.js';
+import { ago, principalName, withImageLabels } from './format.js';
 
 const KINDS = { '': 'All', users: 'Users and sources', bad: 'Failures' };
 const BAD = /failed|unplaceable|paused|rolled_back|rollback_started/;
@@ -11,7 +11,7 @@ export const eventLabel = (event) =>
     .replace('.', ' ')
     .replaceAll('_', ' ')
     .replace(/^rollout (?=rollback)/, '');
-export const shortenHashes = (text) => text.replace(/\b([0-9a-f]{7})[0-9a-f]{25,33}\b/g, '$1');
+export const shortenHashes = (text) => withImageLabels(text).replace(/\b([0-9a-f]{7})[0-9a-f]{25,33}\b/g, '$1');
 
 const DEDUP_WINDOW = 6; // recent rows to search for a duplicate: a crash loop alternates between several event kinds
 

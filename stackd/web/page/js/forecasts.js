@@ -1,7 +1,7 @@
 // What the cluster predicts: the plan of an action and the loss of a node (`stackd plan --without`).
 
 import { h, patch } from './dom.js';
-import { ago, withCode } from './format.js';
+import { ago, withCode, withImageLabels } from './format.js';
 import { get } from './requests.js';
 
 const pending = (found) =>
@@ -10,7 +10,7 @@ const pending = (found) =>
 /** Render the lines of a plan as the server wrote them. A line that wraps keeps its indentation. */
 export const planDetails = (plan) =>
   pending(plan) ||
-  h('pre.evidence.plan', {}, plan.lines.map((line) => h('span', { style: { '--indent': line.search(/\S|$/) + 2 } }, line + '\n')));
+  h('pre.evidence.plan', {}, plan.lines.map((line) => h('span', { style: { '--indent': line.search(/\S|$/) + 2 } }, withImageLabels(line) + '\n')));
 
 const lossDetails = (loss) =>
   pending(loss) ||

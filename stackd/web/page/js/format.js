@@ -1,7 +1,7 @@
 // Formatting of times, sizes and states. Every state has a label and a shape, so nothing depends on colour alone.
 
 import { h } from './dom.js';
-import { now, slotsByService, state } from './store.js';
+import { imageLabels, now, slotsByService, state } from './store.js';
 
 const UNITS = [
   [86400, 'day', 'days'],
@@ -40,8 +40,12 @@ export function bytes(count) {
 }
 
 export const shortHash = (commit) => commit.slice(0, 7);
-/** Return an image's tag, or else the start of its digest, or else its name. */
+/** Replace the names of built images in a text with their labels, as in "shop@3f2a91c". */
+export const withImageLabels = (text) => text.replace(/stackd\.internal\/[\w.-]+:[0-9a-f]+/g, (image) => imageLabels.get(image) ?? image);
+
+/** Return the commit of a built image, or an image's tag, or else the start of its digest, or else its name. */
 export function tag(image) {
+  if (imageLabels.has(image)) return imageLabels.get(image).split('@')[1];
   const [name, digest] = image.split('@');
   return name.slice(name.lastIndexOf('/') + 1).split(':')[1] ?? (digest ? digest.slice(7, 19) : name);
 }
@@ -50,7 +54,7 @@ const IMAGES_SHOWN = 3;
 
 /** Render the first of several images, each once and without its registry. Tooltips have the rest. */
 export function imageTags(images) {
-  const short = (image) => image.slice(image.lastIndexOf('/') + 1).replace(/(:.*)@.*|(@)sha256:(.{12}).*/, '$1$2$3');
+  const short = (image) => imageLabels.get(image) ?? image.slice(image.lastIndexOf('/') + 1).replace(/(:.*)@.*|(@)sha256:(.{12}).*/, '$1$2$3');
   const all = [...new Map(images.map((image) => [short(image), image]))],
     more = all.slice(IMAGES_SHOWN);
   return h(
@@ -97,6 +101,7 @@ export const STATUS_CLASS = {
   rolled_back: 'warn',
   refused: 'bad',
   building: 'progress',
+  built: 'ok',
   build_failed: 'bad',
   passed: 'ok',
 };
@@ -139,6 +144,12 @@ export const table = (headings, rows) =>
       h('tbody', {}, rows.map((cells) => h('tr', {}, cells.map((cell, at) => h('td', { 'data-label': headings[at] }, cell))))),
     ),
   );
+
+/** Render the last lines of a log. If they don't fit, their end is in view. */
+export const evidence = (lines) => h('pre.evidence.tail', { title: 'Last log lines', tabindex: 0 }, h('span', {}, lines.join('\n')));
+
+/** Return true for a command of `stackd run` that has ended. */
+export const isFinishedCommand = ({ runs }) => Boolean(runs?.one_off_of && !runs.current);
 
 /** Render text, turning the parts in backticks into <code> elements. */
 export const withCode = (text) => text.split('`').map((part, i) => (i % 2 ? h('code', {}, part) : part));

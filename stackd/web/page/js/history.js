@@ -1,10 +1,10 @@
 // The History view: revisions with their results and durations, and a comparison of any two.
 
 import { actionButton } from './actions.js';
+import { field, visibleChanges } from './changes.js';
 import { h } from './dom.js';
 import { filterMenus, sourcePasses } from './filters.js';
 import { deploymentLink } from './links.js';
-import { field } from './problems.js';
 import { state } from './store.js';
 import { ago, authorOf, duration, resultBadge, shortHash } from './format.js';
 
@@ -87,7 +87,7 @@ function compare(revisions, from, to) {
     isComparable = source === revisions[newer].source;
   const between = revisions.slice(newer, older).filter((revision) => isComparable && revision.source === source);
   for (const revision of between.reverse())
-    for (const change of revision.changes) {
+    for (const change of visibleChanges(revision.changes)) {
       const name = change.service + ' ' + change.field;
       const entries = [...new Set([...(fields.get(name)?.entries ?? []), ...(change.entries ?? [])])];
       fields.set(name, { ...change, entries, before: fields.get(name)?.before ?? change.before });

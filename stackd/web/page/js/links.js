@@ -11,6 +11,10 @@ export const deploymentHref = ({ source, commit, id }) =>
 export const deploymentLink = (revision) =>
   revision.commit && h('a', { href: deploymentHref(revision) }, h('code', {}, shortHash(revision.commit)));
 
+/** Render a commit's ID and subject as a link to its deployment. */
+export const commitLink = (revision) =>
+  h('a', { href: deploymentHref(revision) }, h('code', {}, shortHash(revision.commit)), revision.subject && [' ', revision.subject]);
+
 /** Render a link to a web page, or plain text for any other kind of URL. */
 export const externalLink = (url, text = url) =>
   /^https?:/.test(url) ? h('a', { href: url, target: '_blank', rel: 'noreferrer' }, text, '\u00a0↗') : h('span', {}, text);

@@ -23,7 +23,7 @@ export const routeTable = (routes) =>
         route.rules?.length > 0 && h('p.muted', {}, 'Rules: ', route.rules.join(', ')),
         route.message && h('p.muted', {}, withCode(route.message)),
       ],
-      serviceLink(route.service, `${route.service}:${route.port}`),
+      serviceLink(route.service, route.port ? `${route.service}:${route.port}` : route.service),
       certificate(route),
       ...traffic(route.traffic),
     ]),

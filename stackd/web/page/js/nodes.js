@@ -11,7 +11,7 @@ import { bytes, icon, plural, slotStatus, unscopedName } from './format.js';
 const USAGE_REFRESH_MS = 5000;
 
 export function nodesView(ui) {
-  const measured = polled(ui, 'host-usage', USAGE_REFRESH_MS);
+  const measured = polled(ui, 'host-usage', () => USAGE_REFRESH_MS);
   const usage = new Map((measured?.items ?? []).map((host) => [host.node_id, host]));
   const nodes = [...state.nodes.values()].sort((a, b) => (a.hostname < b.hostname ? -1 : 1));
   return [

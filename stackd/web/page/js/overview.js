@@ -1,7 +1,8 @@
-// The Overview view: what is broken, what waits for a decision, and which commit runs where.
+// The Overview view: the applications, what is broken, and what waits for a decision.
 
 import { actionButton } from './actions.js';
-import { sourcesSection, stacksSection } from './delivery.js';
+import { applicationsSection } from './applications.js';
+import { sourcesSection } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
 import { deploymentLink } from './links.js';
@@ -21,45 +22,41 @@ export function overviewView(ui) {
       { key: 'clusterStatus' },
       h('h1', {}, icon(status), text),
       status !== 'decision' && decisions.length > 0 && labelled('decision', plural(decisions.length, 'decision'), ' waiting'),
-      statusLine(),
+      nodeCount(),
     ),
     h(
       'div.columns.overview',
       { key: 'overview' },
+      h('div', {}, applicationsSection(ui), sourcesSection()),
       h(
         'div',
         {},
-        cards(ui, 'Needs attention', problemsOf('bad'), problemCard),
-        cards(ui, 'Waiting for a decision', decisions, problemCard),
+        cards(ui, 'Needs attention', problemsOf('bad'), problemCard, 'urgent'),
+        cards(ui, 'Waiting for a decision', decisions, problemCard, 'urgent'),
         cards(ui, 'Failed releases', failedReleases().filter((revision) => !hasProblemCard(revision)), releaseCard),
-        cards(ui, 'Builds', problemsOf('progress'), problemCard),
         cards(ui, 'Rollouts', services.filter(isRolling), rollout),
         cards(ui, 'Warnings', problemsOf('warn'), problemCard),
         status === 'ok' && h('p.no-problems', { key: 'none' }, icon('ok'), 'No problems, and no decision is waiting.'),
+        latest(),
       ),
-      h('div.delivery', {}, sourcesSection(), stacksSection(ui)),
-      latest(),
     ),
   ];
 }
 
-/** Render the summary of `stackd status`, in its words. */
-function statusLine() {
-  const { sync, health, converged, nodes, nodes_ready: ready } = cluster();
-  if (!sync) return null;
-  const parts = [`Sync: ${sync}`, `Health: ${health}`, `Converged: ${converged ? 'yes' : 'no'}`, `${ready} of ${plural(nodes, 'node')} ready`];
-  return h('p.muted', {}, parts.join(' · '));
+function nodeCount() {
+  const { nodes, nodes_ready: ready } = cluster();
+  return (nodes > 1 || ready < nodes) && h('p.muted', {}, `${ready} of ${plural(nodes, 'node')} ready`);
 }
 
 const hasProblemCard = (revision) => problems().some((problem) => problem.failure?.startsWith(revision.id + '-'));
 
-function cards(ui, title, items, card) {
+function cards(ui, title, items, card, kind = '') {
   const isOpen = ui.open.has(title);
   return (
     items.length > 0 &&
     h(
       'section',
-      { key: title, 'aria-label': title },
+      { key: title, class: kind, 'aria-label': title },
       h('h2', {}, title),
       (isOpen ? items : items.slice(0, CARDS_SHOWN)).map((item) => card(item)),
       items.length > CARDS_SHOWN && showAllButton(ui, title, items.length),
@@ -68,6 +65,8 @@ function cards(ui, title, items, card) {
 }
 
 const NOTABLE_EVENTS = /^(revision|rollout|canary|node|service|source)\.(?!superseded|created|updating|rollback_completed)/;
+
+const withoutPrefix = (text, prefix) => (text.startsWith(prefix) ? text.slice(prefix.length) : text);
 
 /** Render recent user actions and rollout events. Individual task failures are omitted. */
 function latest() {
@@ -92,7 +91,7 @@ function latest() {
             {},
             h('b', {}, shortenHashes(event.subject)),
             ' ',
-            eventText(event),
+            withoutPrefix(eventText(event), event.subject + ' '),
             !event.principal.startsWith('system:') && h('span.muted', {}, ` (${principalName(event.principal)})`),
           ),
         ),

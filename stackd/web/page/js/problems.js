@@ -1,11 +1,12 @@
 // The cluster's overall status, and the cards that show its problems and failed releases.
 
 import { actionButton } from './actions.js';
+import { field, visibleChanges } from './changes.js';
 import { h } from './dom.js';
 import { deploymentHref, deploymentLink } from './links.js';
 import { problems, state } from './store.js';
 import { whyButton } from './why.js';
-import { ago, authorOf, icon, plural, revisionOf, shortHash, tag, withCode } from './format.js';
+import { ago, authorOf, evidence, icon, plural, revisionOf, shortHash, withCode } from './format.js';
 
 export const isRolling = (service) => service.rollout?.state === 'updating' || service.rollout?.state === 'rollback_started';
 
@@ -28,7 +29,15 @@ function folded(found) {
       const consequences = all.filter((other) => other.failure === problem.failure);
       const level = consequences.some((other) => other.level === 'act') ? 'act' : problem.level;
       return { ...problem, level, consequences };
-    });
+    })
+    .sort((a, b) => urgency(b) - urgency(a));
+}
+
+/** Rank an outage first, and then a failure that a rollback may end. A phone has room for only one. */
+function urgency(problem) {
+  if (problem.level !== 'act') return 0;
+  if (problem.down?.length) return 3;
+  return actionsOf(problem).includes('rollback') ? 2 : 1;
 }
 
 /** Return the failures ('bad'), the decisions ('decision'), the running builds ('progress') or the warnings ('warn'). */
@@ -47,7 +56,7 @@ export function clusterStatus() {
   const differ = stacks.filter((stack) => stack.source && stack.sync !== 'synced').length;
   const are = (count) => plural(count, 'stack is', 'stacks are');
   if (urgent) return { status: 'bad', text: `${plural(urgent, 'problem needs', 'problems need')} attention` };
-  if (failed) return { status: 'warn', text: `${plural(failed, 'release has', 'releases have')} failed` };
+  if (failed && !building) return { status: 'warn', text: `${plural(failed, 'release has', 'releases have')} failed` };
   if (unhealthy) return { status: 'warn', text: `${are(unhealthy)} degraded` };
   if (decisions) return { status: 'decision', text: `${plural(decisions, 'decision is', 'decisions are')} waiting` };
   if (rolling) return { status: 'progress', text: `Rolling out ${plural(rolling, 'service')}` };
@@ -102,7 +111,7 @@ export function problemSection(matches, inServiceView = false) {
 
 /** Actions offered for each kind of problem. */
 const PROBLEM_ACTIONS = {
-  paused: ['resume', 'rollback'],
+  paused: ['rollback', 'resume'],
   canary: ['resume', 'rollback'],
   failing: ['rollback'],
   'given-up': ['restart', 'rollback'],
@@ -113,18 +122,33 @@ const PROBLEM_ACTIONS = {
   suspended: ['follow'],
 };
 
+function actionsOf(problem) {
+  if (problem.kind === 'failing' && !problem.follows_update) return [];
+  return PROBLEM_ACTIONS[problem.kind] ?? (isUndoneByRollback(problem) ? ['rollback'] : []);
+}
+
+/** Return true for a problem of a failed release that the rollback of its stack would end. */
+export const isUndoneByRollback = (problem) => Boolean(problem.failure) && (problem.rolls_back_stack || problem.kind === 'unavailable');
+
+/** Render the link to the deployment that a problem of a stack or source is about. */
+function deploymentButton({ kind, source, revision: commit }) {
+  const label = { build: 'Build log', 'build-failed': 'Build log', 'stack-held': 'Deployment', 'revert-failed': 'Deployment', held: 'Deployment' }[kind];
+  return label && commit && h('a.button', { key: 'deployment', href: deploymentHref({ source, commit }) }, label);
+}
+
 /** Render a problem with its cause and actions. In the service's own view, omit what that view already shows. */
 export function problemCard(problem, inServiceView = false) {
   const service = state.services.get(problem.subject),
     source = state.sources.get(problem.subject) ?? state.sources.get(state.stacks.get(problem.stack)?.source);
   const change = service && problem.kind !== 'by-hand' && revisionOf(problem.revision, state.stacks.get(service.stack)?.source);
-  const fields = change ? change.changes.filter((each) => each.service === problem.subject && each.before) : [];
+  const fields = change ? visibleChanges(change.changes).filter((each) => each.service === problem.subject && each.before) : [];
   const params = { service: service?.name, source: source?.name, commit: source?.awaits };
   const awaited = problem.kind === 'approval' && source && (revisionOf(source.awaits, source.after) ?? { commit: source.awaits });
   const severity = severityOf(problem);
-  const actions = problem.kind === 'failing' && !problem.follows_update ? [] : (PROBLEM_ACTIONS[problem.kind] ?? []);
   const button = (name) =>
-    name === 'rollback' && problem.rolls_back_stack ? actionButton('release', { stack: problem.stack }, 'Roll back…') : actionButton(name, params);
+    name === 'rollback' && (problem.rolls_back_stack || isUndoneByRollback(problem))
+      ? actionButton('release', { stack: problem.stack }, 'Roll back…')
+      : actionButton(name, params);
   return h(
     'article.problem.' + severity,
     { key: `${problem.kind} ${problem.subject} ${problem.what}` },
@@ -142,9 +166,17 @@ export function problemCard(problem, inServiceView = false) {
       ),
       awaited &&
         h('p', {}, deploymentLink({ source: source.name, commit: awaited.commit }), awaited.subject && [' ', h('q', {}, awaited.subject), ' by ', authorOf(awaited)]),
-      problem.why && h('p', {}, withCode(problem.why)),
+      problem.why && h('p.cause', {}, withCode(problem.why)),
+      h(
+        'p.actions',
+        {},
+        actionsOf(problem).map(button),
+        deploymentButton(problem),
+        service && !inServiceView && h('a.button', { key: 'logs', href: `#/stack/${service.stack}/${service.name}` }, 'Logs'),
+        service && !inServiceView && whyButton(service.name),
+      ),
       problem.effect && h('p.effect', {}, 'Now: ', problem.effect),
-      problem.evidence.length > 0 && h('pre.evidence', { title: 'Last log lines' }, problem.evidence.join('\n')),
+      problem.evidence.length > 0 && evidence(problem.evidence),
       problem.consequences.length > 0 &&
         h('ul.consequences', { 'aria-label': 'Consequences' }, problem.consequences.map((other) => h('li', {}, other.what))),
       change &&
@@ -158,26 +190,7 @@ export function problemCard(problem, inServiceView = false) {
           authorOf(change),
           fields.length > 0 && [': ', fields.map((one) => [one.field, ' ', field(one)])],
         ),
-      h(
-        'p.actions',
-        {},
-        service && !inServiceView && h('a.button', { key: 'logs', href: `#/stack/${service.stack}/${service.name}` }, 'Logs'),
-        service && !inServiceView && whyButton(service.name),
-        actions.map(button),
-        problem.next && h('span.muted', {}, withCode(problem.next)),
-      ),
+      problem.next && !problem.build && h('p.muted.hint', {}, withCode(problem.next)),
     ),
   );
-}
-
-/** Render a changed field's old and new values, with its file and line as the tooltip. */
-export function field(change) {
-  if (change.entries?.length) return h('span.field.entries', {}, change.entries.join('\n'));
-  if (!change.before && !change.after) return null;
-  const name = change.after.slice(0, change.after.indexOf('=') + 1); // an environment variable's name, shown only once
-  const [before, after] =
-    change.field === 'image'
-      ? [tag(change.before), tag(change.after)]
-      : [change.before, change.before.startsWith(name) ? change.after.slice(name.length) : change.after];
-  return h('span.field', { title: `${change.file}:${change.line}` }, before, ' → ', h('b', {}, after));
 }

@@ -15,32 +15,23 @@ export const post = (path, body = {}) =>
   send(path, { method: 'POST', headers: { 'Content-Type': 'application/json', 'X-Stackd-Csrf': csrf() }, body: JSON.stringify(body) });
 
 /** Return the last result of a request, or undefined before the first. It is repeated whenever `version` changes. */
-export function loaded(ui, path, query, version) {
-  const key = JSON.stringify([path, query]);
-  let entry = ui.results.get(key);
-  if (!entry || entry.version !== version) {
-    ui.results.set(key, (entry = { version, result: entry?.result }));
-    get(path, query).then((result) => {
-      entry.result = result;
-      ui.set({});
-    });
-  }
-  return entry.result;
-}
+export const loaded = (ui, path, query, version) => polled(ui, path, null, query, version);
 
-/** Return the last result of a request, or undefined before the first. It is repeated for as long as a visible view asks for it. */
-export function polled(ui, path, intervalMs) {
-  if (!ui.results.has(path)) ui.results.set(path, { isDue: true });
-  const entry = ui.results.get(path);
-  if (entry.isDue && !document.hidden) {
-    entry.isDue = false;
-    get(path, {}).then((result) => {
-      entry.result = result;
-      ui.set({});
-      setTimeout(() => {
-        entry.isDue = true;
-        ui.set({});
-      }, intervalMs);
+/** Like `loaded`, but also repeat the request after `pauseMs(result)`, for as long as a visible view asks for it. */
+export function polled(ui, path, pauseMs, query = {}, version = '') {
+  const key = JSON.stringify([path, query]);
+  if (!ui.results.has(key)) ui.results.set(key, { isDue: true });
+  const entry = ui.results.get(key);
+  const update = (values) => {
+    Object.assign(entry, values);
+    ui.set({});
+  };
+  if ((entry.isDue || entry.version !== version) && !entry.isLoading && !document.hidden) {
+    clearTimeout(entry.timer);
+    Object.assign(entry, { version, isDue: false, isLoading: true });
+    get(path, query).then((result) => {
+      update({ result, isLoading: false });
+      if (pauseMs) entry.timer = setTimeout(update, pauseMs(result), { isDue: true });
     });
   }
   return entry.result;

@@ -2,18 +2,21 @@
 // changed it.
 
 import { actionButton } from './actions.js';
+import { commitLines, stateBadge } from './applications.js';
+import { changeList } from './changes.js';
 import { definition } from './definition.js';
 import { h } from './dom.js';
 import { deploymentLink, externalLink, forgeLink } from './links.js';
 import { logPane } from './logs.js';
 import { routeTable } from './names.js';
 import { rollout } from './overview.js';
-import { field, isRolling, problemSection } from './problems.js';
+import { isRolling, problemSection } from './problems.js';
 import { releasesSection } from './releases.js';
 import { loaded } from './requests.js';
 import { cluster, slotsByService, state } from './store.js';
 import { topology } from './topology.js';
 import { usagePane } from './usage.js';
+import { variablesSection } from './variables.js';
 import { serviceOf, volumeTable } from './volumes.js';
 import { whyButton } from './why.js';
 import {
@@ -21,6 +24,7 @@ import {
   authorOf,
   badge,
   count,
+  isFinishedCommand,
   lastRevisionOf,
   plural,
   runTimes,
@@ -29,12 +33,21 @@ import {
   table,
   tag,
   unscopedName,
+  withImageLabels,
 } from './format.js';
 
 export function stackView(ui, name, only) {
   const stack = state.stacks.get(name);
-  const all = [...state.services.values()].filter((service) => service.stack === name);
+  const all = [...state.services.values()]
+    .filter((service) => service.stack === name)
+    .filter((service) => service.name === only || !isFinishedCommand(service));
   const shown = only ? all.filter((service) => service.name === only) : all;
+  if (stack && !only && !shown.length)
+    return [
+      h('header.title', { key: 'title' }, h('h1', {}, name), stateBadge(stack)),
+      problemSection((problem) => problem.stack === name, true),
+      h('div.wide', { key: 'commits' }, commitLines(stack), h('p.muted', {}, 'No service is deployed.')),
+    ];
   if (!stack || !shown.length)
     return [
       h('h1', { key: 'gone' }, `${only ?? name} not found`),
@@ -52,8 +65,7 @@ export function stackView(ui, name, only) {
       { key: 'title' },
       h('h1', {}, only ? [h('a', { href: '#/stack/' + name }, name), ' / ', unscopedName(service)] : name),
       stack.environment && h('span.environment', {}, stack.environment),
-      badge(only ? service.health : stack.health),
-      stack.source && badge(stack.sync),
+      only ? badge(service.health) : stateBadge(stack),
       h(
         'p.actions',
         {},
@@ -73,7 +85,8 @@ export function stackView(ui, name, only) {
         shown.some((each) => each.stopped) && actionButton('start', target),
       ),
     ),
-    links(ui, stack, shown, routes),
+    problemSection((problem) => subjects.has(problem.subject) || (problem.stack === name && (!only || problem.subject === name)), true),
+    h('div.about', { key: 'about' }, links(ui, stack, shown, routes), commitLines(stack)),
     all.length > 1 &&
       h(
         'nav.tabs',
@@ -89,9 +102,9 @@ export function stackView(ui, name, only) {
           ),
         ),
       ),
-    problemSection((problem) => subjects.has(problem.subject) || (problem.stack === name && (!only || problem.subject === name)), true),
     !only && topology(shown, routes, volumes),
     !only && releasesSection(ui, stack, shown),
+    !only && variablesSection(ui, stack, shown),
     routes.length > 0 && h('section.wide', { key: 'routes' }, h('h2', {}, 'Host names'), routeTable(routes)),
     volumes.length > 0 && h('section.wide', { key: 'volumes' }, h('h2', {}, 'Volumes'), volumeTable(volumes)),
     !only && stack.rehearsals?.length > 0 && rehearsals(stack.rehearsals),
@@ -117,18 +130,19 @@ function showLogs() {
   document.querySelector('.logs ol').focus({ preventScroll: true });
 }
 
-const runButton = (service) => !service.stopped && actionButton(service.mode.endsWith('job') ? 'run' : 'restart', { service: service.name });
+const runButton = (service) =>
+  !service.stopped && !service.runs?.one_off_of && actionButton(service.mode.endsWith('job') ? 'run' : 'restart', { service: service.name });
 
 function links(ui, stack, services, routes) {
   const version = JSON.stringify([services.map((one) => [one.version, one.running]), routes.map((one) => [one.served, one.https])]);
   const urls = loaded(ui, 'urls', { stack: stack.name }, version)?.items ?? [];
-  const running = { source: stack.source, commit: stack.revision };
+  const running = stack.live ?? { source: stack.source, commit: stack.revision };
   return h(
     'p.links',
     { key: 'links' },
-    stack.revision && h('span', {}, 'Deployment ', deploymentLink(running), stack.source && ` from ${stack.source}`),
+    urls.filter((one) => one.served && services.some((service) => service.name === one.service)).map((one) => h('span.site', {}, externalLink(one.url))),
     forgeLink(running),
-    urls.filter((one) => one.served && services.some((service) => service.name === one.service)).map((one) => externalLink(one.url)),
+    stack.source && h('span.muted', {}, 'Source ', stack.source),
   );
 }
 
@@ -162,21 +176,7 @@ function cause(names) {
         ', ',
         ago(revision.deployed_at),
       ),
-      h(
-        'ul.changes',
-        {},
-        revision.changes
-          .filter((change) => names.includes(change.service))
-          .map((change) =>
-            h(
-              'li',
-              {},
-              h('span', {}, change.field ? `${change.service} ${change.field}` : `${change.action} ${change.service}`),
-              field(change),
-              change.file && h('code.muted', {}, `${change.file}:${change.line}`),
-            ),
-          ),
-      ),
+      changeList(revision.changes.filter((change) => names.includes(change.service))),
     )
   );
 }
@@ -193,13 +193,13 @@ function slots(ui, service, named) {
       count(service),
       service.mode.endsWith('job') ? '' : ' running',
       ' ',
-      h('code.muted', {}, service.image),
+      h('code.muted', { title: service.image }, withImageLabels(service.image)),
       ...(cluster().newer_images ?? [])
         .filter((newer) => newer.services.includes(service.name))
         .map((newer) => h('span.newer', {}, ` (a newer image is available for ${newer.is_base ? newer.image : 'this tag'})`)),
     ),
     named && runButton(service),
-    service.runs && runTimes(service.runs),
+    service.runs && !service.runs.one_off_of && runTimes(service.runs),
     h(
       'div.scroll',
       { tabindex: 0, hidden: !list.length },
@@ -212,7 +212,7 @@ function slots(ui, service, named) {
           h(
             'tr',
             {},
-            ['Task', 'Node', 'State', 'Image tag', 'History'].map((text) => h('th', { scope: 'col' }, text)),
+            ['Task', 'Node', 'State', 'Version', 'History'].map((text) => h('th', { scope: 'col' }, text)),
           ),
         ),
         list.map(([slot, tasks]) => slotRows(ui, service, slot, tasks)),

@@ -23,6 +23,8 @@ for (const table in KEYS) state[table] = new Map();
  *  whenever one of its tasks changes, so that views can detect changes by identity. */
 export const slotsByService = new Map();
 export const tasksByNode = new Map();
+/** The label of each built image, which names its commit. */
+export const imageLabels = new Map();
 
 export const now = () => Date.now();
 export const csrf = () => state.me.csrf ?? '';
@@ -80,6 +82,12 @@ function applyMessage(message) {
       state[name].delete(key);
     }
   if (services.size) group(services, nodes);
+  if (message.stacks) collectImageLabels();
+}
+
+function collectImageLabels() {
+  imageLabels.clear();
+  for (const stack of state.stacks.values()) for (const [image, label] of Object.entries(stack.image_labels ?? {})) imageLabels.set(image, label);
 }
 
 function group(services, nodes) {

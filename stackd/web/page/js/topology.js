@@ -6,6 +6,11 @@ import { serviceOf } from './volumes.js';
 
 const [WIDTH, HEIGHT, GAP_X, GAP_Y] = [13, 3.75, 3, 0.75]; // of a box, in rem
 
+function describeRoute(route) {
+  if (!route.served) return 'route, not served';
+  return route.port ? `route to port ${route.port}` : 'redirect';
+}
+
 /** Return the boxes by ID. Each lists in `to` the IDs of those that it uses. */
 function boxesOf(services, routes, volumes) {
   const volumeId = (volume) => `volume ${volume.name} ${volume.node_id}`;
@@ -13,7 +18,7 @@ function boxesOf(services, routes, volumes) {
     ...routes.map((route) => ({
       id: `route ${route.name} ${route.service}`,
       name: route.name,
-      detail: route.served ? `route to port ${route.port}` : 'route, not served',
+      detail: describeRoute(route),
       status: route.served ? 'ok' : 'bad',
       href: '#/names',
       to: [route.service],

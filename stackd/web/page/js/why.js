@@ -1,7 +1,7 @@
 // The "Why?" dialog, equivalent to `stackd why`: why nodes rejected a service's pending tasks, and the task history.
 
 import { h, patch } from './dom.js';
-import { ago, shortHash, table, withCode } from './format.js';
+import { ago, shortHash, table, withCode, withImageLabels } from './format.js';
 import { get } from './requests.js';
 
 /** Return a button that opens the "Why?" dialog for a service. */
@@ -47,6 +47,6 @@ const steps = (list) =>
       step.task,
       step.step + (step.step === 'moved' ? ` from ${step.before} to ${step.node}` : step.node && ` on ${step.node}`) + (step.times > 1 ? `, ${step.times} times` : ''),
       ago(step.at),
-      [step.why, step.revision && [', revision ', h('code', {}, shortHash(step.revision)), step.file && ` ${step.file}:${step.line}`]],
+      [withImageLabels(step.why), step.revision && [', revision ', h('code', {}, shortHash(step.revision)), step.file && ` ${step.file}:${step.line}`]],
     ]),
   );
