@@ -45,7 +45,7 @@ def _env_file_of(secret: str, stack: Stack) -> str:
     """Return the path of the `env_file` that a secret carries as a whole, or "". Its name has only the path's end and hash."""
     name = secret.removeprefix("env-")
     end = name.rpartition("-")[0]
-    paths = (name, f".{end}", end.replace("-", "/"), _own_file(stack))
+    paths = (_own_file(stack), f".{end}", end.replace("-", "/"), name)
     return next((path for path in paths if secret_of(path) == secret), "")
 
 
