@@ -190,3 +190,11 @@ def test_crashed_replica_runs_its_old_version_until_the_new_one_has_a_node(order
     big = cluster.join(2, cpus=32, labels={"big": "yes"})
     cluster.settle()
     assert [task.node_id for task in cluster.running()] == [big]
+
+
+def test_task_of_a_superseded_release_is_not_untried():
+    cluster = running()
+    cluster.run(a_spec("v2"))
+    _, superseded = cluster.live()
+    cluster.run(a_spec("v3"))
+    assert not has_untried_image(cluster.view, cluster.service(), superseded)
