@@ -19,6 +19,9 @@ from tests.vm.lab import Lab
 collect_ignore_glob = [] if os.environ.get("STACKD_VM") else ["test_*.py"]
 
 _DIRECTORY = CHECKOUT / "build/vm"
+_OWN_BOOT = frozenset(("small_server", "new_server"))
+"""The fixtures that boot node1 themselves."""
+
 _PROGRAMS = ("busybox", "curl", "debootstrap", "git", "ip", "mke2fs", "qemu-img", "qemu-system-x86_64", "ssh")
 
 
@@ -44,7 +47,7 @@ def lab(request, package, tmp_path_factory):
         image.build(package)
     try:
         create_network()
-        if not all("small_server" in item.fixturenames for item in request.session.items):
+        if any(_OWN_BOOT.isdisjoint(item.fixturenames) for item in request.session.items):
             guests[0].power_on()
         if any("worker" in item.fixturenames for item in request.session.items):
             guests[1].power_on()

@@ -22,7 +22,7 @@ GATEWAY = f"{SUBNET}.254"
 
 _PACKAGES = """
     linux-image-cloud-amd64 initramfs-tools systemd-sysv systemd-resolved dbus openssh-server apparmor ufw firewalld iptables
-    docker.io docker-cli python3-venv ca-certificates bash-completion curl iproute2 procps wireguard-tools
+    docker.io docker-cli docker-buildx python3-venv ca-certificates bash-completion curl iproute2 procps sudo wireguard-tools
 """
 
 _NETWORK = """\
@@ -82,19 +82,10 @@ class Image:
         )
 
     def _add_package(self, package: Path) -> None:
-        """Copy the package file, and leave only its bytecode in place, which an emulated CPU would take minutes to compile."""
         for old in (self._tree.root / "root").glob("*.deb"):
             old.unlink()
         shutil.copy(package, self._tree.root / "root")
-        self._tree.run(
-            f"""
-            rm -rf /usr/lib/stackd
-            dpkg-deb --fsys-tarfile /root/{package.name} | tar -x -C / ./usr/lib/stackd/packages
-            python3 -m compileall -q -j 0 /usr/lib/stackd/packages
-            find /usr/lib/stackd -type f ! -name '*.pyc' -delete
-            find /usr/lib/stackd -type d -empty -delete
-            """
-        )
+        self._tree.precompile(f"/root/{package.name}")
 
     def _configure(self) -> None:
         root = self._tree.root

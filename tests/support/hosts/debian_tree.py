@@ -28,6 +28,8 @@ def package_relations(package: Path, field: str) -> list[str]:
 @dataclass(frozen=True)
 class DebianTree:
     root: Path
+    enter: Sequence[str] = ()
+    """The prefix of each command, which selects further namespaces."""
 
     def bootstrap(self, suite: str) -> None:
         """Install a minimal system, unless an earlier call has completed."""
@@ -47,11 +49,23 @@ class DebianTree:
             self.run(f"apt-get update; apt-get satisfy -y --no-install-recommends {shlex.quote(wanted)}; apt-get clean")
             record.write_text(wanted)
 
+    def precompile(self, package: str) -> None:
+        """Put in place only the bytecode of a package file in the tree, which an emulated CPU would take minutes to compile."""
+        self.run(
+            f"""
+            rm -rf /usr/lib/stackd
+            dpkg-deb --fsys-tarfile {package} | tar -x -C / ./usr/lib/stackd/packages
+            python3 -m compileall -q /usr/lib/stackd/packages
+            find /usr/lib/stackd -type f ! -name '*.pyc' -delete
+            find /usr/lib/stackd -type d -empty -delete
+            """
+        )
+
     def run(self, script: str, **variables: str) -> str:
         """Run a shell script that must succeed, and return its output. Its mounts and processes end with it."""
         self._prepare()
         environment = [f"{name}={value}" for name, value in (_ENVIRONMENT | variables).items()]
-        command = ["unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-ec", _ENTER, self.root]
+        command = [*self.enter, "unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-ec", _ENTER, self.root]
         done = subprocess.run(
             [*command, "env", "-i", *environment, "bash", "-ec", script],
             stdin=subprocess.DEVNULL,
