@@ -182,15 +182,15 @@ mutants: $(STAMP) ## SEED=1 COUNT=60: check that the tests detect planted bugs (
 
 ##@ Build
 
-deb: $(STAMP)    ## build the Debian package, stackd_VERSION_ARCHITECTURE.deb, for Debian 12 and 13
+deb: $(STAMP)    ## build the Debian package for this machine's architecture (DEB_ARGS='--architectures arm64': for another)
 	$(BIN)/python packaging/deb/build.py $(DEB_ARGS)
 
 # The wheel is built from the sdist, so that it holds nothing from earlier builds and proves the sdist complete.
-dist: $(STAMP)   ## DIST=dist: build the sdist, the wheel, the Debian package and their checksums
+dist: $(STAMP)   ## DIST=dist: build the sdist, the wheel, the Debian packages for amd64 and arm64, and their checksums
 	rm -f "$(DIST)"/stackd-*.tar.gz "$(DIST)"/stackd-*.whl "$(DIST)/SHA256SUMS"
 	$(BIN)/python -c 'import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])' "$(DIST)" >/dev/null
 	$(BIN)/python $(PIP) wheel --no-deps --no-build-isolation --no-cache-dir --wheel-dir "$(DIST)" "$(DIST)"/stackd-*.tar.gz
-	$(BIN)/python packaging/deb/build.py --out "$(DIST)" $(DEB_ARGS)
+	$(BIN)/python packaging/deb/build.py --out "$(DIST)" --architectures amd64 arm64 $(DEB_ARGS)
 	cd "$(DIST)" && sha256sum stackd-*.tar.gz stackd-*.whl stackd_*.deb >SHA256SUMS
 
 build/docs/.installed: packaging/requirements-docs.txt

@@ -47,8 +47,8 @@ jobs:
         with:
           persist-credentials: false
       - run: make dist
-      - name: Check that the tag names the version
-        run: ls "dist/stackd-${GITHUB_REF_NAME#v}.tar.gz"
+      - name: Check that the tag names the version, and that both packages exist
+        run: ls "dist/stackd-${GITHUB_REF_NAME#v}.tar.gz" "dist/stackd_${GITHUB_REF_NAME#v}"_{amd64,arm64}.deb
       - run: awk '/^## / { n++; next } n == 1' CHANGELOG.md >notes.md
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes.md dist/*
         env:

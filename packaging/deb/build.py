@@ -1,7 +1,8 @@
 """Builds the Debian package from this checkout: `make deb`.
 
 One package serves every supported Python. It is laid out as a virtual environment whose versions share one directory of
-packages; their extension modules have the version in their names, so they don't collide. See docs/design/037.
+packages; their extension modules have the version in their names, so they don't collide. Nothing is compiled, so any
+machine can build for each architecture. See docs/design/037.
 """
 
 from __future__ import annotations
@@ -31,6 +32,9 @@ PYTHONS = (11, 12, 13, 14)
 GLIBC = 36
 """Minor version of the oldest supported glibc, which is Debian 12's."""
 
+MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
+"""Debian's names of the supported architectures, and their names in wheels."""
+
 _SOURCES = ("pyproject.toml", "setup.py", "README.md", "LICENSE", "NOTICE")
 _COMPLETIONS = {
     "bash": "usr/share/bash-completion/completions/stackd",
@@ -41,34 +45,45 @@ _COMPLETIONS = {
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Build stackd's Debian package.")
-    parser.add_argument("--out", type=Path, default=CHECKOUT, help="directory for the package file (default: the checkout)")
+    parser.add_argument("--out", type=Path, default=CHECKOUT, help="directory for the package files (default: the checkout)")
     parser.add_argument("--this-python", action="store_true", help="support only the running Python, which builds faster")
+    parser.add_argument("--architectures", nargs="+", choices=MACHINES, help="one package for each (default: this machine's)")
     arguments = parser.parse_args()
     if shutil.which("dpkg-deb") is None:
         sys.exit("cannot build the package: dpkg-deb is not installed. Build it on Debian or Ubuntu.")
     if sys.version_info.minor not in PYTHONS:
         sys.exit(f"cannot build the package with Python {platform.python_version()}: use 3.{PYTHONS[0]} to 3.{PYTHONS[-1]}.")
+    pythons = (sys.version_info.minor,) if arguments.this_python else PYTHONS
     os.umask(0o022)
-    with tempfile.TemporaryDirectory(prefix="stackd-deb-") as scratch:
-        try:
-            print(build(Path(scratch), arguments.out, (sys.version_info.minor,) if arguments.this_python else PYTHONS))
-        except subprocess.CalledProcessError as error:
-            sys.exit(f"cannot build the package: {' '.join(map(str, error.cmd[:4]))} exited with {error.returncode}.")
+    try:
+        build_all(arguments.out, pythons, arguments.architectures or [_own_architecture()])
+    except subprocess.CalledProcessError as error:
+        sys.exit(f"cannot build the package: {' '.join(map(str, error.cmd[:4]))} exited with {error.returncode}.")
 
 
-def build(scratch: Path, out: Path, pythons: Sequence[int]) -> Path:
-    """Build the package in `scratch`, and return its file, which replaces earlier ones in `out`."""
+def build_all(out: Path, pythons: Sequence[int], architectures: Sequence[str]) -> None:
+    """Build a package for each architecture, and then remove all other packages of stackd from `out`."""
+    out.mkdir(parents=True, exist_ok=True)
+    outdated = set(out.glob("stackd_*.deb"))
+    for architecture in architectures:
+        with tempfile.TemporaryDirectory(prefix="stackd-deb-") as scratch:
+            package = build(Path(scratch), out, pythons, architecture)
+        print(package)
+        outdated.discard(package)
+    for package in outdated:
+        package.unlink()
+
+
+def build(scratch: Path, out: Path, pythons: Sequence[int], architecture: str) -> Path:
+    """Build one package in `scratch`, and return its file in `out`."""
     root = scratch / "root"
     packages = root / "usr/lib/stackd/packages"
-    _install_libraries(packages, pythons, scratch)
+    _install_libraries(packages, pythons, MACHINES[architecture], scratch)
     _install_stackd(packages, scratch / "source")
     _add_environment(packages.parent, pythons)
     _add_system_files(root, packages)
     version = debian_version(runpy.run_path(str(CHECKOUT / "stackd/__init__.py"))["__version__"])
-    architecture = _output("dpkg", "--print-architecture").strip()
     _add_control_files(root, version=version, architecture=architecture, pythons=pythons)
-    for old in out.glob("stackd_*.deb"):
-        old.unlink()
     package = out / f"stackd_{version}_{architecture}.deb"
     _output("dpkg-deb", "--root-owner-group", "-Zzstd", "-z9", "--build", root, package)
     return package
@@ -79,21 +94,47 @@ def debian_version(version: str) -> str:
     return version.replace(".dev", "~dev")
 
 
-def _install_libraries(packages: Path, pythons: Sequence[int], scratch: Path) -> None:
+def _own_architecture() -> str:
+    architecture = _output("dpkg", "--print-architecture").strip()
+    if architecture not in MACHINES:
+        sys.exit(f"cannot build the package for {architecture}: pass --architectures with {' or '.join(MACHINES)}.")
+    return architecture
+
+
+def _install_libraries(packages: Path, pythons: Sequence[int], machine: str, scratch: Path) -> None:
     """Install the locked libraries for the oldest Python, and add the extension modules for the others."""
-    if re.search(r"python_(full_)?version", REQUIREMENTS.read_text()):  # pip evaluates markers for the Python that runs it
-        sys.exit(f"cannot build one package for several Pythons: {REQUIREMENTS} has a marker for the Python version.")
+    # pip evaluates markers for the Python that runs it, not for the target.
+    if marker := re.search(r"python_(full_)?version|platform_machine", REQUIREMENTS.read_text()):
+        sys.exit(f"cannot build for several Pythons and architectures: {REQUIREMENTS} has the marker {marker[0]}.")
     tags = ["manylinux2014", *(f"manylinux_2_{minor}" for minor in range(GLIBC, 4, -1))]
-    wheels = [f"--platform={tag}_{platform.machine()}" for tag in tags]
+    wheels = [f"--platform={tag}_{machine}" for tag in tags]
     wheels += ["--only-binary=:all:", "--no-binary=pysyncobj"]  # PySyncObj is pure Python, and publishes no wheel
-    for minor in pythons:
-        print(f"Installing the libraries for Python 3.{minor}", file=sys.stderr)
-        target = packages if minor == pythons[0] else scratch / f"3.{minor}"
-        _pip_install(target, f"--python-version=3.{minor}", *wheels, "--require-hashes", f"--requirement={REQUIREMENTS}")
+
+    def install(minor: int, requirements: Path, target: Path) -> None:
+        print(f"Installing the libraries for Python 3.{minor} on {machine}", file=sys.stderr)
+        _pip_install(target, f"--python-version=3.{minor}", *wheels, "--require-hashes", f"--requirement={requirements}")
+
+    install(pythons[0], REQUIREMENTS, packages)
+    specific = scratch / "requirements.txt"
+    specific.write_text(_version_specific_requirements(packages))
+    for minor in pythons[1:]:
+        target = scratch / f"3.{minor}"
+        install(minor, specific, target)
         for path in target.rglob("*"):
             if path.is_file() and not (shared := packages / path.relative_to(target)).exists():
                 shared.parent.mkdir(parents=True, exist_ok=True)
                 path.rename(shared)
+
+
+def _version_specific_requirements(packages: Path) -> str:
+    """Return the locked entries of the installed libraries whose wheel serves only one version of Python."""
+    entries = {entry.partition("==")[0]: entry for entry in re.split(r"\n(?=\w)", REQUIREMENTS.read_text())}
+    specific = []
+    for wheel in packages.glob("*.dist-info/WHEEL"):
+        if re.search(r"^Tag: cp\d+-cp", wheel.read_text(), re.MULTILINE):
+            name = re.sub("[_.]", "-", wheel.parent.name.partition("-")[0]).lower()
+            specific.append(entries[name])
+    return "\n".join(specific)
 
 
 def _install_stackd(packages: Path, source: Path) -> None:

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.manual.pages import Page
+
 ROOT = Path(__file__).parents[3]
 LIMIT_SECONDS = 120.0
 
@@ -22,6 +24,23 @@ def run(*command: str | Path, cwd: Path = Path("/"), env: dict[str, str] | None 
     )
     assert done.returncode == 0, f"{command}\n{done.stdout}{done.stderr}"
     return done.stdout
+
+
+@pytest.fixture(scope="session")
+def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Build a release's files as the install guide says, and return their folder."""
+    folder = tmp_path_factory.mktemp("dist")
+    install_tools, build = Page("getting-started/install.md")["Build the package"].text.splitlines()
+    subprocess.run([*install_tools.split(), "--simulate"], check=True)  # a test installs nothing on this machine
+    subprocess.run([*build.split(), f"DIST={folder}"], cwd=ROOT, check=True)
+    return folder
+
+
+def package_in(dist: Path, architecture: str = "") -> Path:
+    """Return the Debian package for an architecture, by default for this machine's."""
+    architecture = architecture or run("dpkg", "--print-architecture").strip()
+    (package,) = dist.glob(f"stackd_*_{architecture}.deb")
+    return package
 
 
 @pytest.fixture(scope="session")

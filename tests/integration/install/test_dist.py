@@ -1,33 +1,38 @@
 """Each file of `make dist`, and an installation from a git URL, deploys from git outside the checkout."""
 
-import subprocess
-
 import pytest
 
-from tests.integration.install.conftest import ROOT, run
+from tests.integration.install.conftest import package_in, run
 from tests.support.hosts.node import running_node
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("git", "debootstrap"), pytest.mark.timeout(900)]
 
+ELF_MACHINE_OFFSET = 18
 STACK = "name: shop\nx-stackd: {executor: process}\nservices: {web: {image: busybox, command: [sleep, '999']}}\n"
 
 
-@pytest.fixture(scope="module")
-def dist(tmp_path_factory):
-    folder = tmp_path_factory.mktemp("dist")
-    subprocess.run(["make", "dist", f"DIST={folder}"], cwd=ROOT, check=True)
-    assert run("sha256sum", "--check", "SHA256SUMS", cwd=folder).count(": OK") == 3
-    return folder
+def test_checksums_cover_the_sdist_the_wheel_and_both_packages(dist):
+    assert run("sha256sum", "--check", "SHA256SUMS", cwd=dist).count(": OK") == 4
+
+
+@pytest.mark.parametrize(("architecture", "elf_machine"), [("amd64", 62), ("arm64", 183)])
+def test_package_has_libraries_only_for_its_architecture_and_for_each_python(dist, tmp_path, architecture, elf_machine):
+    package = package_in(dist, architecture)
+    assert run("dpkg-deb", "--field", package, "Architecture").strip() == architecture
+    run("dpkg-deb", "--extract", package, tmp_path)
+    packages = tmp_path / "usr/lib/stackd/packages"
+    assert {path.read_bytes()[ELF_MACHINE_OFFSET] for path in packages.rglob("*.so")} == {elf_machine}
+    assert {path.name.split("-")[1] for path in packages.glob("msgspec/*.so")} == {"311", "312", "313", "314"}
 
 
 @pytest.fixture(params=["whl", "deb", "git"])
 def program(request, dist, install, tmp_path):
     if request.param == "git":
         return [request.getfixturevalue("programs") / "stackd"]
-    (file,) = dist.glob(f"*.{request.param}")
     if request.param == "whl":
-        return [install(str(file)) / "stackd"]
-    run("dpkg-deb", "--extract", file, tmp_path)
+        (wheel,) = dist.glob("*.whl")
+        return [install(str(wheel)) / "stackd"]
+    run("dpkg-deb", "--extract", package_in(dist), tmp_path)
     return [tmp_path / "usr/lib/stackd/bin/python3", "-I", tmp_path / "usr/bin/stackd"]
 
 
