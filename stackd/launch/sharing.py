@@ -13,12 +13,7 @@ from stackd.launch.repository import contains, joined
 from stackd.spec.document import MountDocument
 from stackd.spec.extension.defaults import PROPOSED_DEFAULTS, includes_defaults
 from stackd.spec.stack import MountType, StackSpec, UpdateOrder
-from stackd.spec.volumes.mount_kinds import (
-    HOST_PATHS,
-    VOLUMES,
-    mount_kind,
-    writes_to,
-)
+from stackd.spec.volumes.mount_kinds import HOST_PATHS, VOLUMES, mount_kind, writes_to
 from stackd.spec.volumes.mount_targets import holds_database
 from stackd.spec.volumes.shared_mounts import outline_container
 

@@ -8,12 +8,7 @@ from typing import NamedTuple
 from stackd.spec.nodes import shortened
 from stackd.spec.stack import Mount, PublishMode, ServiceMode, TaskSpec
 from stackd.spec.volumes.docker_socket import is_usual_socket
-from stackd.spec.volumes.mount_kinds import (
-    HOST_PATHS,
-    NAMED_VOLUMES,
-    MountKind,
-    writes_to,
-)
+from stackd.spec.volumes.mount_kinds import HOST_PATHS, NAMED_VOLUMES, MountKind, writes_to
 
 
 class CanaryConflict(NamedTuple):

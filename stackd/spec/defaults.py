@@ -37,14 +37,7 @@ from stackd.spec.stack import CONTAINER, FailureAction, PublishMode, ServiceMode
 from stackd.spec.stack.loose_pins import HOST_FOLDERS, PIN_IMAGE
 from stackd.spec.stack.service import ORDER_KEYS, HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
 from stackd.spec.syntax.mounts import is_node_local
-from stackd.spec.volumes.mount_kinds import (
-    HOST_PATHS,
-    VOLUMES,
-    MountKind,
-    is_socket_name,
-    is_written,
-    mount_kind,
-)
+from stackd.spec.volumes.mount_kinds import HOST_PATHS, VOLUMES, MountKind, is_socket_name, is_written, mount_kind
 from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS
 from stackd.spec.volumes.shared_mounts import without_shareable_mounts
 

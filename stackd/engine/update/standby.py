@@ -27,10 +27,7 @@ from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import awaited_members
 from stackd.engine.update.versions import version_with_spec
 from stackd.spec.stack import ServiceSettings, TaskSpec
-from stackd.spec.volumes.mount_kinds import (
-    is_per_task,
-    is_socket_name,
-)
+from stackd.spec.volumes.mount_kinds import is_per_task, is_socket_name
 from stackd.spec.volumes.shared_mounts import is_shareable
 
 _NEVER_LOCKED = ("/etc/localtime", "/etc/timezone", "/proc", "/sys")

@@ -34,10 +34,7 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.jobs.results import Outcome, outcome_of
 from stackd.manager.views.images.newer_images import kept_build_warnings
 from stackd.manager.views.services.runs import wait_reason
-from stackd.spec.volumes.mount_kinds import (
-    NAMED_VOLUMES,
-    writes_to,
-)
+from stackd.spec.volumes.mount_kinds import NAMED_VOLUMES, writes_to
 
 log = logging.getLogger(__name__)
 

@@ -18,11 +18,7 @@ from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.stack import TaskSpec
 from stackd.spec.stack.image_pin import NO_PIN, ImagePin, pin_of
 from stackd.spec.stack.loose_pins import PIN_IMAGE
-from stackd.spec.volumes.mount_kinds import (
-    HOST_PATHS,
-    VOLUMES,
-    writes_to,
-)
+from stackd.spec.volumes.mount_kinds import HOST_PATHS, VOLUMES, writes_to
 
 _SHORT_DIGEST = len("sha256:") + 12
 

@@ -27,10 +27,7 @@ from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.cluster_file.keys import Entries
 from stackd.spec.cluster_file.write import HIDDEN, differences
 from stackd.spec.syntax.shorthand import image_with_tag
-from stackd.spec.volumes.mount_kinds import (
-    HOST_PATHS,
-    writes_to,
-)
+from stackd.spec.volumes.mount_kinds import HOST_PATHS, writes_to
 
 _SYSTEM_PATHS = ("/dev/", "/proc/", "/sys/", "/run/", "/var/run/", "/tmp/", "/etc/localtime/")
 _LOGIN_OPTIONS = {"ssh key": "--ssh-key FILE --known-hosts FILE", "token": "--token-file FILE", "CA certificate": "--ca FILE"}

@@ -16,9 +16,7 @@ from stackd.spec.stack import (
     ServiceSettings,
     TaskSpec,
 )
-from stackd.spec.volumes.mount_kinds import (
-    is_socket_name,
-)
+from stackd.spec.volumes.mount_kinds import is_socket_name
 
 LIFECYCLE_LEVEL = 7
 

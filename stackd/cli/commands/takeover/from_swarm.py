@@ -25,11 +25,7 @@ from stackd.cli.stack_files import StackFile
 from stackd.cli.wait.poll import poll_until
 from stackd.engine.state.values import VolumeLocation
 from stackd.spec.stack import PublishMode, ServiceMode, ServiceSpec, TaskSpec
-from stackd.spec.volumes.mount_kinds import (
-    HOST_PATHS,
-    NAMED_VOLUMES,
-    writes_to,
-)
+from stackd.spec.volumes.mount_kinds import HOST_PATHS, NAMED_VOLUMES, writes_to
 
 DRAIN_SECONDS = 10.0
 """Time allowed, during a migration from Docker Swarm to stackd, for open connections to the old Swarm tasks to finish before

@@ -18,10 +18,7 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import copy_on, reports_data
 from stackd.engine.state.volumes.persistent_volumes import is_folder, kept_volume_name, writable_folders
 from stackd.engine.state.volumes.task_data import holder_of
-from stackd.spec.volumes.mount_kinds import (
-    MountKind,
-    mount_kind,
-)
+from stackd.spec.volumes.mount_kinds import MountKind, mount_kind
 
 
 def record_reported_data(draft: Draft, task: Task, before: TaskStatus) -> None:

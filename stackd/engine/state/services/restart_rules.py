@@ -15,12 +15,7 @@ from stackd.spec.stack import (
     TaskSpec,
     WhenLost,
 )
-from stackd.spec.volumes.mount_kinds import (
-    VOLUMES,
-    MountKind,
-    has_remote_driver,
-    mount_kind,
-)
+from stackd.spec.volumes.mount_kinds import VOLUMES, MountKind, has_remote_driver, mount_kind
 
 SHORT_RUN = Duration(60 * SECOND)
 """A task that has run for this long ends a crash loop."""

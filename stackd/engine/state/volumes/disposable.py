@@ -15,11 +15,7 @@ from stackd.engine.state.volumes.persistent_volumes import normalize_name, persi
 from stackd.engine.state.volumes.slot_volumes import kept_copies, with_slot
 from stackd.spec.stack import Mount, MountType, ServiceSettings, TaskSpec, WhenLost
 from stackd.spec.stack.service import HostFolders, LogsAndCaches
-from stackd.spec.volumes.mount_kinds import (
-    HOST_PATHS,
-    MountKind,
-    mount_kind,
-)
+from stackd.spec.volumes.mount_kinds import HOST_PATHS, MountKind, mount_kind
 from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, holds_database
 
 

@@ -11,11 +11,7 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.volumes.slot_volumes import kept_copies
 from stackd.spec.stack import ServiceSettings, TaskSpec
-from stackd.spec.volumes.mount_kinds import (
-    LASTING_VOLUMES,
-    MountKind,
-    writes_to,
-)
+from stackd.spec.volumes.mount_kinds import LASTING_VOLUMES, MountKind, writes_to
 from stackd.spec.volumes.shared_mounts import is_shareable
 
 

@@ -6,12 +6,7 @@ import hashlib
 import posixpath
 
 from stackd.spec.stack import Mount, TaskSpec
-from stackd.spec.volumes.mount_kinds import (
-    FOLDERS,
-    MountKind,
-    is_written,
-    mount_kind,
-)
+from stackd.spec.volumes.mount_kinds import FOLDERS, MountKind, is_written, mount_kind
 
 
 def persistent_volumes(spec: TaskSpec) -> tuple[str, ...]:

@@ -13,10 +13,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import is_folder, kept_volume_name, persistent_volumes
 from stackd.spec.stack import TaskSpec
-from stackd.spec.volumes.mount_kinds import (
-    MountKind,
-    mount_kind,
-)
+from stackd.spec.volumes.mount_kinds import MountKind, mount_kind
 
 if TYPE_CHECKING:  # workers import this module, and have no store
     from stackd.engine.state.draft import Draft

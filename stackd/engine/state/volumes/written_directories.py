@@ -11,10 +11,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.sources.ownership import expand_volume_name
 from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_folders
 from stackd.spec.stack import Mount, TaskSpec
-from stackd.spec.volumes.mount_kinds import (
-    LASTING_VOLUMES,
-    writes_to,
-)
+from stackd.spec.volumes.mount_kinds import LASTING_VOLUMES, writes_to
 
 SHARING_HINT = "if they are meant to share it, set `x-stackd: {volumes: {shared: true}}`"
 

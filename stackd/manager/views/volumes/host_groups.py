@@ -19,10 +19,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.views.stacks.warnings import describe_placement
 from stackd.spec.stack import TaskSpec
 from stackd.spec.stack.service import HostFolders
-from stackd.spec.volumes.mount_kinds import (
-    MountKind,
-    mount_kind,
-)
+from stackd.spec.volumes.mount_kinds import MountKind, mount_kind
 
 _EFFECTS = {
     TieKind.BRIDGE: (ACT, "they can't reach each other on it"),

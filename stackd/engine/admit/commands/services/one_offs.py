@@ -45,10 +45,7 @@ from stackd.spec.stack import (
     TaskSpec,
 )
 from stackd.spec.stack.run import RunSettings
-from stackd.spec.volumes.mount_kinds import (
-    HOST_PATHS,
-    mount_kind,
-)
+from stackd.spec.volumes.mount_kinds import HOST_PATHS, mount_kind
 
 RETENTION = HOUR
 """Time for which a finished one-off command is kept, so that its result and log can be read."""
