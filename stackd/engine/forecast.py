@@ -84,8 +84,7 @@ HORIZON = Duration(24 * HOUR)
 """Maximum simulated time that the dry run of a deployment covers."""
 
 
-@dataclass(frozen=True, slots=True)
-class TaskTimings:
+class TaskTimings(msgspec.Struct, frozen=True):
     """Durations that a simulated deployment assumes for task operations on a node, with images already pulled. `run_ns` is a
     guess for one run of a job.
     """

@@ -12,6 +12,8 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+import msgspec
+
 from stackd.base.errors import Problem
 from stackd.base.time import Duration
 from stackd.gitops.layout.discovery import StackFile
@@ -31,8 +33,7 @@ StacksOf = Callable[[NamedEnvironment], Sequence[LoadedStack]]
 """Loads the same files for an environment, and leaves out the stacks with errors. Blocks."""
 
 
-@dataclass(frozen=True, slots=True)
-class BrokenStack:
+class BrokenStack(msgspec.Struct, frozen=True):
     """A stack that is skipped because of the error `problem`. If its file can't be parsed, `name` is only a guess from the
     path. `digest` changes when the stack is edited, even if its error stays the same.
     """

@@ -10,8 +10,9 @@ import functools
 import ipaddress
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Literal
+
+import msgspec
 
 from stackd.spec.stack import Pool
 
@@ -21,8 +22,7 @@ OFFSETS_MAX = 1 << 24
 IpVersion = Literal[4, 6]
 
 
-@dataclass(frozen=True, slots=True)
-class AddressRange:
+class AddressRange(msgspec.Struct, frozen=True):
     """An inclusive range of IP addresses of one IP version."""
 
     version: IpVersion
@@ -36,8 +36,7 @@ class AddressRange:
         return self.first <= address <= self.last
 
 
-@dataclass(frozen=True, slots=True)
-class AddressSpace:
+class AddressSpace(msgspec.Struct, frozen=True):
     """A parsed address pool: its `subnet`, the `usable` range for tasks and services, and the `gateway`, which is never
     allocated.
     """

@@ -26,8 +26,7 @@ from stackd.spec.syntax.mounts import LOCAL_DRIVER, contents_of
 from stackd.spec.templating import uses_task_port
 
 
-@dataclass(frozen=True, slots=True)
-class ReusableResources:
+class ReusableResources(msgspec.Struct, frozen=True):
     """Resources and ports held by a task being replaced, which only its replacement may reuse.
 
     This applies only to stop-first replacements; with start-first, both tasks need capacity. `counted` is True if the old task

@@ -7,7 +7,6 @@ raises, even for a corrupt entry, because that would crash every manager on each
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
 from functools import cache
 from typing import Annotated, Any, TypeVar
 
@@ -60,8 +59,7 @@ def encode_transaction(transaction: Transaction) -> bytes:
     return pack(encode(transaction))
 
 
-@dataclass(frozen=True, slots=True)
-class Changes:
+class Changes(msgspec.Struct, frozen=True):
     """The rows written and deleted by an applied log entry."""
 
     index: int
@@ -208,8 +206,7 @@ _LISTED = frozenset({TABLE_OF[Node], TABLE_OF[NodeStatus]})
 _ADDRESSED = frozenset({TABLE_OF[Endpoint], TABLE_OF[AttachedContainer], TABLE_OF[NetworkStatus]})
 
 
-@dataclass(frozen=True, slots=True)
-class FrozenState:
+class FrozenState(msgspec.Struct, frozen=True):
     """An immutable copy of the state at log position `index`, which may be read in another thread."""
 
     index: int

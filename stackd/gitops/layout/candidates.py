@@ -11,7 +11,9 @@ import posixpath
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import replace
+
+import msgspec
 
 from stackd.base.errors import Problem
 from stackd.gitops.layout.discovery import (
@@ -43,8 +45,7 @@ _NOT_DEPLOYED = re.compile(rf"{_ASIDE}[._-](?:docker-)?(?:compose|stack)|(?:dock
 _FIXTURE_FOLDERS = frozenset({"tests", "testdata", "fixtures", "__tests__", "node_modules"})
 
 
-@dataclass(frozen=True, slots=True)
-class Candidates:
+class Candidates(msgspec.Struct, frozen=True):
     """The files to load as stacks, the reason for each file that is skipped, by path, and the errors and warnings."""
 
     files: tuple[StackFile, ...]

@@ -9,7 +9,8 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Callable, Iterable, Mapping, Set
-from dataclasses import dataclass
+
+import msgspec
 
 from stackd.base.errors import Problem, SpecErrors
 from stackd.gitops.layout.candidates import NEEDS_INCLUDE, is_variant
@@ -25,8 +26,7 @@ _TOP_LEVEL_KEY = re.compile(rb"^[\w-]+:", re.MULTILINE)
 _MANIFEST = re.compile(rb"^apiVersion:", re.MULTILINE)
 
 
-@dataclass(frozen=True, slots=True)
-class LoadOutcome:
+class LoadOutcome(msgspec.Struct, frozen=True):
     """The result of loading a possible stack file: whether it has errors, and the paths of the other files that it read."""
 
     failed: bool

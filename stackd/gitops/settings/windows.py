@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from zoneinfo import ZoneInfo
+
+import msgspec
 
 from stackd.base.time import SECOND, Instant
 
@@ -14,8 +15,7 @@ DAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _WEEK = 7
 
 
-@dataclass(frozen=True, slots=True)
-class DeployWindow:
+class DeployWindow(msgspec.Struct, frozen=True):
     """A weekly period in which deploys are allowed: from `start` to `end` on each of `days` (0 is Monday). If `end` <= `start`,
     it ends the next day.
     """

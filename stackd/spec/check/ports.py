@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+import msgspec
+
 from stackd.spec.deploy import mode_of, settings_of
 from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import Located, PortDocument, ServiceDocument
@@ -123,8 +125,7 @@ on all addresses conflicts with the same port on any single address.
 """
 
 
-@dataclass(frozen=True, slots=True)
-class _Listener:
+class _Listener(msgspec.Struct, frozen=True):
     service: ServiceDocument
     port: Located[PortDocument]
 

@@ -6,7 +6,7 @@ merges and through aliases.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import msgspec
 
 from stackd.base.errors import Position
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence, SourceText
@@ -14,8 +14,7 @@ from stackd.spec.nodes import Mapping, Node, Scalar, Sequence, SourceText
 _INDEX_DIGITS = 7
 
 
-@dataclass(frozen=True, slots=True)
-class _Match:
+class _Match(msgspec.Struct, frozen=True):
     """The result of looking up a key path such as `services.web.image` in a stack file: the deepest YAML node found, its key
     (None at the root and in lists), and the number of characters of the path left unmatched (`unused`).
     """

@@ -17,6 +17,8 @@ from collections.abc import Mapping as Environment
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+
 from stackd.base.errors import Position
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence, shortened
@@ -43,8 +45,7 @@ _TOKEN = re.compile(
 )
 
 
-@dataclass(frozen=True, slots=True)
-class _Reference:
+class _Reference(msgspec.Struct, frozen=True):
     """One `${NAME operator word}` expression. `text` is its source text."""
 
     name: str

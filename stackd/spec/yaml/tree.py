@@ -11,6 +11,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple, NoReturn, TypeVar, assert_never
 
+import msgspec
+
 from stackd.base.errors import Position, StackdError
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.nodes import Entry, Mapping, Node, Scalar, ScalarValue, Sequence, SourceText, describe, shortened
@@ -80,8 +82,7 @@ class _Open:
     height: int = 1
 
 
-@dataclass(frozen=True, slots=True)
-class _Anchored:
+class _Anchored(msgspec.Struct, frozen=True):
     node: Node
     values: int
     height: int

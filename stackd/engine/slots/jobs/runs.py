@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Set
 from dataclasses import dataclass, field
 
+import msgspec
+
 from stackd.base.ids import NodeId
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.slots import (
@@ -27,8 +29,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode
 
 
-@dataclass(frozen=True, slots=True)
-class OutOfScopeRuns:
+class OutOfScopeRuns(msgspec.Struct, frozen=True):
     """Summary of a job's replica slots that are not being reconciled, taken from an index so that their tasks need not be read.
 
     `done` names the slots with a completed run, and `open` those with an active run. Both sets may also contain slots that are

@@ -7,7 +7,8 @@ Decisions read only the stored form. It outlasts a change of leader and the rest
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+
+import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.engine.state.nodes.addresses import host_of
@@ -19,8 +20,7 @@ MESH_PATHS = (OVERLAY_PATH, MESH_PATH)
 """The paths that published ports need. They use the port of overlay networks, which is probed before any is published."""
 
 
-@dataclass(frozen=True, slots=True)
-class BlockedPath:
+class BlockedPath(msgspec.Struct, frozen=True):
     """A kind of traffic between nodes, such as VXLAN, for which the probes of `senders` don't arrive at `receiver`."""
 
     path: str
