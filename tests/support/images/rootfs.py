@@ -15,6 +15,7 @@ import sys
 import sysconfig
 import tarfile
 from collections.abc import Callable
+from importlib.util import cache_from_source
 from pathlib import Path
 
 from tests.support.needs import POSTGRES
@@ -73,6 +74,9 @@ def _add_python(archive: tarfile.TarFile) -> None:
     library = Path(sysconfig.get_path("stdlib", vars={"installed_base": sys.base_prefix, "base": sys.base_prefix})).resolve()
     files = [file for file in sorted(library.rglob("*")) if file.is_file() and not _left_out(file.relative_to(library))]
     binaries = [binary, *(file for file in files if file.suffix == ".so")]
+    # Without bytecode, each container spends a second on compiling http.server.
+    bytecode = [Path(cache_from_source(file)) for file in files if file.suffix == ".py"]
+    files += filter(Path.exists, bytecode)
     for file in {*binaries, *files, *shared_libraries(binaries)}:
         _add_file(archive, str(file).lstrip("/"), file)
     for link in ("usr/bin/python3", "usr/bin/python"):
@@ -120,6 +124,7 @@ def _add_file(archive: tarfile.TarFile, name: str, path: Path) -> None:
     data = path.read_bytes()
     entry = tarfile.TarInfo(name)
     entry.size, entry.mode = len(data), path.stat().st_mode & 0o755 | 0o444
+    entry.mtime = int(path.stat().st_mtime)  # bytecode is valid only for a source with the same time
     archive.addfile(entry, io.BytesIO(data))
 
 
