@@ -21,6 +21,7 @@ import os
 import secrets
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import time
@@ -199,9 +200,11 @@ class PrivateDockerd:
     def _responds(self) -> bool:
         if self._process is None or self._process.poll() is not None:
             raise RuntimeError(f"dockerd has exited: {(self.directory / 'dockerd.log').read_text()[-2000:]}")
-        with contextlib.suppress(RuntimeError, subprocess.TimeoutExpired):
-            self.docker("version")
-            return True
+        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(START_SECONDS)
+            connection.connect(str(self.socket))
+            connection.sendall(b"GET /version HTTP/1.0\r\n\r\n")
+            return b" 200 " in connection.recv(4096).partition(b"\r\n")[0]
         return False
 
     def _end(self, signum: int) -> None:
