@@ -11,6 +11,9 @@ from urllib.parse import quote
 
 import pytest
 
+LONG_FILE_SECONDS = 1000
+"""A file with such a timeout starts first, even in a shuffled run. Otherwise one run could work on it alone at the end."""
+
 
 class FileQueue:
     """`folder` has a mark for each file that is taken. A `seed` shuffles the files."""
@@ -40,6 +43,7 @@ class FileQueue:
         files = list(by_file)
         if self._seed:
             random.Random(self._seed).shuffle(files)
+        files.sort(key=lambda file: not any(map(_takes_long, by_file[file])))
         for file in files:
             if self._take(file):
                 yield from by_file[file]
@@ -50,3 +54,7 @@ class FileQueue:
         except FileExistsError:
             return False
         return True
+
+
+def _takes_long(test):
+    return any(seconds >= LONG_FILE_SECONDS for mark in test.iter_markers("timeout") for seconds in mark.args[:1])

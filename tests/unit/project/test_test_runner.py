@@ -75,3 +75,12 @@ def test_groups_of_one_queue_run_each_test_once_and_report_a_failure(tmp_path, g
     assert sorted(lines) == [f"test_{name} {number}" for name in "abcdef" for number in (1, 2)]
     if seed:
         assert lines != sorted(lines)
+
+
+def test_file_with_a_long_timeout_starts_first(tmp_path):
+    (tmp_path / "test_a.py").write_text(SAMPLE)
+    (tmp_path / "test_b.py").write_text(SAMPLE + "pytestmark = pytest.mark.timeout(1500)\n")
+    (tmp_path / "queue").mkdir()
+    variables = os.environ | {"PYTHONPATH": str(ROOT), "STACKD_FILE_QUEUE": "queue"}
+    subprocess.run([sys.executable, "-m", "pytest", "-p", "tests.conftest"], cwd=tmp_path, env=variables, check=True)
+    assert (tmp_path / "log").read_text().startswith("test_b")
