@@ -19,7 +19,7 @@ done
 unit=(tests/unit tests/property)
 simulation=(tests/simulation tests/explore tests/age)
 selection="not basic"
-at_once=3
+at_once=4
 [ -z "${STACKD_LONG:-}" ] || selection=long at_once=5
 reports=$(mktemp -d)
 touch "$reports"/.{passed,failed}

@@ -16,6 +16,7 @@ import pytest
 
 from tests.support.failure_list import FailureList
 from tests.support.file_queue import FileQueue
+from tests.support.hosts.warm_cli import WARM_CLI
 from tests.support.interruption import Interruption
 from tests.support.needs import lack_of
 from tests.support.registry_isolation import disable_tag_resolution
@@ -57,6 +58,13 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(FailureList(path))
     if folder := os.environ.pop("STACKD_FILE_QUEUE", ""):
         config.pluginmanager.register(FileQueue(folder, os.environ.get("STACKD_SHUFFLE", "")))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtestloop():
+    gc.freeze()  # the modules and the collected tests stay to the end
+    with WARM_CLI.enabled():
+        return (yield)
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -34,6 +34,7 @@ from stackd.base.errors import StackdError
 from tests.support.hosts.dockerd import PrivateDockerd
 from tests.support.hosts.other_user import as_user, program_for
 from tests.support.hosts.shared_state import command_lines
+from tests.support.hosts.warm_cli import WARM_CLI
 from tests.support.registry_isolation import disable_tag_resolution
 
 T = TypeVar("T")
@@ -165,9 +166,15 @@ class RunningNode:
 
     def cli(self, *arguments: str | Path, seconds: float = WAIT_SECONDS) -> CommandResult:
         """Run a real `stackd` command against this node."""
-        command = [*self.where, *self.program, *map(str, arguments)]
+        words = [*self.program, *map(str, arguments)]
+        account = self._account()
+        if self.program == STACKD and self._uid is None:
+            forked = WARM_CLI.run(self.where, words, account["env"], seconds)
+            if forked is not None:
+                return CommandResult(*forked)
+        command = [*self.where, *words]
         done = subprocess.run(
-            command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=seconds, check=False, **self._account()
+            command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=seconds, check=False, **account
         )
         return CommandResult(done.returncode, done.stdout, done.stderr)
 
