@@ -71,3 +71,7 @@ def test_search_runs_beside_the_other_stages_at_the_lowest_priority_and_its_fail
     done = run(during_test="timeout 60 cat build/meeting", during_search='echo "niceness $(nice)" >build/meeting; exit 3')
     assert "niceness 19" in done.stdout
     assert done.returncode == 3
+
+
+def test_search_that_runs_alone_keeps_its_priority(run):
+    assert f"niceness {os.nice(0)}\n" in run("explore", during_search='echo "niceness $(nice)"').stdout
