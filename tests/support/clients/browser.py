@@ -71,18 +71,16 @@ class Browser:
         """Open `url`, and return the page's text once it contains `text`.
 
         Chromium aborts a load whenever a network interface appears or disappears, as happens in concurrent tests, so loading is
-        retried. Each try gets twice the time, so that a slow load isn't aborted again and again.
+        retried.
         """
         until = time.monotonic() + seconds
         self._call("Page.navigate", url=url)
-        patience = 5
         while True:
             try:
-                return self.wait_for(text, patience)
+                return self.wait_for(text, 5)
             except AssertionError:
                 if time.monotonic() > until:
                     raise
-            patience *= 2
             if self.run("location.pathname") in ("/", "blank"):
                 self._call("Page.navigate", url=url)
             else:
