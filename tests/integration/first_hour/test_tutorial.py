@@ -110,6 +110,7 @@ def lose_server(owner, page, chat):
     chat.requests.clear()
     switch_off(owner, 1)
     await_alert(owner, chat, "node2")
+    owner.until(lambda: page.quoted("Down") in owner.run(page.quoted("stackd node ls")), "node2 is down")
     assert owner.visit() == PRODUCTION
     owner.follow(page["Lose a server", 1])
     owner.await_page(STAGING, "staging.test")
