@@ -15,6 +15,7 @@ from stackd.engine.state.values import UserRole
 class ApplicationState(enum.StrEnum):
     """The one thing to know about a stack. The first that applies counts."""
 
+    REMOVING = "removing"
     DOWN = "down"
     STOPPED = "stopped"
     DEPLOY_FAILED = "deploy_failed"
@@ -28,8 +29,10 @@ class ApplicationState(enum.StrEnum):
     SYNC_FAILED = "sync_failed"
     NEEDS_APPROVAL = "needs_approval"
     WAITING = "waiting"
+    EMPTY = "empty"
     STARTING = "starting"
     LIVE = "live"
+    UNKNOWN = "unknown"
 
 
 class CommitSummary(View, frozen=True, kw_only=True):

@@ -95,7 +95,9 @@ class _Applications:
         """Return the first state that applies. `result` is that of the stack's last release."""
         problems = self._problems[stack.name]
         kinds = {problem.kind for problem in problems}
+        services = self._view.services_of_stack(stack.name)
         applies = {
+            ApplicationState.REMOVING: bool(services) and all(service.removing for service in services),
             ApplicationState.DOWN: any(problem.down for problem in problems),
             ApplicationState.STOPPED: stack.health == "stopped",
             ApplicationState.DEPLOY_FAILED: stack.health == "failed" and result in FAILURES,
@@ -109,7 +111,9 @@ class _Applications:
             ApplicationState.SYNC_FAILED: stack.sync == ERROR,
             ApplicationState.NEEDS_APPROVAL: any(wait.reason == WaitReason.APPROVAL for wait in waits),
             ApplicationState.WAITING: bool(waits),
+            ApplicationState.EMPTY: not services,
             ApplicationState.STARTING: stack.health == "progressing",
-            ApplicationState.LIVE: True,
+            ApplicationState.LIVE: stack.health == "healthy",
+            ApplicationState.UNKNOWN: True,
         }
         return next(state for state in ApplicationState if applies[state])

@@ -12,6 +12,7 @@ const FEW_STACKS = 4; // up to this number, filters are of no use
 
 /** The status and the words for each `ApplicationState`. */
 const STATES = {
+  removing: ['progress', 'Being removed'],
   down: ['bad', 'Down'],
   stopped: ['idle', 'Stopped'],
   deploy_failed: ['bad', 'Deployment failed'],
@@ -25,8 +26,10 @@ const STATES = {
   sync_failed: ['bad', 'Sync failed'],
   needs_approval: ['decision', 'Needs approval'],
   waiting: ['idle', 'Update waiting'],
+  empty: ['idle', 'No services'],
   starting: ['progress', 'Starting'],
   live: ['ok', 'Live'],
+  unknown: ['idle', 'Unknown'],
 };
 
 /** Return a stack's status and its words. Managers before 1.4 report only its health. */

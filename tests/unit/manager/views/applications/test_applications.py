@@ -3,12 +3,15 @@
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.api.control.applications import DEPLOYMENT, IMAGE_LABELS, VARIABLES, DeploymentRequest, VariablesRequest
 from stackd.api.control.dashboard import WATCH_DASHBOARD
-from stackd.api.control.service import STATUS
+from stackd.api.control.service import REMOVE_SERVICE, STATUS, NameRequest
 from stackd.api.rpc.method import Empty
 from stackd.manager.notify.topics import topics_of
+from stackd.manager.views.applications.listing import application_views
+from stackd.manager.views.contained import ContainedViews
 from tests.support.builders.live_manager import ANN, first, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.variables import encrypted
@@ -78,6 +81,23 @@ def test_state_and_live_commit_follow_builds_a_rollout_and_a_rollback():
         project.sources["main"].commit({"blog/stack.yaml": app("blog:2", "deploy: {update_config: {order: start-first}}")})
         await project.poll(1)
         assert await summary(project, "blog") == ("deploying", one, project.view.source_statuses["main"].seen)
+
+    play(story)
+
+
+def test_only_a_stack_with_healthy_services_is_live():
+    async def story(manager):
+        async def state(**changes):
+            status = await manager.calls.call(STATUS, Empty(), ANN)
+            status = replace(status, stacks=(replace(status.stacks[0], **changes),))
+            return application_views(ContainedViews.of(manager.writer), status)[0].state
+
+        project, _ = await started(manager)
+        assert [await state(), await state(health="unknown")] == ["live", "unknown"]
+        await project.calls.call(REMOVE_SERVICE, NameRequest(name="blog_web", override=True), ANN)
+        assert await state() == "removing"
+        await manager.until(lambda: not manager.view.services)
+        assert await state() == "empty"
 
     play(story)
 
