@@ -72,14 +72,23 @@ class RoutingMeshNode:
         """
         if self._owner is None or self._mesh is not None:
             return
-        mesh = RoutingMeshReconciler(self._owner, find_port_holders, self._is_redirected)
-        before, self._obstacle = self._obstacle, await asyncio.to_thread(mesh.open)
-        if not self._obstacle:
-            self._mesh = mesh
-            return
-        mesh.close()
-        if self._obstacle != before:
+        before = self._obstacle
+        self._obstacle = await self._start(self._owner)
+        if self._obstacle not in ("", before):
             log.info("routing mesh is unavailable, published ports reach only this node's tasks: reason=%s", self._obstacle)
+
+    async def _start(self, owner: Path) -> str:
+        """Start the reconciler, or return the reason why this host can't join the routing mesh."""
+        try:
+            mesh = RoutingMeshReconciler(owner, find_port_holders, self._is_redirected)
+        except OSError as error:
+            return f"cannot reach the kernel's nftables: {error.strerror}"
+        obstacle = await asyncio.to_thread(mesh.open)
+        if obstacle:
+            mesh.close()
+        else:
+            self._mesh = mesh
+        return obstacle
 
     def add_features(self, description: NodeDescription) -> NodeDescription:
         """Add this host's IP addresses to the features in the node description, and the routing mesh feature if the node can

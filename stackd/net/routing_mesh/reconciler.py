@@ -73,6 +73,7 @@ class RoutingMeshReconciler:
         """True if the forwarding entries that were last written lead into the WireGuard tunnel."""
         self._dead: frozenset[str] = frozenset()
         self._is_prepared = False
+        self._watcher = RulesetWatcher()  # before the other sockets, since a kernel may lack it
         self._routes = MeshRoutes()
         self._routed: tuple[str, Mapping[str, str]] | None = None
         """This host's address and the other hosts for which the device and the routes are set up."""
@@ -81,7 +82,6 @@ class RoutingMeshReconciler:
         self._forwarding = Forwarding()
         self._members = FilterTable(members.TABLE)
         self._waiting = FilterTable(refusals.PORTS_TABLE)
-        self._watcher = RulesetWatcher()
         self._nft: Nft | None = None
         self._has_zones = True
         self._loaded = self._listing = ""
