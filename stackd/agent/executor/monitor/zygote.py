@@ -19,6 +19,7 @@ import sys
 from stackd.agent.executor.monitor.supervisor import main as monitor
 from stackd.util.syscalls import pidfd_open
 
+_ARG_END_FIELD = 46
 _PATH_BYTES = 4096
 
 
@@ -89,6 +90,8 @@ def _become_monitor(directory: bytes, descriptors: list[int], title: tuple[int, 
 def _locate_last_argument(argument: bytes) -> tuple[int, int]:
     """Return the memory address and length of the last command-line argument (`arg_end` in proc(5))."""
     with open("/proc/self/stat") as file:
-        end = int(file.read().rpartition(")")[2].split()[46])
-    start = end - len(argument) - 1
+        fields = file.read().rpartition(")")[2].split()
+    if len(fields) <= _ARG_END_FIELD:  # as under QEMU's user mode; the monitors then keep the placeholder
+        return 0, -1
+    start = int(fields[_ARG_END_FIELD]) - len(argument) - 1
     return (start, len(argument)) if ctypes.string_at(start, len(argument)) == argument else (start, -1)
