@@ -8,6 +8,7 @@ tasks are otherwise ready.
 from __future__ import annotations
 
 import contextlib
+import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -41,7 +42,7 @@ _MIGRATED_MODES = (ServiceMode.REPLICATED, ServiceMode.GLOBAL)
 start.
 """
 
-_STATELESS_PATHS = ("/run/", "/var/run/", "/dev/", "/proc", "/sys")
+_STATELESS_PATHS = re.compile(r"/(run|var/run|dev)/|/(proc|sys)(/|$)")
 """Host paths that hold only sockets and kernel interfaces. Mounting them doesn't make a service stateful."""
 
 
@@ -52,7 +53,7 @@ def is_stateful(spec: TaskSpec) -> bool:
     for mount in spec.container.mounts:
         if writes_to(mount, NAMED_VOLUMES):
             return True
-        if writes_to(mount, HOST_PATHS) and not mount.source.startswith(_STATELESS_PATHS):
+        if writes_to(mount, HOST_PATHS) and not _STATELESS_PATHS.match(mount.source):
             return True
     return False
 

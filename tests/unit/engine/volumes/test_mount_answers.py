@@ -207,7 +207,7 @@ log-folder           w         w       w         w        w    w       w       x
 /run/../srv          w         w       w         .        w    w       w       x          .         .   x
 /dev/dri             w         w       w         .        w    w       .       x          .         .   .
 /proc                w         w       w         .        .    w       .       x          .         .   x
-/processed           w         w       w         .        w    w       w       x          .         .   x
+/processed           w         w       w         w        w    w       w       x          .         .   x
 /etc/localtime       w         w       w         w        .    w       .       x          .         .   x
 /etc/timezone        w         w       w         w        .    w       .       x          .         w   x
 /var/lib/docker      w         w       w         w        w    w       .       x          .         w   x
