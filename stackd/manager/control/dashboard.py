@@ -183,7 +183,7 @@ class DashboardHandlers:
             "clusters": (status,),
             "problems": status.problems or (),
             "sources": status.sources,
-            "stacks": application_views(self._show, status),
+            "stacks": self._show.whole("the applications", lambda: application_views(view, status), lambda _: status.stacks),
             "services": sorted((known.shown for known in self._services.values()), key=lambda shown: shown.name),
             "nodes": sorted((known.shown for known in self._nodes.values()), key=lambda shown: shown.hostname),
             "volumes": [self._show.volume(copy) for copy in view.volumes.values()],

@@ -107,7 +107,7 @@ def test_pages_work_with_a_manager_that_knows_no_applications(browser, monkeypat
     def unknown(*_):
         raise NotFound("api.method.unknown", "unknown method")
 
-    monkeypatch.setattr("stackd.manager.control.dashboard.application_views", lambda _show, status: status.stacks)
+    monkeypatch.setattr("stackd.manager.control.dashboard.application_views", lambda _view, status: status.stacks)
     monkeypatch.setattr("stackd.manager.control.applications.find_deployment", unknown)
     with running_dashboard(a_cluster(1)) as server:
         browser.open(server.link(), "Applications")

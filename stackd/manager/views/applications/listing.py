@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from functools import partial
 
 from msgspec.structs import asdict
 
@@ -17,19 +16,15 @@ from stackd.engine.state.values import RevisionState, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.images.commits import image_labels
 from stackd.manager.views.applications.commits import live_release, release_commit, seen_commit
-from stackd.manager.views.contained import ContainedViews, placeholder
+from stackd.manager.views.contained import placeholder
 from stackd.manager.views.releases.drift import requested_release, stack_hold
 from stackd.manager.views.sources.commits import is_refusal
 from stackd.manager.views.sources.sync_state import ERROR, OUT_OF_SYNC, SYNCED
 from stackd.manager.views.urls import site_url
 
 
-def application_views(show: ContainedViews, status: StatusView) -> Sequence[StackView]:
-    """Return the stacks of `status` and those that wait for their first deployment. After a fault, they lack the details."""
-    return show.whole("the applications", partial(_describe_all, show.view, status), lambda _: status.stacks)
-
-
-def _describe_all(view: View, status: StatusView) -> tuple[StackView, ...]:
+def application_views(view: View, status: StatusView) -> tuple[StackView, ...]:
+    """Return the stacks of `status`, and those that wait for their first deployment."""
     stacks = {stack.name: stack for stack in (*_awaited_stacks(status), *status.stacks)}
     applications = _Applications(view, status)
     histories = release_histories(view, stacks)

@@ -11,7 +11,6 @@ from stackd.api.control.service import REMOVE_SERVICE, STATUS, NameRequest
 from stackd.api.rpc.method import Empty
 from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.applications.listing import application_views
-from stackd.manager.views.contained import ContainedViews
 from tests.support.builders.live_manager import ANN, first, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.variables import encrypted
@@ -90,7 +89,7 @@ def test_only_a_stack_with_healthy_services_is_live():
         async def state(**changes):
             status = await manager.calls.call(STATUS, Empty(), ANN)
             status = replace(status, stacks=(replace(status.stacks[0], **changes),))
-            return application_views(ContainedViews.of(manager.writer), status)[0].state
+            return application_views(manager.writer.view, status)[0].state
 
         project, _ = await started(manager)
         assert [await state(), await state(health="unknown")] == ["live", "unknown"]
