@@ -129,6 +129,10 @@ class FakeAgentSession:
         return self
 
     @property
+    def queries(self):
+        raise Unavailable("manager.node.silent", "the node is not connected")
+
+    @property
     def volume_operations(self) -> VolumeOperations:
         if self.volumes is None:
             raise Unavailable("manager.node.silent", "the node is not connected")

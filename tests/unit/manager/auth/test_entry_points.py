@@ -12,6 +12,8 @@ from typing import Any
 
 import pytest
 
+from stackd.api.control.applications import DEPLOYMENT, VARIABLES, DeploymentRequest, VariablesRequest
+from stackd.api.control.build_logs import BUILD_LOGS, READ_BUILD_LOG, BuildLogPageRequest, BuildLogsRequest
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.docker_api import RECORD_ENGINE_REQUEST
 from stackd.api.control.logs import LOGS, LogsRequest
@@ -64,7 +66,8 @@ DOCKER = {
     "local only": "POST /swarm/init, POST /swarm/join, POST /swarm/leave, POST /swarm/unlock",
 }
 DASHBOARD = {
-    "viewer": "watch, logs, usage, host-usage, why, plan, node-loss, history, releases, definition, urls",
+    "viewer": "watch, logs, usage, host-usage, why, plan, node-loss, history, releases, definition, urls, "
+    "deployment, variables, build-logs, build-log",
     "deployer": "sync, prune, approve, follow, revision, release, rollback, restart, scale, pause, resume, run, stop, start",
     "admin": "drain, activate",
 }
@@ -77,6 +80,10 @@ DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
     "releases": (RELEASES, ReleasesRequest(stack="shop")),
     "definition": (INSPECT, NameRequest(name="x")),
     "urls": (URLS, UrlsRequest(stacks=("shop",))),
+    "deployment": (DEPLOYMENT, DeploymentRequest(source="x", commit="abc")),
+    "variables": (VARIABLES, VariablesRequest(stack="shop")),
+    "build-logs": (BUILD_LOGS, BuildLogsRequest(stack="shop")),
+    "build-log": (READ_BUILD_LOG, BuildLogPageRequest(stack="shop", id="x")),
     "why": (WHY, WhyRequest(name="x")),
     "plan": (PLAN_SOURCE, PlanSourceRequest(source="x")),
     "node-loss": (PLAN_NODE_LOSS, PlanNodeLossRequest(node="x")),
