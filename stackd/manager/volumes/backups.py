@@ -308,7 +308,10 @@ class VolumeBackups:
         is_in_place = bool(beside or copy_on(view, name, node_id).holders)
         for copy in () if is_in_place else replaced_copies(view, name, node_id, lineage):
             if task_using(view, copy) is not None:
-                hint = "scale the service to 0 first, or restore on the node where the volume is in use"
+                hint = (
+                    "scale the service to 0 first, or restore on that node; "
+                    "if the node has just failed, wait until `stackd node ls` shows it as down"
+                )
                 raise Refused("volume.in_use", f"volume {name} is in use by a task on {copy.hostname}", hint=hint)
         backup = VolumeBackup(target=target.name, at=snapshot.at, snapshot=snapshot.id)
         record = RecordRestore(
