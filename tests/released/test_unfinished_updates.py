@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.needs("git"), pytest.mark.parametrize("release", ["b6e
 
 PRINT_SNAPSHOTS = """
 import sys
-from stackd.engine.state.nodes.features import LEVEL_7_SPECS
+from stackd.engine.state.node_features import LEVEL_7_SPECS
 from stackd.spec.stack import FailureAction, Healthcheck, UpdateOrder
 
 executor, order, image = sys.argv[1:]
