@@ -24,6 +24,7 @@ from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.keys import Purpose
 from tests.support.builders.live_manager import ANN, NODE, LiveManager
 from tests.support.clients.browser import Browser
+from tests.support.hosts.namespaces import loopback_host
 from tests.support.hosts.node import free_port
 from tests.support.simulator.stacks import a_service, a_stack
 
@@ -172,10 +173,10 @@ def test_dashboard_invite_fails_for_an_unknown_user_or_without_ui_addr() -> None
     run_scenario(f"{HERE}:{free_port()}", scenario)
 
 
-@pytest.mark.needs("chromium")
+@pytest.mark.needs("chromium", "net")
 def test_link_from_another_site_opens_the_history_in_a_signed_in_browser(tmp_path) -> None:
     def follow(invitation: str) -> None:
-        with Browser(tmp_path) as browser:
+        with Browser(tmp_path, enter=host.enter) as browser:
             browser.open(invitation, "shop")
             browser.open(f"data:text/html,<a href='{invitation.partition('#')[0]}%23/history'>Details</a>", "Details")
             browser.run("document.querySelector('a').click()")
@@ -185,4 +186,5 @@ def test_link_from_another_site_opens_the_history_in_a_signed_in_browser(tmp_pat
     async def scenario(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
         await asyncio.to_thread(follow, (await invited(page, "ann")).url)
 
-    run_scenario(f"{HERE}:{free_port()}", scenario)
+    with loopback_host() as host:  # Chromium aborts a load when another test adds an interface
+        host.call(lambda: run_scenario(f"{HERE}:{free_port()}", scenario))
