@@ -105,8 +105,7 @@ RUNNING = "running"
 STOPPED = "stopped"
 
 
-@dataclass(frozen=True, slots=True)
-class ForecastEvent:
+class ForecastEvent(msgspec.Struct, frozen=True):
     """A task event that a simulated deployment predicts, as shown by `stackd plan`. `action` is "created", "running" or
     "stopped".
     """

@@ -136,8 +136,7 @@ class SourceSnapshot:
         return frozenset(name for name, file in owned.items() if name in names or file in files) - self.stack_names()
 
 
-@dataclass(frozen=True, slots=True)
-class Preview:
+class Preview(msgspec.Struct, frozen=True):
     """A snapshot that was read for a plan. If it is a merge, `base` is the commit that it was merged into."""
 
     snapshot: SourceSnapshot

@@ -82,8 +82,7 @@ def assemble(texts: Sequence[FileText], parse: Parse, around: LoadContext, probl
     return Assembled(document, assembler.sources, side_files, assembler.env_file_format, used)
 
 
-@dataclass(frozen=True, slots=True)
-class _File:
+class _File(msgspec.Struct, frozen=True):
     """A parsed stack file: its typed content, its YAML tree, its path as shown in errors, and the variables and base directory
     that apply to it.
     """

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from datetime import datetime
+from typing import TYPE_CHECKING
 
-from stackd.api.views import PortView, ServiceView
 from stackd.base.time import SECOND, Instant
+
+if TYPE_CHECKING:  # `validate` needs no views
+    from stackd.api.views import PortView, ServiceView
 
 SHORT_ID = 12
 _MINUTE = 60
@@ -87,3 +90,8 @@ def ports(published: Iterable[PortView]) -> str:
 
 def yes_no(value: bool) -> str:
     return "yes" if value else "no"
+
+
+def format_times(times: Iterable[str]) -> str:
+    """Format RFC 3339 times in their own time zone, such as "Sun 2027-03-28 02:30 +0100"."""
+    return ", ".join(f"{datetime.fromisoformat(time):%a %Y-%m-%d %H:%M %z}" for time in times)

@@ -17,8 +17,7 @@ from stackd.base.errors import Forbidden, Position, Problem, Refused
 from stackd.base.formatting import format_short_duration
 from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import warning_lines
-from stackd.cli.render.humanize import count
-from stackd.cli.render.runs import format_times
+from stackd.cli.render.humanize import count, format_times
 from stackd.cli.stack_loading import StackFile
 from stackd.redaction.plan_entries import as_written, format_values, located
 from stackd.redaction.plan_facts import entry_lines, rollout_notes, task_effect

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from datetime import datetime
-
 from stackd.api.views import RunsView, RunView
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import SECOND, Instant
@@ -42,11 +39,6 @@ def run_details(runs: RunsView | None, now: Instant) -> dict[str, str]:
         "Last run": last_run(runs, now) + (f": {run.message}" if run is not None and run.message else ""),
         "Next run": next_run(runs, now) + (f" ({runs.next_at})" if runs.next_at else ""),
     }
-
-
-def format_times(times: Iterable[str]) -> str:
-    """Format RFC 3339 times in their own time zone, such as "Sun 2027-03-28 02:30 +0100"."""
-    return ", ".join(f"{datetime.fromisoformat(time):%a %Y-%m-%d %H:%M %z}" for time in times)
 
 
 def _duration(run: RunView, now: Instant) -> str:

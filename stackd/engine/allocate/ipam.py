@@ -40,8 +40,7 @@ class AllocationError(Exception):
         self.message = message
 
 
-@dataclass(slots=True)
-class _Cursors:
+class _Cursors(msgspec.Struct):
     """The position of the round-robin search for a free IP address in each address pool of one network.
 
     `warned` is True if the warning that addresses are running out was emitted. `full_at` holds the number of used addresses at
@@ -53,7 +52,7 @@ class _Cursors:
     offsets: list[int]
     warned: bool
     reserved: frozenset[str]
-    full_at: dict[IpVersion, int] = field(default_factory=dict)
+    full_at: dict[IpVersion, int] = msgspec.field(default_factory=dict)
 
 
 @dataclass(slots=True)

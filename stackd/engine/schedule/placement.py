@@ -11,6 +11,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+import msgspec
+
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.schedule.filter_details import describe_shortfall
 from stackd.engine.schedule.filters import Filter, applicable_filters, first_failed_filter
@@ -60,15 +62,14 @@ class PlacementFailure:
     lacks_room: bool
 
 
-@dataclass(slots=True)
-class Placements:
+class Placements(msgspec.Struct):
     """The result of scheduling a group of tasks. Each task is in `assigned` or `unplaced`; `given` holds the generic resources,
     such as GPUs, assigned to each.
     """
 
-    assigned: dict[TaskId, NodeId] = field(default_factory=dict)
-    unplaced: dict[TaskId, PlacementFailure] = field(default_factory=dict)
-    given: dict[TaskId, Generic] = field(default_factory=dict)
+    assigned: dict[TaskId, NodeId] = msgspec.field(default_factory=dict)
+    unplaced: dict[TaskId, PlacementFailure] = msgspec.field(default_factory=dict)
+    given: dict[TaskId, Generic] = msgspec.field(default_factory=dict)
 
 
 def place(group: TaskGroup, nodes: NodeProvider, discounts: Mapping[TaskId, ReusableResources]) -> Placements:

@@ -12,8 +12,9 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
 from typing import Protocol
+
+import msgspec
 
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.node_info import NodeInfo
@@ -109,15 +110,14 @@ class Leaf:
         return bool(self._heap)
 
 
-@dataclass(slots=True)
-class _Branch:
+class _Branch(msgspec.Struct):
     """A group of nodes that share a label value in the tree of spread placement preferences, such as one zone. `tasks` counts
     the service's tasks on all its nodes, including ineligible ones.
     """
 
     tasks: int = 0
-    children: dict[str, _Branch] = field(default_factory=dict)
-    nodes: dict[NodeId, NodeInfo] = field(default_factory=dict)
+    children: dict[str, _Branch] = msgspec.field(default_factory=dict)
+    nodes: dict[NodeId, NodeInfo] = msgspec.field(default_factory=dict)
     leaf: Leaf | None = None
     heap: list[tuple[int, str]] | None = None
 

@@ -8,7 +8,8 @@ moves and backups obey it too, and those without a node count as missing (design
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+
+import msgspec
 
 from stackd.base.time import after
 from stackd.engine.slots.ordering.members import Member, Members, members_of
@@ -24,8 +25,7 @@ from stackd.engine.update.replicas import Phase, Replica
 from stackd.spec.stack import REPLICAS_MAX
 
 
-@dataclass(slots=True)
-class Allowance:
+class Allowance(msgspec.Struct):
     """The stops and turns that a pass has left. Each number can be negative."""
 
     stops: int

@@ -27,13 +27,8 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy import plan
 from stackd.manager.deploy.commit_ids import with_commit_ids
 from stackd.manager.deploy.compose_keys import KeyDecision, apply_compose_keys
-from stackd.manager.deploy.environments import (
-    as_preview,
-    deploy_environment,
-    inheritance_warnings,
-    preview_warnings,
-    takeover_warnings,
-)
+from stackd.manager.deploy.environment_warnings import inheritance_warnings, preview_warnings, takeover_warnings
+from stackd.manager.deploy.environments import as_preview, deploy_environment
 from stackd.manager.deploy.guessed_names import foreign_stack_warnings, repositories_to_store
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.moved_tags import on_earlier_push, outdated_warnings

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 
 import msgspec
 
@@ -130,15 +129,14 @@ class _Listener(msgspec.Struct, frozen=True):
     port: Located[PortDocument]
 
 
-@dataclass(slots=True)
-class _Listeners:
+class _Listeners(msgspec.Struct):
     """The uses of one published port and address seen so far in a stack file, kept to detect conflicts: the first overall, the
     first in ingress mode, and the first by each service.
     """
 
     first: _Listener | None = None
     ingress: _Listener | None = None
-    of_service: dict[str, _Listener] = field(default_factory=dict)
+    of_service: dict[str, _Listener] = msgspec.field(default_factory=dict)
 
     def add(self, service: ServiceDocument, located: Located[PortDocument]) -> None:
         listener = _Listener(service, located)

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from typing import NamedTuple
 
 from stackd.base.errors import StackdError
+from stackd.spec.routing.router import RegexRedirect
 from stackd.spec.routing.rules import Redirect
 from stackd.spec.routing.values import location
 
@@ -24,14 +24,6 @@ _ANY_PATH = re.compile(r"(?:/\??)?(?:\(?/?\.[*+]\)?\??)?")
 _GROUP = re.compile(r"\((?:\?:)?([^()]+)\)")
 _REFERENCE = re.compile(r"\$(?:\{(\d)\}|(\d))")
 _SAMPLES = ("/a/b?c=d", "/e")
-
-
-class RegexRedirect(NamedTuple):
-    """The options of a `redirectregex` middleware."""
-
-    regex: str
-    replacement: str
-    status: int
 
 
 @lru_cache(4096)

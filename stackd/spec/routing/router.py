@@ -7,7 +7,6 @@ import re
 import sys
 from typing import NamedTuple
 
-from stackd.spec.routing.redirects import RegexRedirect
 from stackd.spec.routing.rules import NO_RULES, Rules, rules_of
 from stackd.spec.stack import Route
 
@@ -43,6 +42,14 @@ class Unsupported(NamedTuple):
 
     message: str
     hint: str
+
+
+class RegexRedirect(NamedTuple):
+    """The options of a `redirectregex` middleware."""
+
+    regex: str
+    replacement: str
+    status: int
 
 
 class Middleware(NamedTuple):

@@ -12,8 +12,7 @@ from stackd.base.records import Pairs
 from stackd.base.time import SECOND
 from stackd.spec.routing import values
 from stackd.spec.routing.logins import HASH_HINT, is_password_hash
-from stackd.spec.routing.redirects import RegexRedirect
-from stackd.spec.routing.router import Middleware, Unsupported
+from stackd.spec.routing.router import Middleware, RegexRedirect, Unsupported
 from stackd.spec.routing.rules import HSTS, BasicAuth, Cors, RateLimit, Rules
 from stackd.spec.stack import ForwardAuth
 from stackd.spec.syntax import shorthand

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
 from typing import NamedTuple, NoReturn, TypeVar, assert_never
 
 import msgspec
@@ -68,8 +67,7 @@ class Event(NamedTuple):
     plain: bool = False
 
 
-@dataclass(slots=True)
-class _Open:
+class _Open(msgspec.Struct):
     """A mapping or list that is still being parsed, with its children so far (alternating keys and values for a mapping).
 
     `values` counts the node and its descendants, and `height` is its number of levels.
@@ -77,7 +75,7 @@ class _Open:
 
     node: Mapping | Sequence
     anchor: str
-    children: list[Node] = field(default_factory=list)
+    children: list[Node] = msgspec.field(default_factory=list)
     values: int = 1
     height: int = 1
 

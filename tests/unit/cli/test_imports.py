@@ -21,7 +21,11 @@ NEVER = {"cryptography", "rich", "stackd.spec.routing.traefik"}
     ("arguments", "exit_code", "unused"),
     [
         ("--help", "0", {"jsonschema", "msgspec", "stackd.api.views"}),
-        ("validate -f shop.yaml", "0", {"asyncio", "grpc", "stackd.spec.template"}),
+        (
+            "validate -f shop.yaml",
+            "0",
+            {"asyncio", "grpc", "stackd.api.views", "stackd.spec.routing.redirects", "stackd.spec.template"},
+        ),
         (
             "status --host unix:///nonexistent/stackd.sock",
             "1",

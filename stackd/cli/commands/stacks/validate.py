@@ -13,9 +13,7 @@ from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, file_options, output_option, path_arguments
 from stackd.cli.environment_overlaps import local_overlaps
-from stackd.cli.render.formats import document
-from stackd.cli.render.humanize import count
-from stackd.cli.render.runs import format_times
+from stackd.cli.render.humanize import count, format_times
 from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
 from stackd.cli.stack_loading import named_environment
 from stackd.cli.stack_search import listed_environments, relative_to_root
@@ -60,6 +58,8 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
     findings = _check_all(invocation, selection, roots, from_git)
     match invocation.output:
         case "json":
+            from stackd.cli.render.formats import document
+
             click.echo(document("ValidationReport", _report(findings, invocation.now())))
         case "github":
             for problem in findings.problems:

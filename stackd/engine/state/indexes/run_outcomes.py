@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Set
-from dataclasses import dataclass
+
+import msgspec
 
 from stackd.base.ids import ServiceId
 from stackd.engine.state.indexes.containers import Counts
@@ -28,8 +29,7 @@ class RunOutcome(enum.StrEnum):
     OVER = "over"
 
 
-@dataclass(frozen=True, slots=True)
-class JobRun:
+class JobRun(msgspec.Struct, frozen=True):
     """One run in an iteration of a job. `slot` is the slot number or the node ID."""
 
     service_id: ServiceId
