@@ -29,6 +29,7 @@ from stackd.net.kernel.forwarding import OWNER_ALIAS, Forwarding
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU, HostInterfaces
 from stackd.net.kernel.netlink import Link, Netlink
 from stackd.net.kernel.nftables import NftFailed, RulesetWatcher
+from stackd.net.kernel.table_drift import has_drifted
 from stackd.net.ports import rules as ports
 from stackd.net.ports.backend import detect_port_backend
 from stackd.net.ports.rules import HostPort, PublishedPort
@@ -266,22 +267,14 @@ class BridgeNetwork:
         assert self._bridge is not None
         yield from (f"sysctl {name}" for name in self._sysctls() if _enable_sysctl(name))
         yield from self._sync_forwarding()
-        if self._watcher is None or not self._watcher.has_changed():
+        if self._nft is None or self._watcher is None or not self._watcher.has_changed():
             return
-        before = self._listing()
-        self._load_table()
-        self._watcher.accept()
-        if self._listing() != before:
-            self._delete_untranslated_flows()
-            yield f"nftables rules of bridge {self._bridge.name}"
-
-    def _listing(self) -> list[str]:
-        """Return the lines of the bridge's nftables table, sorted so that comparisons ignore their order."""
-        assert self._bridge is not None
-        try:
-            return sorted(self._nft.run(f"list table ip {self._bridge.name}").splitlines()) if self._nft is not None else []
-        except NftFailed:
-            return []  # the table has been deleted
+        with self._watcher.checking():
+            if not has_drifted(self._nft.run, f"ip {self._bridge.name}", self._render_table()):
+                return
+            self._load_table()
+        self._delete_untranslated_flows()
+        yield f"nftables rules of bridge {self._bridge.name}"
 
     def _release_ports(self, name: str) -> None:
         host_ports = [port.host_port for port in self._ports.published(name)]
@@ -424,10 +417,15 @@ class BridgeNetwork:
             if self.publishing.has_egress and not any(self._ports.host_ports()):
                 masquerade.load(self._bridge.name, self._subnet)
             return
+        self._nft.run(self._render_table())
+
+    def _render_table(self) -> str:
+        assert self._bridge is not None
+        assert self._subnet is not None
         rules = ports.render_table(self._bridge.name, self._subnet)
         for host_port in self._ports.host_ports():
             rules += ports.render_port(self._bridge.name, host_port, self._ports.targets(host_port))
-        self._nft.run(rules)
+        return rules
 
     def _take_down(self) -> None:
         if self._bridge is None:

@@ -170,9 +170,12 @@ class RulesetWatcher(NetlinkSocket):
         """Return True if another process has changed any nftables rules since ours were loaded."""
         return self._expected != _NEVER and self._expected != self.generation()
 
-    def accept(self) -> None:
-        """Accept the current nftables ruleset as the baseline for detecting external changes."""
-        self._expected = self.generation()
+    @contextmanager
+    def checking(self) -> Iterator[None]:
+        """Count the changes so far as checked, unless the block raises. Changes during the block are reported next time."""
+        generation = self.generation()
+        yield
+        self._expected = generation
 
 
 def _parse_listing(text: str) -> list[dict[str, Any]]:

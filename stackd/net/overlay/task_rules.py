@@ -10,8 +10,8 @@ from functools import partial
 from stackd.net.dns import sockets
 from stackd.net.kernel import namespaces, refusals
 from stackd.net.kernel.conntrack import UdpFlow, delete_flows, has_flows, has_udp_senders, keep_half_closed_connections
-from stackd.net.kernel.filter_table import without_expiring
 from stackd.net.kernel.nftables import NftFailed, RulesetWatcher, open_nft
+from stackd.net.kernel.table_drift import has_drifted
 from stackd.net.overlay import load_balancer
 from stackd.net.overlay.endpoint import GATEWAY_INTERFACE
 from stackd.net.overlay.load_balancer import VipBackends
@@ -67,15 +67,16 @@ class TaskRules:
             self.delete_stale_flows(force=False)
 
     def repair(self) -> bool:
-        """Reload the task's rules if another program has changed any rules in its namespace. Return True if those for load
-        balancing or isolation differed. Raises OSError or NftFailed.
+        """Reload the task's rules if another program has changed them, and return True in that case. Raises OSError or
+        NftFailed.
         """
         if self._loaded is None or not self._watcher.has_changed():
             return False
-        before = self._listing()
-        self._replace(self._loaded)
-        self._watcher.accept()
-        return self._listing() != before
+        with self._watcher.checking():
+            if not has_drifted(self._run, load_balancer.TABLE, _render(self._loaded)):
+                return False
+            self._replace(self._loaded)
+        return True
 
     def delete_stale_flows(self, *, force: bool = True) -> None:
         """Delete the task's UDP conntrack entries that still lead to backends that were removed from a virtual IP.
@@ -104,9 +105,8 @@ class TaskRules:
 
         Only those that exist are deleted: after any deletion, the kernel may delay the next transaction by 10 ms or more.
         """
-        table = "".join(_deletion(one) for one in (load_balancer.TABLE, _HOLD_TABLE) if self._watcher.has_table(one))
-        table += load_balancer.render_table(wanted.backends, GATEWAY_INTERFACE, wanted.isolation_chain)
-        self._run(table + refusals.render_vip_update(load_balancer.TABLE, frozenset(), wanted.waiting))
+        deletions = "".join(_deletion(one) for one in (load_balancer.TABLE, _HOLD_TABLE) if self._watcher.has_table(one))
+        self._run(deletions + _render(wanted))
 
     def _change(self, before: Ruleset, wanted: Ruleset) -> bool:
         """Apply an incremental change to the task's rules. Return False if they need a full reload, because the change adds or
@@ -131,12 +131,6 @@ class TaskRules:
             delete_flows(partial(_is_stale, backends, self._shrunk_vips))
             self._shrunk_vips = set()
 
-    def _listing(self) -> str:
-        try:
-            return without_expiring(self._run(f"list table {load_balancer.TABLE}"))
-        except NftFailed:
-            return ""  # the table was deleted or never loaded
-
     def _run(self, text: str) -> str:
         """Run nft commands in the task's network namespace, using a temporary libnftables context. A long-lived context would
         hold one of the few file descriptors that libnftables can use.
@@ -148,6 +142,11 @@ class TaskRules:
             return nft.run(text)
         finally:
             nft.close()
+
+
+def _render(rules: Ruleset) -> str:
+    table = load_balancer.render_table(rules.backends, GATEWAY_INTERFACE, rules.isolation_chain)
+    return table + refusals.render_vip_update(load_balancer.TABLE, frozenset(), rules.waiting)
 
 
 def _deletion(table: str) -> str:

@@ -111,7 +111,7 @@ def test_load_balancer_update_over_raw_netlink_creates_the_same_rules_as_nft_com
     task_rules.load(Ruleset())
     with pytest.raises(FileNotFoundError):
         watcher.load(encode_backend_update(behind(3), behind(2)))
-    watcher.accept()  # reads the next response, which shows that no earlier one is left
+    watcher.generation()  # reads the next response, which shows that no earlier one is left
     watcher.close()
     task_rules.close()
 
