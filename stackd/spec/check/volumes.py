@@ -6,12 +6,13 @@ import posixpath
 
 from stackd.spec.deploy import GLOBAL_MODES, mode_of, settings_of
 from stackd.spec.diagnostics.path_problems import PathProblems
-from stackd.spec.document import ServiceDocument, StackDocument
-from stackd.spec.extension.structured import shared_paths
+from stackd.spec.document import Located, MountDocument, ServiceDocument, StackDocument
+from stackd.spec.extension.structured import restores_missing, shared_paths
 from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
 from stackd.spec.syntax.mounts import is_node_local
 from stackd.spec.volumes.mount_targets import is_database_directory
 from stackd.spec.volumes.shared_mounts import outline_container, without_shareable_mounts
+from stackd.spec.yaml.tree import Scalar
 
 
 def check_volumes(document: StackDocument, problems: PathProblems) -> None:
@@ -21,7 +22,8 @@ def check_volumes(document: StackDocument, problems: PathProblems) -> None:
         _check_shared(service, problems)
         if mode_of(service) is not ServiceMode.REPLICATED or settings_of(service).update.order is not UpdateOrder.START_FIRST:
             continue
-        if name := _node_local_volume(document, without_shareable_mounts(service)):
+        if mounts := _node_local_mounts(document, without_shareable_mounts(service)):
+            name = mounts[0].value.source
             path = f"{service.path}.deploy.update_config.order"
             message = f'{path}: start-first is ignored, because the old and new task would both write to the volume "{name}"'
             problems.warning("spec.update.volume", message, path, "use order: stop-first, or remove the key")
@@ -64,13 +66,18 @@ def _check_folders(service: ServiceDocument, problems: PathProblems) -> None:
 
 def _check_restore(document: StackDocument, service: ServiceDocument, problems: PathProblems) -> None:
     """Refuse `when_missing: restore` where it can't work. As a default of the stack, it passes over services without data."""
-    backup, volume = service.extension.backup, _node_local_volume(document, service)
     if service.extension.when_missing != "restore":
         return
+    backup = service.extension.backup
+    report = problems.error
     if backup is None:
-        others = (one for one in document.services.values() if one.extension.backup and one.extension.when_missing == "restore")
-        if not volume or any(mount.value.source == volume for one in others for mount in one.volumes):
+        mounts = _node_local_mounts(document, service)
+        unrestored = [mount for mount in mounts if not _is_restored(document, mount.value.source)]
+        if not unrestored:
             return
+        first_short = next((mount for mount in mounts if isinstance(mount.node, Scalar)), None)
+        if first_short not in unrestored:
+            report = problems.warning  # stackd 1.3 checked only that mount, so the file may be deployed already
         why, hint = "needs `backup`", "add x-stackd.backup, or set `when_missing: empty` on this service"
     elif backup.before:
         why, hint = "cannot start on a backup with `before`, whose dump must be loaded", "replace `before` with `hold: pause`"
@@ -78,15 +85,20 @@ def _check_restore(document: StackDocument, service: ServiceDocument, problems: 
         why, hint = "cannot choose among the copies of a global service", "restore each copy with `stackd volume restore`"
     else:
         return
-    problems.error("spec.backup.restore", f"{service.path}: `when_missing: restore` {why}", f"{service.path}.x-stackd", hint)
+    report("spec.backup.restore", f"{service.path}: `when_missing: restore` {why}", f"{service.path}.x-stackd", hint)
 
 
-def _node_local_volume(document: StackDocument, service: ServiceDocument) -> str:
-    """Return the name of the service's first volume whose data is on one node's disk rather than on shared storage, or "" if it
-    has none.
-    """
+def _is_restored(document: StackDocument, volume: str) -> bool:
+    """Return True if some service backs a volume up, and restores it when it is missing."""
+    services = filter(restores_missing, document.services.values())
+    return any(mount.value.source == volume for service in services for mount in service.volumes)
+
+
+def _node_local_mounts(document: StackDocument, service: ServiceDocument) -> list[Located[MountDocument]]:
+    """Return the mounts of named volumes whose data is on one node's disk rather than on shared storage."""
+    mounts = []
     for mount in service.volumes:
         volume = document.volumes.get(mount.value.source)
-        if mount.value.type is MountType.VOLUME and volume is not None and is_node_local(volume.driver, volume.driver_opts):
-            return mount.value.source
-    return ""
+        if mount.value.type == MountType.VOLUME and volume is not None and is_node_local(volume.driver, volume.driver_opts):
+            mounts.append(mount)
+    return mounts

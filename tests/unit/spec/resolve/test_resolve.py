@@ -510,8 +510,25 @@ volumes:
 """
 
 
-def test_start_first_with_a_node_local_volume_causes_a_warning():
-    (warning,) = load(DATABASE.replace("DEFINITION", "{}")).warnings
+LONG_MOUNT = "{type: volume, source: data, target: /data}"
+
+
+@pytest.mark.parametrize("mounts", [LONG_MOUNT, "uploads:/uploads, data:/data"])
+def test_automatic_restore_without_a_backup_that_deployed_before_causes_only_a_warning(mounts):
+    text = f"""
+x-stackd: {{volumes: {{when_missing: restore}}}}
+services:
+  web: {{image: a, volumes: [uploads:/uploads], x-stackd: {{backup: {{schedule: "@daily"}}}}}}
+  reader: {{image: a, volumes: [{{type: volume, source: uploads, target: /uploads}}]}}
+  db: {{image: a, volumes: [{mounts}]}}
+volumes: {{data: , uploads: }}
+"""
+    assert [warning.message for warning in load(text).warnings] == ["services.db: `when_missing: restore` needs `backup`"]
+
+
+@pytest.mark.parametrize("mount", ["data:/data", LONG_MOUNT])
+def test_start_first_with_a_node_local_volume_causes_a_warning(mount):
+    (warning,) = load(DATABASE.replace("data:/data", mount).replace("DEFINITION", "{}")).warnings
     assert warning.code == "spec.update.volume"
     assert 'the volume "data"' in warning.message
 
