@@ -40,9 +40,8 @@ class WaitingServices:
         return changed
 
     def _waits(self, id: ServiceId) -> bool:
-        if (task := self._view.tasks.get(self._serving.get(id, ""))) is not None and takes_traffic_on_all_ports(
-            self._view, task
-        ):
+        task = self._view.tasks.get(self._serving.get(id, ""))
+        if task is not None and takes_traffic_on_all_ports(self._view, task):
             return False
         self._serving.pop(id, None)
         if (service := self._view.services.get(id)) is None:
