@@ -45,7 +45,8 @@ def processes_in(directory: str) -> list[bytes]:
 
 @contextmanager
 def demo(environment: dict[str, str], port: int, *arguments: str) -> Iterator[subprocess.Popen[str]]:
-    command = [sys.executable, "-m", "stackd.cli.demo", "--port", str(port), *arguments]
+    undo_nohup = ["/usr/bin/env", "--default-signal=HUP"]
+    command = [*undo_nohup, sys.executable, "-m", "stackd.cli.demo", "--port", str(port), *arguments]
     with subprocess.Popen(
         command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as running:
