@@ -8,11 +8,11 @@ from stackd.spec.deploy import GLOBAL_MODES, mode_of, settings_of
 from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import Located, MountDocument, ServiceDocument, StackDocument
 from stackd.spec.extension.structured import restores_missing, shared_paths
+from stackd.spec.nodes import Scalar
 from stackd.spec.stack import MountType, ServiceMode, UpdateOrder
 from stackd.spec.syntax.mounts import is_node_local
 from stackd.spec.volumes.mount_targets import is_database_directory
 from stackd.spec.volumes.shared_mounts import outline_container, without_shareable_mounts
-from stackd.spec.yaml.tree import Scalar
 
 
 def check_volumes(document: StackDocument, problems: PathProblems) -> None:
@@ -69,15 +69,14 @@ def _check_restore(document: StackDocument, service: ServiceDocument, problems: 
     if service.extension.when_missing != "restore":
         return
     backup = service.extension.backup
-    report = problems.error
+    may_be_deployed = False
     if backup is None:
         mounts = _node_local_mounts(document, service)
         unrestored = [mount for mount in mounts if not _is_restored(document, mount.value.source)]
         if not unrestored:
             return
         first_short = next((mount for mount in mounts if isinstance(mount.node, Scalar)), None)
-        if first_short not in unrestored:
-            report = problems.warning  # stackd 1.3 checked only that mount, so the file may be deployed already
+        may_be_deployed = first_short not in unrestored  # stackd 1.3 checked only that mount
         why, hint = "needs `backup`", "add x-stackd.backup, or set `when_missing: empty` on this service"
     elif backup.before:
         why, hint = "cannot start on a backup with `before`, whose dump must be loaded", "replace `before` with `hold: pause`"
@@ -85,6 +84,7 @@ def _check_restore(document: StackDocument, service: ServiceDocument, problems: 
         why, hint = "cannot choose among the copies of a global service", "restore each copy with `stackd volume restore`"
     else:
         return
+    report = problems.warning if may_be_deployed else problems.error
     report("spec.backup.restore", f"{service.path}: `when_missing: restore` {why}", f"{service.path}.x-stackd", hint)
 
 
