@@ -84,8 +84,11 @@ def _check_restore(document: StackDocument, service: ServiceDocument, problems: 
         why, hint = "cannot choose among the copies of a global service", "restore each copy with `stackd volume restore`"
     else:
         return
-    report = problems.warning if may_be_deployed else problems.error
-    report("spec.backup.restore", f"{service.path}: `when_missing: restore` {why}", f"{service.path}.x-stackd", hint)
+    message = f"{service.path}: `when_missing: restore` {why}"
+    if may_be_deployed:
+        problems.warning("spec.backup.restore", message, f"{service.path}.x-stackd", hint)
+    else:
+        problems.error("spec.backup.restore", message, f"{service.path}.x-stackd", hint)
 
 
 def _is_restored(document: StackDocument, volume: str) -> bool:
