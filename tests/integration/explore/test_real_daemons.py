@@ -14,8 +14,9 @@ from tests.explore.real import real_world
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
 from tests.explore.search import simulation
 from tests.explore.shapes import SHAPES, Shape
+from tests.support.file_queue import LONG_FILE_SECONDS
 
-pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(LONG_FILE_SECONDS)]
 
 REAL_SHAPES = (
     "stop-first",
