@@ -24,7 +24,7 @@ from stackd.net.bridge import ipam
 from stackd.net.bridge.ipam import BridgeEndpoint
 from stackd.net.firewall.reconciler import sync_firewall
 from stackd.net.kernel import masquerade
-from stackd.net.kernel.conntrack import UdpFlow, forget_flows, keep_half_closed_connections
+from stackd.net.kernel.conntrack import Flow, forget_flows, keep_half_closed_connections
 from stackd.net.kernel.forwarding import OWNER_ALIAS, Forwarding
 from stackd.net.kernel.host_interfaces import DEFAULT_MTU, HostInterfaces
 from stackd.net.kernel.netlink import Link, Netlink
@@ -292,7 +292,7 @@ class BridgeNetwork:
                 )
             )
 
-    def _delete_stale_flows(self, host_ports: Sequence[HostPort], is_stale: Callable[[UdpFlow], bool]) -> None:
+    def _delete_stale_flows(self, host_ports: Sequence[HostPort], is_stale: Callable[[Flow], bool]) -> None:
         """Delete the stale UDP conntrack entries of these host ports, so that their clients get a new target."""
         numbers = {host_port.number for host_port in host_ports if host_port.protocol == "udp"}
         if numbers:

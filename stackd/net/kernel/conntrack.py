@@ -1,8 +1,9 @@
-"""Upkeep of the conntrack table: deletes stale UDP entries, and keeps the entries of half-closed TCP connections.
+"""Upkeep of the conntrack table: deletes stale entries, and keeps the entries of half-closed TCP connections.
 
 conntrack sends all datagrams of a flow to the destination of its first one, for as long as the client keeps sending. So entries
-must be deleted when an endpoint goes away, or appears on a port that had none. TCP needs no such cleanup, because connections
-end. The table can be large, so its dump is parsed here (linux/netfilter/nfnetlink_conntrack.h, docs/design/020-netlink.md).
+must be deleted when an endpoint goes away, or appears on a port that had none. The same holds for the retransmissions of a SYN
+that nobody answers. The table can be large, so its dump is parsed here (linux/netfilter/nfnetlink_conntrack.h,
+docs/design/020-netlink.md).
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import logging
 import socket
 from collections.abc import Callable
 from contextlib import suppress
+from ipaddress import IPv6Address
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,7 +22,6 @@ from stackd.net.kernel.codec import (
     HEADER_BYTES,
     NESTED,
     REQUEST,
-    encode,
     raw_attribute,
     raw_message,
     split_attributes,
@@ -29,13 +30,17 @@ from stackd.net.kernel.netlink import NETLINK_NETFILTER, NetlinkSocket
 
 log = logging.getLogger(__name__)
 
-_CT_DELETE, _CT_GET_STATS = 0x102, 0x105
+_CT_GET, _CT_DELETE, _CT_GET_STATS = 0x101, 0x102, 0x105
 _CTA_STATS_GLOBAL_ENTRIES = 1
-_CTA_TUPLE_ORIG, _CTA_TUPLE_REPLY = 1, 2
+_CTA_TUPLE_ORIG, _CTA_TUPLE_REPLY, _CTA_STATUS, _CTA_STATUS_MASK = 1, 2, 3, 26
 _CTA_TUPLE_IP, _CTA_TUPLE_PROTO = 1, 2
-_CTA_IP_V4_SRC, _CTA_IP_V4_DST = 1, 2
+_CTA_IP_V4_SRC, _CTA_IP_V4_DST, _CTA_IP_V6_SRC, _CTA_IP_V6_DST = 1, 2, 3, 4
 _CTA_PROTO_NUM, _CTA_PROTO_DST_PORT = 1, 3
-_IPV4 = {"nfgen_family": socket.AF_INET}
+_IPS_SEEN_REPLY = 2
+_ALL_FAMILIES = bytes(4)
+
+_ONLY_UNANSWERED = raw_attribute(_CTA_STATUS, bytes(4)) + raw_attribute(_CTA_STATUS_MASK, _IPS_SEEN_REPLY.to_bytes(4))
+"""Keeps a busy host's connections out of a dump. Kernels before 5.15 ignore it."""
 
 HALF_CLOSED_SECONDS = 3600
 
@@ -46,8 +51,8 @@ LOOPBACKS = ("7F", "00000000000000000000000001000000")
 """Suffixes of loopback addresses in the tables of /proc/net: 127.0.0.0/8 (also IPv4-mapped), and ::1."""
 
 
-class UdpFlow(NamedTuple):
-    """A UDP conntrack entry: the address and port that the client sends to, and the address that replies after NAT.
+class Flow(NamedTuple):
+    """A conntrack entry: the address and port that the client sends to, and the address that replies after NAT.
 
     `reply_destination` is the address that replies are sent to: the client's own, unless it is masqueraded.
     """
@@ -74,33 +79,38 @@ def keep_half_closed_connections() -> None:
             _CLOSE_WAIT_TIMEOUT.write_text(str(HALF_CLOSED_SECONDS))
 
 
-def delete_flows(is_stale: Callable[[UdpFlow], bool]) -> int:
-    """Delete the UDP entries that `is_stale` selects, so that their next datagram passes the NAT rules again.
+FlowTest = Callable[[Flow], bool]
+
+
+def delete_flows(is_stale: FlowTest | None = None, *, is_stuck: FlowTest | None = None) -> int:
+    """Delete the UDP entries that `is_stale` selects, and the unanswered TCP entries that `is_stuck` selects, so that their
+    next packet passes the NAT rules again.
 
     Return the number of deleted entries. Raises OSError if conntrack isn't available over netlink."""
+    request = raw_message(_CT_GET, DUMP, _ALL_FAMILIES + (b"" if is_stale else _ONLY_UNANSWERED))
     deleted = 0
     with NetlinkSocket(NETLINK_NETFILTER) as netlink:
-        for message in netlink.dump(encode("IPCTNL_MSG_CT_GET", DUMP, _IPV4)):
-            if (flow := _parse_udp_flow(message)) and is_stale(flow):
+        for message in netlink.dump(request):
+            if _is_selected(message, is_stale, is_stuck):
                 with suppress(FileNotFoundError):  # the entry has expired since the dump
                     netlink.send_batch(_delete_request(message))
                     deleted += 1
     return deleted
 
 
-def forget_flows(is_stale: Callable[[UdpFlow], bool]) -> None:
-    """Delete the UDP entries that `is_stale` selects. A failure is only logged, since idle entries expire by themselves."""
+def forget_flows(is_stale: FlowTest | None = None, *, is_stuck: FlowTest | None = None) -> None:
+    """Delete entries like `delete_flows`. A failure is only logged, since idle entries expire by themselves."""
     try:
-        delete_flows(is_stale)
+        delete_flows(is_stale, is_stuck=is_stuck)
     except OSError as error:
-        log.info("failed to delete stale conntrack entries, UDP clients may keep sending to a stopped task: error=%s", error)
+        log.info("failed to delete stale conntrack entries, clients may keep sending to a stopped task: error=%s", error)
 
 
 def has_flows(netfilter: NetlinkSocket) -> bool:
     """Return True if the network namespace of a netfilter socket may have conntrack entries. Reads a counter; a dump would
     take milliseconds.
     """
-    kind, message = netfilter.ask(raw_message(_CT_GET_STATS, REQUEST, bytes(4)))
+    kind, message = netfilter.ask(raw_message(_CT_GET_STATS, REQUEST, _ALL_FAMILIES))
     return kind != _CT_GET_STATS or any(split_attributes(message, HEADER_BYTES + 4)[_CTA_STATS_GLOBAL_ENTRIES])
 
 
@@ -121,19 +131,32 @@ def is_local(address: str) -> bool:
     return True
 
 
-def _parse_udp_flow(message: bytes) -> UdpFlow | None:
-    """Return the flow of a conntrack entry, or None if the entry isn't for UDP."""
+def _is_selected(message: bytes, is_stale: FlowTest | None, is_stuck: FlowTest | None) -> bool:
+    """Return True if a conntrack entry passes the test for its protocol."""
     entry = split_attributes(message, HEADER_BYTES + 4)
     if _CTA_TUPLE_ORIG not in entry or _CTA_TUPLE_REPLY not in entry:
-        return None
+        return False
     original = split_attributes(entry[_CTA_TUPLE_ORIG])
-    protocol = split_attributes(original[_CTA_TUPLE_PROTO])
-    if protocol[_CTA_PROTO_NUM][0] != socket.IPPROTO_UDP:
-        return None
-    destination = split_attributes(original[_CTA_TUPLE_IP])[_CTA_IP_V4_DST]
-    reply = split_attributes(split_attributes(entry[_CTA_TUPLE_REPLY])[_CTA_TUPLE_IP])
-    addresses = (socket.inet_ntoa(reply[kind]) for kind in (_CTA_IP_V4_SRC, _CTA_IP_V4_DST))
-    return UdpFlow(socket.inet_ntoa(destination), int.from_bytes(protocol[_CTA_PROTO_DST_PORT]), *addresses)
+    transport = split_attributes(original[_CTA_TUPLE_PROTO])
+    protocol = transport[_CTA_PROTO_NUM][0]
+    is_answered = int.from_bytes(entry[_CTA_STATUS]) & _IPS_SEEN_REPLY
+    if is_stale and protocol == socket.IPPROTO_UDP:
+        test = is_stale
+    elif is_stuck and protocol == socket.IPPROTO_TCP and not is_answered:
+        test = is_stuck
+    else:
+        return False
+    _, destination = _parse_addresses(original[_CTA_TUPLE_IP])
+    reply = _parse_addresses(split_attributes(entry[_CTA_TUPLE_REPLY])[_CTA_TUPLE_IP])
+    return test(Flow(destination, int.from_bytes(transport[_CTA_PROTO_DST_PORT]), *reply))
+
+
+def _parse_addresses(attribute: bytes) -> tuple[str, str]:
+    """Return the source and the destination of one direction of an entry."""
+    packed = split_attributes(attribute)
+    if _CTA_IP_V4_SRC in packed:
+        return socket.inet_ntoa(packed[_CTA_IP_V4_SRC]), socket.inet_ntoa(packed[_CTA_IP_V4_DST])
+    return str(IPv6Address(packed[_CTA_IP_V6_SRC])), str(IPv6Address(packed[_CTA_IP_V6_DST]))
 
 
 def _delete_request(message: bytes) -> bytes:

@@ -125,7 +125,7 @@ class LoadBalancer:
                     self._update(name)
 
     def repair(self) -> list[str]:
-        """Retry failed updates, delete stale UDP flows, and restore rules that another program has changed. Return the names of
+        """Retry failed updates, delete stale flows, and restore rules that another program has changed. Return the names of
         the tasks whose rules were restored.
         """
         with self._lock:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Container
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -9,8 +10,9 @@ from functools import partial
 
 from stackd.net.dns import sockets
 from stackd.net.kernel import namespaces, refusals
-from stackd.net.kernel.conntrack import UdpFlow, delete_flows, has_flows, has_udp_senders, keep_half_closed_connections
+from stackd.net.kernel.conntrack import Flow, delete_flows, has_flows, has_udp_senders, keep_half_closed_connections
 from stackd.net.kernel.nftables import NftFailed, RulesetWatcher, open_nft
+from stackd.net.kernel.removed_backends import RemovedBackends
 from stackd.net.kernel.table_drift import has_drifted
 from stackd.net.overlay import load_balancer
 from stackd.net.overlay.endpoint import GATEWAY_INTERFACE
@@ -46,6 +48,8 @@ class TaskRules:
         """The rules in the kernel, or None if they are unknown after a failure."""
         self._shrunk_vips: set[str] = set()
         """Virtual IPs that have lost backends, and may still have stale UDP conntrack entries."""
+        self._removed: RemovedBackends[tuple[str, str]] = RemovedBackends()
+        """The former backends, each after its virtual IP."""
 
     def close(self) -> None:
         """Close the socket in the namespace, and leave the rules in place."""
@@ -63,7 +67,9 @@ class TaskRules:
                 namespaces.inside(self._namespace, keep_half_closed_connections)
         self._loaded = wanted
         if before is not None:
-            self._shrunk_vips.update(load_balancer.removed_backends(before.backends, wanted.backends))
+            for address, gone in load_balancer.removed_backends(before.backends, wanted.backends).items():
+                self._shrunk_vips.add(address)
+                self._removed.add(((address, backend) for backend in gone), time.monotonic())
             self.delete_stale_flows(force=False)
 
     def repair(self) -> bool:
@@ -79,16 +85,19 @@ class TaskRules:
         return True
 
     def delete_stale_flows(self, *, force: bool = True) -> None:
-        """Delete the task's UDP conntrack entries that still lead to backends that were removed from a virtual IP.
+        """Delete the task's UDP flows and connection attempts that still lead to backends that were removed from a virtual IP.
 
         Scanning the conntrack table takes milliseconds. So without `force`, it is deferred while the task has no UDP socket
         that could use the entries.
         """
-        if self._loaded is None or not self._shrunk_vips:
+        if self._loaded is None:
+            return
+        overdue = self._removed.take_due(time.monotonic()) if force else set()
+        if not self._shrunk_vips and not overdue:
             return
         with suppress(OSError):  # without conntrack access, the entries expire after two minutes
             if has_flows(self._watcher):
-                namespaces.inside(self._namespace, partial(self._delete_stale_flows, self._loaded.backends, force))
+                namespaces.inside(self._namespace, partial(self._delete_stale_flows, self._loaded.backends, overdue, force))
             else:
                 self._shrunk_vips = set()
 
@@ -126,9 +135,9 @@ class TaskRules:
             return False
         return True
 
-    def _delete_stale_flows(self, backends: VipBackends, force: bool) -> None:
+    def _delete_stale_flows(self, backends: VipBackends, overdue: Container[tuple[str, str]], force: bool) -> None:
         if force or has_udp_senders():
-            delete_flows(partial(_is_stale, backends, self._shrunk_vips))
+            delete_flows(partial(_is_stale, backends, self._shrunk_vips), is_stuck=partial(_is_stuck, backends, overdue))
             self._shrunk_vips = set()
 
     def _run(self, text: str) -> str:
@@ -158,5 +167,9 @@ def _parts(rules: Ruleset) -> tuple[bool, bool]:
     return bool(rules.backends), bool(rules.isolation_chain)
 
 
-def _is_stale(backends: VipBackends, addresses: Container[str], flow: UdpFlow) -> bool:
+def _is_stale(backends: VipBackends, addresses: Container[str], flow: Flow) -> bool:
     return flow.address in addresses and flow.reply_source not in backends.get(flow.address, ())
+
+
+def _is_stuck(backends: VipBackends, overdue: Container[tuple[str, str]], flow: Flow) -> bool:
+    return (flow.address, flow.reply_source) in overdue and flow.reply_source not in backends.get(flow.address, ())

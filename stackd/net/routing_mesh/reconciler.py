@@ -14,10 +14,11 @@ from pathlib import Path
 
 from stackd.net.firewall.reconciler import sync_firewall
 from stackd.net.kernel import refusals
-from stackd.net.kernel.conntrack import UdpFlow, forget_flows, keep_half_closed_connections
+from stackd.net.kernel.conntrack import Flow, forget_flows, keep_half_closed_connections
 from stackd.net.kernel.filter_table import NO_FILTER, FilterTable
 from stackd.net.kernel.forwarding import OWNER_ALIAS, Forwarding
 from stackd.net.kernel.nftables import Nft, NftFailed, RulesetWatcher, open_nft
+from stackd.net.kernel.removed_backends import RemovedBackends
 from stackd.net.overlay.path_mtu import PathMtuCache
 from stackd.net.overlay.tunnel import inner_mtu
 from stackd.net.overlay.wireguard import payload_mtu
@@ -72,6 +73,7 @@ class RoutingMeshReconciler:
         self.uses_tunnel = False
         """True if the forwarding entries that were last written lead into the WireGuard tunnel."""
         self._dead: frozenset[str] = frozenset()
+        self._removed: RemovedBackends[tuple[int, str]] = RemovedBackends()
         self._is_prepared = False
         self._watcher = RulesetWatcher()  # before the other sockets, since a kernel may lack it
         self._routes = MeshRoutes()
@@ -206,6 +208,7 @@ class RoutingMeshReconciler:
         """Create, update or remove the routing mesh's VXLAN device, routes and nftables rules to match the published ports and
         hosts that managers sent.
         """
+        self._release_stuck_connections()
         desired = without_hosts(self.desired, self._dead)
         destinations = destinations_of(desired)
         hosts = tuple(sorted(destinations))
@@ -265,9 +268,16 @@ class RoutingMeshReconciler:
             if text == self._loaded:
                 self._count_repair("routing mesh rules", count_repairs)
             before, self._loaded, self._listing, self._ports = self._ports, text, self._list(), ports
+            self._removed.add(_remote_backends(before, here) - _remote_backends(ports, here), time.monotonic())
             if any(one.protocol == "udp" for one in (*before, *ports)):
                 forget_flows(stale_flow_test(before, ports, hosts, here))
         self._generation = self._watcher.generation()
+
+    def _release_stuck_connections(self) -> None:
+        """Let the clients that still try to connect to a removed host reach another with their next SYN."""
+        if overdue := self._removed.take_due(time.monotonic()):
+            overdue -= _remote_backends(self._ports, self.desired.here)
+            forget_flows(is_stuck=lambda flow: (flow.port, flow.reply_source) in overdue)
 
     def _list(self) -> str:
         assert self._nft is not None
@@ -312,9 +322,15 @@ class RoutingMeshReconciler:
         return False
 
 
+def _remote_backends(ports: Sequence[MeshPort], here: str) -> set[tuple[int, str]]:
+    """Return each TCP port with each other host that serves it."""
+    tcp_ports = (port for port in ports if port.protocol == "tcp")
+    return {(port.number, share.host) for port in tcp_ports for share in port.shares if share.host != here}
+
+
 def stale_flow_test(
     before: Sequence[MeshPort], after: Sequence[MeshPort], hosts: Collection[str], here: str
-) -> Callable[[UdpFlow], bool]:
+) -> Callable[[Flow], bool]:
     """Return a predicate that selects the UDP conntrack entries that no longer lead to a task after the routing mesh's ports
     have changed.
 
@@ -325,7 +341,7 @@ def stale_flow_test(
     serving |= {one.number: {share.host for share in one.shares} for one in after if one.protocol == "udp"}
     others = {*hosts, *(share.host for one in before for share in one.shares)} - {here}
 
-    def is_stale(flow: UdpFlow) -> bool:
+    def is_stale(flow: Flow) -> bool:
         if flow.port not in serving:
             return False
         if flow.reply_source in others:

@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from stackd.net.kernel import masquerade, namespaces, sock_diag
-from stackd.net.kernel.conntrack import UdpFlow, delete_flows
+from stackd.net.kernel.conntrack import Flow, delete_flows
 from stackd.net.kernel.host_interfaces import HostInterfaces
 from stackd.net.kernel.link_cache import LinkCache
 from stackd.net.kernel.netlink import Link, Netlink, NetlinkSocket
@@ -158,9 +158,30 @@ def test_conntrack_cleanup_deletes_only_the_selected_udp_entries(namespace: str)
             client.sendto(b"", ("127.0.0.1", port))
 
     def delete() -> int:
-        return delete_flows(lambda flow: flow == UdpFlow("127.0.0.1", 9, "127.0.0.1", "127.0.0.1"))
+        return delete_flows(lambda flow: flow == Flow("127.0.0.1", 9, "127.0.0.1", "127.0.0.1"))
 
     assert [namespaces.inside(namespace, delete) for _ in range(2)] == [1, 0]
+
+
+@pytest.mark.parametrize("is_stale", [None, lambda _flow: True], ids=["filtered-dump", "whole-dump"])
+@pytest.mark.parametrize(("family", "address"), [(socket.AF_INET, "127.0.0.1"), (socket.AF_INET6, "::1")])
+def test_conntrack_cleanup_offers_only_unanswered_tcp_entries(namespace, family, address, is_stale):
+    run(namespace, "ip link set lo up")
+    run(namespace, "nft table inet t { chain c { type filter hook input priority 0 ; ct state new tcp dport 9 drop ; } ; }")
+    offered = []
+
+    def connect_and_clean():
+        with (
+            socket.create_server((address, 7), family=family),
+            socket.create_connection((address, 7)),
+            socket.socket(family) as stuck,
+        ):
+            stuck.setblocking(False)
+            stuck.connect_ex((address, 9))
+            return delete_flows(is_stale, is_stuck=offered.append)
+
+    assert namespaces.inside(namespace, connect_and_clean) == 0
+    assert offered == [Flow(address, 9, address, address)]
 
 
 def test_pyroute2_is_imported_on_first_use_and_decodes_addresses_after_pysyncobj(namespace: str) -> None:

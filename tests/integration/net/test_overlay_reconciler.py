@@ -17,7 +17,15 @@ from stackd.net.overlay.load_balancer import VipBackends, keeping_positions
 from stackd.net.overlay.load_balancer_netlink import encode_backend_update
 from stackd.net.overlay.reconciler import OverlayReconciler
 from stackd.net.overlay.task_rules import Ruleset, TaskRules
-from tests.support.hosts.overlay_testbed import UDP_CLIENT, UDP_SERVER, OverlayTestbed, a_service, until
+from tests.support.hosts.overlay_testbed import (
+    DROP_TCP,
+    PATIENT_CLIENT,
+    UDP_CLIENT,
+    UDP_SERVER,
+    OverlayTestbed,
+    a_service,
+    until,
+)
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -163,6 +171,26 @@ def test_virtual_ip_moves_a_udp_client_to_another_task_when_its_backend_is_remov
         answers.append(client.stdout.readline().strip())
         reconciler.set_serving(TaskId(answers[0]), serves=False)
     assert sorted(answers) == ["a", "b"]
+
+
+@pytest.mark.parametrize(("virtual", "wildcard"), [("10.9.0.100", "0.0.0.0"), ("fd00:9::100", "::")])
+def test_connection_attempt_to_a_lost_task_reaches_another_once_the_task_is_removed(testbed, virtual, wildcard):
+    reconciler = testbed.reconciler()
+    reconciler.submit(a_service("10.9.0.100", a="10.9.0.2", b="10.9.0.3"))
+    reconciler.open([])
+    for name, address in (("a", "10.9.0.2"), ("b", "10.9.0.3"), ("client", "10.9.0.4")):
+        reconciler.attach(*testbed.member(name, front=address))
+    testbed.inside("a", "nft", DROP_TCP)
+    testbed.serve("b", wildcard)
+    reconciler.set_serving(TaskId("a"), serves=True)
+    reconciler.set_serving(TaskId("b"), serves=False)
+    client = testbed.run("client", PATIENT_CLIENT, virtual, "80")
+    until(lambda: "packets 0" not in testbed.inside("a", "nft", "list table inet lost"), "the SYN is lost")
+
+    reconciler.set_serving(TaskId("b"), serves=True)
+    reconciler.set_serving(TaskId("a"), serves=False)
+
+    assert client.stdout.read() == "b\n"
 
 
 def test_overlay_reconciler_repairs_and_counts_external_changes(testbed: OverlayTestbed) -> None:

@@ -14,6 +14,7 @@ import pytest
 
 from tests.support.hosts import mesh_host, namespaces
 from tests.support.hosts.namespaces import Host, Network, network_of_hosts
+from tests.support.hosts.overlay_testbed import DROP_TCP, PATIENT_CLIENT
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -195,6 +196,24 @@ def test_routing_mesh_keeps_an_open_connection_after_its_port_is_removed(testbed
         testbed.send(host.number, testbed.message(host, {}))
     until(lambda: "tcp . 8080" not in testbed.hosts[0].run("nft", "list", "ruleset"), "the port is removed")
     assert client.communicate("last words\n", timeout=30)[0] == "last words\n"
+
+
+def test_connection_attempt_to_a_removed_host_reaches_another_and_an_open_connection_stays(testbed):
+    entry, lost, other, outside = testbed.hosts
+    testbed.spawn(lost, "python3", "-c", SLOW_SERVER)
+    testbed.serve(other, "other")
+    testbed.mesh({1: 1})
+    connected = testbed.spawn(outside, "python3", "-c", SLOW_CLIENT, entry.address)
+    lost.run("nft", DROP_TCP)
+    connecting = testbed.spawn(outside, "python3", "-c", PATIENT_CLIENT, entry.address, "8080")
+    until(lambda: "packets 0" not in lost.run("nft", "list table inet lost"), "the SYN is lost")
+
+    for host in (other, entry):
+        testbed.send(host.number, testbed.message(host, {2: 1}))
+
+    assert connecting.stdout.read() == f"other {outside.address}\n"
+    lost.run("nft", "delete table inet lost")
+    assert connected.communicate("last words\n", timeout=30)[0] == "last words\n"
 
 
 TAILSCALE_RULES = """

@@ -37,6 +37,17 @@ for _ in range(int(sys.argv[2])):
         print(type(error).__name__)
 """
 
+PATIENT_CLIENT = """
+import socket, sys
+client = socket.socket(socket.AF_INET6 if ":" in sys.argv[1] else socket.AF_INET)
+client.setblocking(False)
+client.connect_ex((sys.argv[1], int(sys.argv[2])))
+print("sent the SYN", flush=True)
+client.settimeout(40)
+print(client.recv(99).decode())
+"""
+
+DROP_TCP = "table inet lost { chain in { type filter hook input priority 0; meta l4proto tcp counter drop; }; }"
 
 UDP_SERVER = """
 import socket, sys

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.net.kernel.conntrack import UdpFlow
+from stackd.net.kernel.conntrack import Flow
 from stackd.net.routing_mesh.desired_state import HostWeight, MeshPort
 from stackd.net.routing_mesh.reconciler import stale_flow_test
 
@@ -19,14 +19,14 @@ def served_by(hosts: list[str]) -> list[MeshPort]:
 @pytest.mark.parametrize(
     ("before", "after", "flow", "is_stale"),
     [
-        ([], [OTHER], UdpFlow(HERE, 514, HERE), True),
-        ([], [OTHER, HERE], UdpFlow(HERE, 514, HERE), False),
-        ([], [OTHER], UdpFlow(HERE, 515, HERE), False),
-        ([], [OTHER], UdpFlow(ELSEWHERE, 514, ELSEWHERE), False),
-        ([OTHER], [OTHER, HERE], UdpFlow(HERE, 514, OTHER), False),
-        ([OTHER], [], UdpFlow(HERE, 514, OTHER), True),
-        ([THIRD], [OTHER], UdpFlow(HERE, 514, THIRD), True),
+        ([], [OTHER], Flow(HERE, 514, HERE), True),
+        ([], [OTHER, HERE], Flow(HERE, 514, HERE), False),
+        ([], [OTHER], Flow(HERE, 515, HERE), False),
+        ([], [OTHER], Flow(ELSEWHERE, 514, ELSEWHERE), False),
+        ([OTHER], [OTHER, HERE], Flow(HERE, 514, OTHER), False),
+        ([OTHER], [], Flow(HERE, 514, OTHER), True),
+        ([THIRD], [OTHER], Flow(HERE, 514, THIRD), True),
     ],
 )
-def test_udp_flow_is_stale_if_it_leads_to_no_task(before: list[str], after: list[str], flow: UdpFlow, is_stale: bool) -> None:
+def test_udp_flow_is_stale_if_it_leads_to_no_task(before: list[str], after: list[str], flow: Flow, is_stale: bool) -> None:
     assert stale_flow_test(served_by(before), served_by(after), [OTHER], HERE)(flow) is is_stale
