@@ -73,7 +73,21 @@ def _read_dockerfile(file: StackFile, variables: Mapping[str, str], build: Servi
             hint="run `docker compose build` and `stackd image push`, and apply without --build",
         )
     _own_secrets(file, build, variables)  # so that a missing one stops the command before its first build
-    return plan.read_dockerfile(), plan.arguments(variables)
+    dockerfile = plan.read_dockerfile()
+    if not dockerfile and _is_optional(file, build):
+        raise StackdError(
+            "build.context.missing",
+            f'cannot build {plan.subject}: its context "{build.section.context}" has no readable Dockerfile on this machine',
+            position=file.position(f"services.{build.service}.build"),
+            hint="check out that directory, or correct build.context",
+        )
+    return dockerfile, plan.arguments(variables)
+
+
+def _is_optional(file: StackFile, build: ServiceBuild) -> bool:
+    """Return True for an inactive service that is only known by its image's name, which Docker may be able to pull."""
+    named = (service for section in file.loaded.builds.values() for service in section.additional_contexts.values())
+    return build.service in file.loaded.inactive_builds and build.service not in named
 
 
 def _own_secrets(file: StackFile, build: ServiceBuild, variables: Mapping[str, str]) -> SecretValues | None:
