@@ -12,10 +12,11 @@ import signal
 import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from pathlib import Path
+
+from stackd.util.syscalls import memfd_create
 
 START_SECONDS = 0.25
 """About as long as the imports take. A fork waits instead, so that commands follow each other as they do for users."""
@@ -73,7 +74,7 @@ class WarmCli:
             self._start()
         time.sleep(START_SECONDS)
         request = json.dumps({"command": command, "environment": environment, "directory": os.getcwd()})
-        with tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as err, open(namespace) as network:
+        with _output_file() as out, _output_file() as err, open(namespace) as network:
             self._socket.settimeout(seconds)
             socket.send_fds(self._socket, [request.encode()], [out.fileno(), err.fileno(), network.fileno()])
             try:
@@ -110,6 +111,11 @@ def _network_namespace(prefix):
 
 def _start_variables(environment):
     return {name: value for name, value in environment.items() if name.startswith(_READ_AT_START)}
+
+
+def _output_file():
+    """Return a file in memory, since some tests fill the disk of the temporary directory."""
+    return open(memfd_create("output"), "w+")
 
 
 def _text_of(file):
