@@ -47,6 +47,8 @@ def test_a_commit_goes_through_staging_to_production(tmp_path):
         assert set(user.manager.services()) == {"shop-staging_web", "shop-staging_db", "mailcatcher-staging_web"}
 
         user.until(lambda: "must stay healthy" in str(user.manager.status().problems), "production waits")
+        if "goes with mailcatcher" in str(user.manager.status().problems):  # it became healthy last, so its time counts
+            user.words["it must stay"] = "it goes with mailcatcher, which must stay"
         assert "2 to create" in user.follow(PAGE["Promotion"])
         assert len(user.images("shop_web")) == 3
         user.follow(PAGE["Two environments on one cluster"])

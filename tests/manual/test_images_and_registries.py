@@ -68,7 +68,7 @@ def test_images_are_built_and_pushed_to_the_cluster(tmp_path):
             write_dockerfile(user, text)
             user.follow(PAGE["Images without a registry"], 0)
             user.follow(PAGE["Images without a registry", block], number)
-            user.type(PAGE.quoted("stackd restart"))
+            user.type(PAGE.quoted("stackd restart shop_web"))
             assert build_of(user, "web") == text
 
         write_dockerfile(user, "built")
