@@ -35,6 +35,8 @@ _KERNEL_OPTIONS += " systemd.default_device_timeout_sec=600 systemd.default_time
 # QEMU 7.2 translates a program again for each address at which it is loaded. With random addresses, the translations pile up,
 # and the whole guest stalls when it reuses their pages under memory pressure.
 _KERNEL_OPTIONS += " norandmaps"
+# On a busy host, the kernel would distrust its clock and switch to the HPET, which is slow to emulate.
+_KERNEL_OPTIONS += " tsc=reliable"
 
 
 def eventually(check: Callable[[], T]) -> T:
