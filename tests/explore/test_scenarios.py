@@ -109,6 +109,7 @@ SCENARIOS = {
     "applying good service-rollback git-revert": "applying the file that a service was rolled back to ends its drift",
     "built registry-outage": "a build that an outage has failed is retried without a person",
     "pair both-crash good": "stacks that were reverted together return together",
+    "pair both-crash +partner-rollback": "a rollback succeeds while the other stack of its commit is reverted",
     "pair-staged both-crash good": "the repair of one stack frees the promotion of both",
     "pair-staged good partner-crash staging-only": "a change of another environment's file is judged by its stack",
     "pair-window good partner-crash open-window": "a window doesn't join separate pushes",

@@ -12,6 +12,15 @@ EXIT_CODES = {"converged": 0, "failed": 5, "rolled_back": 6, "superseded": 7}
 """The exit codes that docs/reference/commands.md promises."""
 
 
+def _reverts(later, ours):
+    """Return True if `later` is the automatic revert of the revision `ours`."""
+    if later.back_from != ours.commit or not later.principal.startswith("system"):
+        return False
+    if ours.back_from:  # the rollback of a stack keeps the label of a commit, whose other stacks may still be reverted
+        return bool(set(ours.changed) & set(later.changed))
+    return True
+
+
 class Results(Check):
     guarantee = 1
 
@@ -42,7 +51,7 @@ class Results(Check):
         return ours
 
     def _check_exit_code(self, command, ours, later):
-        is_reverted = any(one.back_from == ours.commit and one.principal.startswith("system") for one in later)
+        is_reverted = any(_reverts(one, ours) for one in later)
         expected = EXIT_CODES.get("rolled_back" if is_reverted else ours.result)
         if ours.result == "rolling" and self.exempt(
             self.run.has_done("pause", "stop", "stop-worker", until=RECOVERED), "the command stops waiting and exits with 5"
