@@ -1,4 +1,4 @@
-"""A search of all short sequences of operations for violations of docs/reference/guarantees.md: `make explore`.
+"""A search of all short sequences of operations for violations of docs/specification/guarantees.md: `make explore`.
 
 shapes              the stacks that sequences start from      to add one, add it to SHAPES, or an option to OPTIONS
 operations          what users and hosts do                   to add one, decorate it with @operation

@@ -21,7 +21,7 @@ def _calls(tree, names):
     return [node for node in ast.walk(tree) if isinstance(node, ast.Call) and ast.unparse(node.func) in names]
 
 
-def _is_in_manual(condition, page="reference/guarantees.md"):
+def _is_in_manual(condition, page="specification/guarantees.md"):
     return len(condition) > 10 and condition in " ".join((DOCS / page).read_text().split())
 
 

@@ -8,7 +8,7 @@ from tests.manual.pages import Page
 from tests.support.servers.recording_http import recording_server
 
 PAGE = Page("operations/alerts.md")
-REFERENCE = Page("reference/problems.md")
+REFERENCE = Page("specification/problems.md")
 
 
 @PAGE.followed()

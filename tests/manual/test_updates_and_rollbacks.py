@@ -8,7 +8,7 @@ from tests.manual.surroundings import clone, one_service, push
 from tests.support.clients.steady_requests import Requests
 
 PAGE = Page("guides/updates-and-rollbacks.md")
-REFERENCE = Page("reference/releases.md")
+REFERENCE = Page("specification/releases.md")
 SHOP = "registry.example.com/shop"
 WEB = f"mkdir -p /tmp/www; echo ok >/tmp/www/up; {serving('hello')}"
 CRASH = "echo DATABASE_URL is not set; exit 1"

@@ -20,9 +20,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "executor",
         kinds.choice(*EXECUTORS),
-        "[What runs the tasks](executors.md#tasks-as-processes). `container` runs the image on any node, and `docker` only"
-        " on Docker Engine. `process` runs the command on the files of a node without Docker. `auto` runs the image on nodes"
-        " with Docker, and the command on the others.",
+        "[What runs the tasks](../specification/executors.md#tasks-as-processes). `container` runs the image on any node, and"
+        " `docker` only on Docker Engine. `process` runs the command on the files of a node without Docker. `auto` runs the"
+        " image on nodes with Docker, and the command on the others.",
         Stored("executor", record=TaskSpec, shown_as="executor"),
         scope=Scope.BOTH,
         default="",
@@ -30,7 +30,7 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "fence",
         kinds.FLAG,
-        "`true` stops the tasks on a node that is cut off, so that [none runs twice](semantics.md#17-agent).",
+        "`true` stops the tasks on a node that is cut off, so that [none runs twice](../specification/semantics.md#17-agent).",
         Stored("fence", record=TaskSpec, shown_as="fence"),
         scope=Scope.BOTH,
         default=False,
@@ -38,16 +38,17 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "hold_connections",
         kinds.FLAG,
-        "New TCP connections [wait](routes.md#requests-wait-for-the-next-task) for the next task. With `true`, they also"
-        " wait while an [inner tier](releases.md#inner-tiers) loads. `false` refuses them while no task serves.",
+        "New TCP connections [wait](../specification/routes.md#requests-wait-for-the-next-task) for the next task. With"
+        " `true`, they also wait while an [inner tier](../specification/releases.md#inner-tiers) loads. `false` refuses them"
+        " while no task serves.",
         Stored("holds_connections"),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "on_failure",
         kinds.member_of(OnFailure),
-        "With `revert-unless-data`, the service [returns](releases.md#automatic-reverts) when a release of its stack fails,"
-        " unless its new version may have changed its data.",
+        "With `revert-unless-data`, the service [returns](../specification/releases.md#automatic-reverts) when a release of"
+        " its stack fails, unless its new version may have changed its data.",
         Stored("on_failure"),
         scope=Scope.BOTH,
         default="keep",
@@ -68,7 +69,7 @@ EXTENSION_KEYS = (
         Stored("drain_stop_first", structured.opts_out_of_start_first_drain),
         scope=Scope.BOTH,
         default="",
-        default_text="the update's `order`, [where safe](semantics.md#9-restarts)",
+        default_text="the update's `order`, [where safe](../specification/semantics.md#9-restarts)",
     ),
     ExtensionKey(
         "drain_time",
@@ -98,8 +99,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "docker_socket",
         kinds.choice(*DOCKER_SOCKETS),
-        "[What answers](docker.md#a-mounted-socket) on a mounted `/var/run/docker.sock`: the Docker-compatible API of the"
-        " `cluster`, or the bare Docker `engine`.",
+        "[What answers](../specification/docker.md#a-mounted-socket) on a mounted `/var/run/docker.sock`: the"
+        " Docker-compatible API of the `cluster`, or the bare Docker `engine`.",
         Stored("docker_socket", record=TaskSpec),
         scope=Scope.BOTH,
         default="cluster",
@@ -126,8 +127,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.host_folders",
         kinds.member_of(HostFolders),
-        "`local` keeps a task on the node of its writable [host folders](volumes.md#host-folders-and-anonymous-volumes), as"
-        " Compose's dialect does. `synced` lets it fail over, because you keep them in step.",
+        "`local` keeps a task on the node of its writable [host"
+        " folders](../specification/volumes.md#host-folders-and-anonymous-volumes), as Compose's dialect does. `synced` lets"
+        " it fail over, because you keep them in step.",
         Stored("host_folders"),
         scope=Scope.BOTH,
         default_text="by dialect",
@@ -136,24 +138,25 @@ EXTENSION_KEYS = (
         "volumes.disposable",
         structured.ABSOLUTE_PATHS,
         "Folders or files in the container that may be lost with it. They give no warning about [files outside"
-        " volumes](volumes.md#files-outside-volumes), and no container is kept for them.",
+        " volumes](../specification/volumes.md#files-outside-volumes), and no container is kept for them.",
         Stored("disposable_paths", to_agent=ToAgent.OPTIONAL_COPY),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "volumes.logs_and_caches",
         kinds.member_of(LogsAndCaches),
-        "`data` protects [logs and caches](volumes.md#logs-and-caches) like any other mount. `disposable` exempts them even"
-        " from `host_folders: local`. `shared` also makes them [safe for two"
-        " versions](volumes.md#mounts-that-two-versions-share).",
+        "`data` protects [logs and caches](../specification/volumes.md#logs-and-caches) like any other mount. `disposable`"
+        " exempts them even from `host_folders: local`. `shared` also makes them [safe for two"
+        " versions](../specification/volumes.md#mounts-that-two-versions-share).",
         Stored("logs_and_caches"),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "volumes.shared",
         structured.SHARED,
-        "`true` declares that several tasks may [write to one directory](volumes.md#several-writers). A list of paths in the"
-        " container names the mounts that are [safe for two versions](volumes.md#mounts-that-two-versions-share).",
+        "`true` declares that several tasks may [write to one directory](../specification/volumes.md#several-writers). A list"
+        " of paths in the container names the mounts that are [safe for two"
+        " versions](../specification/volumes.md#mounts-that-two-versions-share).",
         Stored("shares_data"),
         Stored("shared_mounts", lambda service: structured.shared_paths(service.extension)),
         scope=Scope.BOTH,
@@ -162,7 +165,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.per_node",
         structured.ABSOLUTE_PATHS,
-        "The paths in `shared` at which replicas may have [separate copies](volumes.md#replicas-that-share-files).",
+        "The paths in `shared` at which replicas may have [separate"
+        " copies](../specification/volumes.md#replicas-that-share-files).",
         Stored("per_node_mounts"),
         scope=Scope.BOTH,
     ),
@@ -177,8 +181,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.canary",
         structured.CANARY,
-        "`true`, or [`tasks`, `time` and `then`](releases.md#canary-settings). Runs new tasks beside the old ones first, and"
-        " updates only if they don't fail or answer with more errors.",
+        "`true`, or [`tasks`, `time` and `then`](../specification/releases.md#canary-settings). Runs new tasks beside the old"
+        " ones first, and updates only if they don't fail or answer with more errors.",
         Stored("canary"),
         default=False,
     ),
@@ -203,7 +207,7 @@ EXTENSION_KEYS = (
         "update.switch_at_once",
         kinds.FLAG,
         "With start-first, a task that has answered gets"
-        " [all new requests of its predecessor](routes.md#two-versions-during-a-release)."
+        " [all new requests of its predecessor](../specification/routes.md#two-versions-during-a-release)."
         " Otherwise the two share them. The `defaults` line sets it.",
         Stored("switches_at_once"),
         default=False,
@@ -211,9 +215,10 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.wait_for_ports",
         kinds.FLAG,
-        "`false` makes a new task [ready](releases.md#when-a-task-is-ready) without listening where its predecessor did."
-        " `true` rules out the [handover to a standby](releases.md#a-standby-that-waits-for-a-lock), and makes an [inner"
-        " tier](releases.md#inner-tiers) owe its ports in `expose`.",
+        "`false` makes a new task [ready](../specification/releases.md#when-a-task-is-ready) without listening where its"
+        " predecessor did. `true` rules out the [handover to a"
+        " standby](../specification/releases.md#a-standby-that-waits-for-a-lock), and makes an [inner"
+        " tier](../specification/releases.md#inner-tiers) owe its ports in `expose`.",
         Stored("wait_for_ports"),
     ),
     ExtensionKey(
@@ -227,7 +232,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.finish_time",
         kinds.DURATION,
-        "How long a task that was replaced start-first may finish its [requests in progress](routes.md#requests-in-progress).",
+        "How long a task that was replaced start-first may finish its [requests in"
+        " progress](../specification/routes.md#requests-in-progress).",
         Stored("finish_time_ns"),
         default="0s",
     ),
@@ -243,16 +249,16 @@ EXTENSION_KEYS = (
         "update.members",
         kinds.member_of(Membership),
         "`never`: the replicas don't wait for each other, whatever their data or group. `with-data`: their group applies"
-        " only if they write more than [logs and caches](volumes.md#logs-and-caches).",
+        " only if they write more than [logs and caches](../specification/volumes.md#logs-and-caches).",
         Stored("members"),
     ),
     ExtensionKey(
         "run",
         structured.RUN,
         "For a job, `each-deploy` also runs it whenever another service of the stack changes. With `by-hand`, or a mapping"
-        " with `schedule`, `time_zone` and `timeout`, no deployment runs it: see [Scheduled jobs](jobs.md). The exception is"
-        " a `schedule` of `on-change` or `each-deploy`, which gives such a job a"
-        " [`timeout`](releases.md#while-a-migration-runs).",
+        " with `schedule`, `time_zone` and `timeout`, no deployment runs it: see [Scheduled jobs](../specification/jobs.md)."
+        " The exception is a `schedule` of `on-change` or `each-deploy`, which gives such a job a"
+        " [`timeout`](../specification/releases.md#while-a-migration-runs).",
         Stored("run"),
         Stored("each_deploy", lambda service: runs_on_each_deploy(service.extension.run)),
         Stored("job_timeout_ns", lambda service: deployed_job_timeout(service.extension.run), shown_as="x-stackd.run.timeout"),
@@ -261,14 +267,15 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "backup",
         structured.BACKUP,
-        "[Scheduled backups](volumes.md#backup-settings) of the service's volumes.",
+        "[Scheduled backups](../specification/volumes.md#backup-settings) of the service's volumes.",
         Stored("backup"),
         default={},
     ),
     ExtensionKey(
         "build_env_file",
         structured.BUILD_ENV_FILE,
-        "A file in the build's context, such as `.env`, that gets [the stack's plain variables](build-inputs.md#an-env-file).",
+        "A file in the build's context, such as `.env`, that gets [the stack's plain"
+        " variables](../specification/build-inputs.md#an-env-file).",
     ),
     ExtensionKey(
         "confirm",
@@ -279,7 +286,7 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "route",
         structured.ROUTES,
-        "The [host names](routes.md) that lead to the service, such as `app.example.com:8000`.",
+        "The [host names](../specification/routes.md) that lead to the service, such as `app.example.com:8000`.",
         Stored("routes"),
         default=[],
         field="routes",
@@ -287,16 +294,16 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "ready",
         structured.READY,
-        "A [path that a new task must answer](releases.md#a-declared-request), such as `/up`. Without a route, give `path`"
-        " and `port`: `{path: /up, port: 8000}`.",
+        "A [path that a new task must answer](../specification/releases.md#a-declared-request), such as `/up`. Without a"
+        " route, give `path` and `port`: `{path: /up, port: 8000}`.",
         Stored("ready_path", to_agent=ToAgent.COMPUTED),
         Stored("ready_port", structured.ready_port, shown_as="x-stackd.ready.port"),
     ),
     ExtensionKey(
         "stops_before",
         kinds.NAMES,
-        "Direct or indirect dependencies that [wait for this service](releases.md#a-dependent-stops-before-its-database) if"
-        " both stop.",
+        "Direct or indirect dependencies that [wait for this"
+        " service](../specification/releases.md#a-dependent-stops-before-its-database) if both stop.",
         Stored("stops_before"),
         default=[],
     ),
@@ -344,8 +351,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "rehearse",
         structured.REHEARSAL,
-        "The [settings and schedule of rehearsals](volumes.md#rehearsals). A stack has one: its own, or else an included"
-        " file's.",
+        "The [settings and schedule of rehearsals](../specification/volumes.md#rehearsals). A stack has one: its own, or else"
+        " an included file's.",
         Stored("rehearse", structured.rehearsal_of_backup),
         scope=Scope.STACK,
     ),

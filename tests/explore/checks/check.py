@@ -27,7 +27,7 @@ class Check:
             self.run.log("VIOLATED", rule, *details)
 
     @staticmethod
-    def exempt(extent, condition, page="reference/guarantees.md"):
+    def exempt(extent, condition, page="specification/guarantees.md"):
         """Return `extent`, which says whether or how far the words `condition` in the manual weaken the guarantee now.
 
         test_exemptions.py looks the words up, and rejects exceptions that bypass this method.
@@ -40,7 +40,7 @@ class Check:
         return self.exempt(
             is_announced and command.commit in self.run.commits_during_outage,
             "The first failure is reported at once",
-            "reference/images.md",
+            "specification/images.md",
         )
 
     def is_stopped(self):
@@ -64,7 +64,9 @@ class Check:
             self.run.journal.has_overlapped(("restart", "restart-members"), ("outage", "kill-task"), until=CORRECTED),
             "It can still fail if one of its new tasks is killed",
         )
-        return has_failed or self.exempt(self.run.is_paused, "A paused update stops no more tasks", "reference/semantics.md")
+        return has_failed or self.exempt(
+            self.run.is_paused, "A paused update stops no more tasks", "specification/semantics.md"
+        )
 
     def has_drift(self):
         return self.exempt(self.run.has_drift, "Drift lasts until a commit changes that stack", "reference/commands.md")

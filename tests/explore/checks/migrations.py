@@ -30,7 +30,7 @@ class Migrations(Check):
             new_data = self.exempt(
                 sum(step.name in REPLACE_DATA for step in self.run.steps),
                 "A job does run if its whole stack has to be created again",
-                "reference/releases.md",
+                "specification/releases.md",
             )
             self.require(
                 exits.count(0) < commits + new_data or process.stack not in (STACK, f"{STACK}-{STAGING}"),

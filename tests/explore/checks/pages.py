@@ -25,14 +25,14 @@ class Pages(Check):
 
     def _check_switch(self, tasks, processes):
         chosen = [choice.task for choice in first_choices(tasks)] or tasks
-        switches = self.exempt(self.shape.line, "which the `defaults` line sets", "reference/routes.md")
+        switches = self.exempt(self.shape.line, "which the `defaults` line sets", "specification/routes.md")
         for pair in combinations(chosen, 2):
             first, second = (processes[task.task] for task in pair)
             if switches and first.slot == second.slot and first.build != second.build:
                 may_share = self.exempt(
                     any(task.is_canary or task.is_failing or self._record(task).failures for task in pair),
                     "The two share the traffic if the new task is a canary, is unhealthy, follows a crash",
-                    "reference/routes.md",
+                    "specification/routes.md",
                 )
                 self.require(may_share, "a replica serves pages of two versions", first, second)
 
@@ -44,10 +44,10 @@ class Pages(Check):
         healthy = self.exempt(
             {processes[task.task].build for task in tasks if not task.is_failing},
             "a healthy task of the other version",
-            "reference/routes.md",
+            "specification/routes.md",
         )
         versions = {self._record(task).spec for task in tasks}
-        has_three = self.exempt(len(versions) > 2, "all but the newest count as one", "reference/routes.md")
+        has_three = self.exempt(len(versions) > 2, "all but the newest count as one", "specification/routes.md")
         for task in tasks:
             asked = {processes[tried.task].build for tried in (task, partners.get(task, task))}
             self.require(has_three or healthy <= asked, "a page may miss its assets", processes[task.task])

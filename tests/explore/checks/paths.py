@@ -32,7 +32,7 @@ class Paths(Check):
         return shape.has_probes
 
     def step_began(self, step):
-        self._is_at_rest &= self.exempt(step.name in ONLY_PATHS, "Probes never stop a task", "reference/networks.md")
+        self._is_at_rest &= self.exempt(step.name in ONLY_PATHS, "Probes never stop a task", "specification/networks.md")
 
     def started(self, process):
         self.require(not self._is_at_rest, "probes start a task", process)
@@ -51,12 +51,12 @@ class Paths(Check):
             self.require(not self._is_known_to_be_cut_off(), "a release that no entry node reaches converges", command)
         if command.exit_code and UNREACHABLE in command.output:
             has_just_opened = self.world.now() < self.world.opened_at + 2 * ROUND_SECONDS + 1
-            is_unnoticed = self.exempt(has_just_opened, "It is open again with the next probe", "reference/networks.md")
+            is_unnoticed = self.exempt(has_just_opened, "It is open again with the next probe", "specification/networks.md")
             self.require(self.world.blocked or is_unnoticed, "a release fails as unreachable on an open path", command)
 
     def _is_known_to_be_cut_off(self):
         since = [self.world.blocked.get(process.node, math.inf) for process in self.run.running("web")]
-        notice_seconds = self.exempt(SILENCE_SECONDS, "if no probe arrives for 18 seconds", "reference/networks.md")
+        notice_seconds = self.exempt(SILENCE_SECONDS, "if no probe arrives for 18 seconds", "specification/networks.md")
         if self._has_node_returned() or self.world.now() < self._in_doubt_until:
             notice_seconds += VERDICT_SECONDS
         return max(since, default=math.inf) + notice_seconds < self.world.now()
@@ -65,7 +65,7 @@ class Paths(Check):
         return self.exempt(
             self.run.has_done("restart-daemon", "return-node", "partition", "partitions", until=SETTLED),
             "while both nodes are ready and send them",
-            "reference/networks.md",
+            "specification/networks.md",
         )
 
     async def settled(self):

@@ -56,13 +56,17 @@ class Results(Check):
             self.run.has_done("pause", "stop", "stop-worker", until=RECOVERED), "the command stops waiting and exits with 5"
         ):
             expected = EXIT_CODES["failed"]
-        if self.exempt(ours.rolled_back_by and command.exit_code == 6, "the commit's exit code is 6", "reference/releases.md"):
+        if self.exempt(
+            ours.rolled_back_by and command.exit_code == 6, "the commit's exit code is 6", "specification/releases.md"
+        ):
             return
-        if self.exempt(self.has_met_outage(command), "The commit stays failed until a retry succeeds", "reference/images.md"):
+        if self.exempt(
+            self.has_met_outage(command), "The commit stays failed until a retry succeeds", "specification/images.md"
+        ):
             return
         is_unbuildable = ours.left and command.commit and self.run.commits[command.commit].build.kind == "unbuildable"
         if self.exempt(
-            is_unbuildable and command.exit_code == 5, "the build fails | the commit has failed", "reference/images.md"
+            is_unbuildable and command.exit_code == 5, "the build fails | the commit has failed", "specification/images.md"
         ):
             return
         is_carried = ours.result == "superseded" and "--commit" in command.arguments and command.exit_code == 0

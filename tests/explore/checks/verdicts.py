@@ -148,7 +148,7 @@ class Verdicts(Check):
     def _has_run(self, commit, suffix=""):
         """Return True if each replica that a commit asks for has served since it was pushed."""
         push = self.run.pushes[commit]
-        if self.exempt(push.met_stop and not push.stacks, "a commit changes only other services", "reference/releases.md"):
+        if self.exempt(push.met_stop and not push.stacks, "a commit changes only other services", "specification/releases.md"):
             return True
         for stack in self._judged_stacks(commit):
             if self.exempt(

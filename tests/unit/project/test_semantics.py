@@ -1,4 +1,4 @@
-"""docs/reference/semantics.md contains exactly the sections that the code cites."""
+"""docs/specification/semantics.md contains exactly the sections that the code cites."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-DOCS = ROOT / "docs/reference"
+DOCS = ROOT / "docs/specification"
 
 _CITATION = re.compile(r"semantics (\d+(?:\.\d+)?(?:(?:, | and )\d+(?:\.\d+)?)*)")
 _NUMBER = re.compile(r"\d+(?:\.\d+)?")

@@ -4,5 +4,5 @@ transcript      sends requests, records the masked answers, and compares two rec
 service_specs   generates service specs
 scenarios       the requests, continued in system_scenarios
 coverage        lists the served routes and filters, and those that the scenarios request
-exceptions      the deliberate differences, each named after a row of docs/reference/docker.md
+exceptions      the deliberate differences, each named after a row of docs/specification/docker.md
 """

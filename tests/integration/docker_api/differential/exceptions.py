@@ -50,7 +50,7 @@ EXCEPTIONS = {
     "mount options": [r"\| body.Warnings \| .* has no effect in stackd"],
     "messages of tasks": [r"\| body.Status.Message \|", r"^failed_updates: .* \| body\[\].Message \|"],
 }
-"""The mismatches that each difference explains. A name is the first cell of a row in the table of docs/reference/docker.md."""
+"""The mismatches that each difference explains. A name is the first cell of a row in the table of specification/docker.md."""
 
 DOCKER_20_10 = [
     r'\| body(\[\])?.(EnableIPv4|Volumes) \| Swarm: "<absent>"',  # newer releases have these fields

@@ -88,6 +88,8 @@ def test_every_served_route_and_filter_has_a_scenario():
 
 def test_each_exception_is_a_row_of_the_manual():
     manual = (
-        (Path(stackd.__file__).parents[1] / "docs/reference/docker.md").read_text().partition("## Differences from Swarm")[2]
+        (Path(stackd.__file__).parents[1] / "docs/specification/docker.md")
+        .read_text()
+        .partition("## Differences from Swarm")[2]
     )
     assert [name for name in EXCEPTIONS if f"\n| {name} |" not in manual] == []

@@ -205,7 +205,7 @@ def test_the_hinted_switch_frees_a_waiting_release():
 
 
 def test_the_reference_lists_exactly_the_disposable_paths():
-    page = (Path(__file__).parents[4] / "docs/reference/volumes.md").read_text()
+    page = (Path(__file__).parents[4] / "docs/specification/volumes.md").read_text()
     section = page.partition("## Logs and caches")[2].partition("\n## ")[0]
     assert set(re.findall(r"`(/[^`]+)`", section)) == LOG_AND_CACHE_TARGETS
 
