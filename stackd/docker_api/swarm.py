@@ -75,7 +75,7 @@ def cluster_body(view: View) -> Body:
         raise HttpError(503, "the cluster is still starting; try again in a moment")
     spec = _spec(view, cluster)
     version = max(cluster.version, authority.version if authority is not None else 1)
-    if cluster.feature_level < DOCKER_API_LEVEL:  # the cluster's version isn't stored yet
+    if not view.supports(DOCKER_API_LEVEL):  # the cluster's version isn't stored yet
         settings = (spec, cluster.address_pools, cluster.subnet_bits, version, cluster.sealed_unlock_key)
         version = zlib.crc32(msgspec.json.encode(settings))
     return {

@@ -39,7 +39,7 @@ def admit(draft: Draft, dirty: Dirty, given: Input) -> Reply:
     savepoint = draft.savepoint()
     try:
         if not isinstance(given, OBSERVATIONS):
-            if draft.level < FEATURE_LEVEL:
+            if not draft.supports(FEATURE_LEVEL):
                 _check_feature_level(draft, given)
             if isinstance(given, DeployCommit):
                 if given.cluster is not None:
@@ -76,7 +76,7 @@ def _check_feature_level(draft: Draft, given: Input) -> None:
     silently dropped.
     """
     need = required_level(given)
-    if need.level > draft.level:
+    if not draft.supports(need.level):
         raise Refusal(
             "cluster.upgrading",
             f"{need.field or 'this request'} needs a version of stackd that not every manager has yet",

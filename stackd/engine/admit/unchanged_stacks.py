@@ -53,7 +53,7 @@ def _without_drifted_stacks(draft: Draft, given: DeployCommit) -> DeployCommit:
     Without `keeps_drift`, this applies only to stacks that would return to a failed release while their next one waits.
     """
     failed = {name for name in given.left if has_failed_release(draft, name)}
-    if not (given.keeps_drift or failed) or draft.level < RELEASES_LEVEL or not _is_ordinary_commit(given):
+    if not (given.keeps_drift or failed) or not draft.supports(RELEASES_LEVEL) or not _is_ordinary_commit(given):
         return given
     renewed: set[str] = set()
     for stack in given.stacks:
@@ -100,7 +100,7 @@ def without_unchanged_stacks(draft: Draft, given: DeployCommit) -> DeployCommit:
     """Return an equivalent deploy command without the stacks that are unchanged and unaffected by the commit's other stacks.
     Only the ordinary commits of a source are reduced.
     """
-    if draft.level < FEATURE_LEVEL or not _is_ordinary_commit(given):
+    if not draft.supports(FEATURE_LEVEL) or not _is_ordinary_commit(given):
         return given
     # The fields that differ between commits don't matter to a stack for which nothing is written.
     environment = replace(given.environment, external_volumes=()) if given.environment is not None else None

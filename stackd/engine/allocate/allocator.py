@@ -170,7 +170,7 @@ def _as_stand_in(
     """
     own = {name: addresses for name, addresses in requested.items() if name not in inherited}
     allocator.check([status for status in networks if status.name not in inherited], own)
-    if draft.level >= STAND_IN_LEVEL:
+    if draft.supports(STAND_IN_LEVEL):
         with suppress(AllocationError):  # the subnet has no spare address
             return msgspec.structs.replace(task, attachments=allocator.attach(networks, own), is_stand_in=True)
     raise AllocationError(AWAITS_ADDRESS, f'its address in network "{min(inherited)}" is in use by the task that it replaces')

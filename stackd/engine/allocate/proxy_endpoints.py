@@ -26,7 +26,7 @@ def reconcile_proxy_endpoints(draft: Draft, dirty: Dirty) -> None:
     """Allocate the IP addresses that the nodes' HTTP ingress proxies need to reach changed services: one per proxy on each
     network of a service with routes. Release the addresses of nodes that no longer run the proxy.
     """
-    if draft.level < ROUTES_LEVEL or not (draft.changed(Node) or draft.ingress_nodes()):
+    if not draft.supports(ROUTES_LEVEL) or not (draft.changed(Node) or draft.ingress_nodes()):
         return
     has_changed = any(ingress_ports(draft.former(Node, id)) != ingress_ports(draft.nodes.get(id)) for id in draft.changed(Node))
     ids: Iterable[str] = [row.id for row in draft.services.values()] if has_changed else dirty.services

@@ -29,7 +29,7 @@ _STEERING_PATHS = (OVERLAY_PATH, ENCRYPTED_PATH, MESH_PATH)
 def record_blocked_paths(draft: Draft, dirty: Dirty) -> None:
     """Update `NodeStatus.blocked` after a change of nodes, and mark the routed services, whose health may depend on it."""
     has_news = PATHS in dirty.services or draft.changed(NodeStatus) or draft.changed(Node) or draft.changed(Cluster)
-    if draft.level < BLOCKED_SENDERS_LEVEL or not has_news:
+    if not draft.supports(BLOCKED_SENDERS_LEVEL) or not has_news:
         return
     found = _find_blocked_senders(draft)
     earlier = filter(None, (draft.former(NodeStatus, key) for key in draft.changed(NodeStatus)))

@@ -22,7 +22,7 @@ def attempts_holding_eviction(view: View, service: Service, task: Task) -> list[
     """
     if not may_delay_eviction(view, task):
         return []
-    if view.cluster is None or view.cluster.feature_level < field_level(Task, "held_since") or not may_be_running(view, task):
+    if not view.supports(field_level(Task, "held_since")) or not may_be_running(view, task):
         return []
     if node_condition(view, task.node_id) and not has_process(view.status_of(task.id).state):
         return []  # the node can't start it

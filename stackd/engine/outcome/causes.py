@@ -65,7 +65,7 @@ def _unreachable(service: Service, condition: ServiceCondition | None) -> Cause 
 
 def impossible_route(view: View, service: Service) -> Cause | None:
     """Return the failure of a change whose tasks run, but which has added a route that can never reach them."""
-    if view.cluster is None or view.cluster.feature_level < UNREACHABLE_LEVEL:
+    if not view.supports(UNREACHABLE_LEVEL):
         return None
     if routes := added_impossible_routes(view, service):
         return Cause(kind=CauseKind.UNREACHABLE, service=service.name, detail=describe_impossible(view, service, routes))

@@ -226,7 +226,7 @@ def extend_deadlines(draft: Draft) -> None:
     This happens once between two signs of progress. Otherwise a node that keeps failing would keep a bad release from ending.
     An update that has waited for the node with its data also gets its full time when that node returns.
     """
-    if draft.level < OUTCOMES_LEVEL:
+    if not draft.supports(OUTCOMES_LEVEL):
         return
     for service in services_whose_data_returns(draft):
         if (rollout := active_rollout(draft, service)) is not None:

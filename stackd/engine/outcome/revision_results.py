@@ -199,7 +199,7 @@ def is_redefined(view: View, revision: Revision, stacks: Set[str] | None = None)
 def finish_revisions(draft: Draft, dirty: Dirty) -> None:
     """Record the results of the revisions and releases that are new, or in which a service or its outcome may have changed."""
     marked = (
-        key for key, scope in dirty.services.items() if scope is None or UNFILLED in scope or draft.level < OUTCOMES_LEVEL
+        key for key, scope in dirty.services.items() if scope is None or UNFILLED in scope or not draft.supports(OUTCOMES_LEVEL)
     )
     stacks = _stacks_of(draft, {*marked, *draft.changed(Service), *draft.changed(ServiceOutcome)})
     if stacks:

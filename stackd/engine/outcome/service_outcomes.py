@@ -128,7 +128,7 @@ def _kind_of(cause: Cause | None) -> CauseKind | None:
 
 def record_outcomes(draft: Draft, dirty: Dirty, guard: Guard) -> None:
     """Store the outcomes of the services that this step has reconciled or whose tasks it has changed."""
-    if draft.level < OUTCOMES_LEVEL:
+    if not draft.supports(OUTCOMES_LEVEL):
         return
     left = _changed_slots(draft, dirty)
     for key in left:  # first, because a service of any stack may wait for one that is being removed

@@ -86,7 +86,6 @@ class Draft(Tables):
     - `opened`: the replica slots that got their first task.
     - `ready_to_stop`: the tasks that would have been stopped, but wait for their dependents.
     - `tied_tasks`: a cache of the tasks with data on each silent node (`slots.nodes.silent_peers`).
-    - `level`: the feature level that all managers support (`base.levels`).
     - `actor`: the sender of the command being applied, or SYSTEM.
     - `rewind`: the correction of the cluster time that follows these writes.
     """
@@ -96,7 +95,6 @@ class Draft(Tables):
         self.next_version = state.version + 1
         self.now = now
         self.time_advanced = now > state.now
-        self.level = state.cluster.feature_level if state.cluster is not None else 1
         self.wakeups: dict[ServiceId, Instant] = {}
         self.reasons: dict[str, str] = {}
         self.more: dict[ServiceId, None] = {}
@@ -124,10 +122,10 @@ class Draft(Tables):
 
         `reason` explains the change in the output of `stackd plan`.
         """
-        if self.level < FEATURE_LEVEL:
-            if row.needs_level > self.level:
+        if not self.supports(FEATURE_LEVEL):
+            if row.needs_level > self.feature_level:
                 return
-            row = downgrade(row, self.level)
+            row = downgrade(row, self.feature_level)
         name, key = TABLE_OF[type(row)], row.key
         before = self.tables[name].get(key)
         if before == row:
@@ -171,14 +169,14 @@ class Draft(Tables):
             principal=principal or self.actor,
             revision=revision,
         )
-        event, replaced = fold(self, event) if self.level >= FOLDING_LEVEL else (event, [])
+        event, replaced = fold(self, event) if self.supports(FOLDING_LEVEL) else (event, [])
         self.put(event)
         for key in replaced:
             self.delete(Event, key)
         if len(self.events) <= EVENTS_MAX or (oldest := self.events.get(min(self.tables[TABLE_OF[Event]]))) is None:
             return
         self.delete(Event, oldest.key)
-        if self.level < AUDIT_LEVEL:
+        if not self.supports(AUDIT_LEVEL):
             return
         if not self._audit_expired:
             self._audit_expired = True

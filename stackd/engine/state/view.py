@@ -243,6 +243,18 @@ class View:
         return self.clusters.get("default")
 
     @property
+    def feature_level(self) -> int:
+        """Return the feature level that all managers support (`base.levels`). A new cluster starts at 1."""
+        cluster = self.clusters.get("default")
+        if cluster is None:
+            return 1
+        return cluster.feature_level
+
+    def supports(self, level: int) -> bool:
+        """Return True if every manager can read the records and fields of a feature level, so that they may be stored."""
+        return self.feature_level >= level
+
+    @property
     def authority(self) -> CertificateAuthority | None:
         """Return the cluster's certificate authority, or None if this is a standalone node."""
         return self.authorities.get("default")

@@ -92,7 +92,7 @@ def _proving_ports(view: View, service: Service, task: Task) -> tuple[int, ...]:
     node = view.node_statuses.get(task.node_id)
     if node is None or LEVEL_9_SPECS not in node.description.features:
         return ()
-    if view.cluster is None or view.cluster.feature_level < field_level(Task, "early_check_ports"):
+    if not view.supports(field_level(Task, "early_check_ports")):
         return ()
     version = replace(service, spec=task.spec, settings=(earlier_version(service, task) or service).settings)
     return tuple(sorted(routed_targets(view, version)))

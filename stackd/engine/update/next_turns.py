@@ -33,7 +33,7 @@ def announce_next_turns(slots: SlotSet, rollout: Rollout, replicas: Sequence[Rep
     config = update_config_of(slots.service, rollout)
     if config.order is not UpdateOrder.START_FIRST or config.delay_ns:
         return
-    if draft.cluster is None or draft.cluster.feature_level < field_level(Task, "starts_soon"):
+    if not draft.supports(field_level(Task, "starts_soon")):
         return
     for end, replica in zip(_expected_ends(slots, rollout, replicas), waiting, strict=False):
         task = replica.prepared

@@ -27,7 +27,7 @@ _Routes = defaultdict[str, dict[str, ServiceRoute]]
 
 def hold_redirects(draft: Draft, dirty: Dirty) -> None:
     """Begin, update and end the waits of the stacks that this step concerns."""
-    if draft.level < HELD_REDIRECTS_LEVEL:
+    if not draft.supports(HELD_REDIRECTS_LEVEL):
         return
     changed = filter(None, map(draft.services.get, draft.changed(Service)))
     names = {service.stack for service in changed if any(route.redirect for route in service.submitted.settings.routes)}

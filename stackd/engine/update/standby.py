@@ -36,7 +36,7 @@ _NEVER_LOCKED = ("/etc/localtime", "/etc/timezone", "/proc", "/sys")
 
 def allows_handover(view: View, service: Service) -> bool:
     """Return True unless a route or `wait_for_ports` promises that the old task serves until the new one listens."""
-    if view.cluster is None or view.cluster.feature_level < field_level(Rollout, "handovers"):
+    if not view.supports(field_level(Rollout, "handovers")):
         return False
     return service.settings.wait_for_ports is None and not routers_of(view, service)
 

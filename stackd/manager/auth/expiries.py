@@ -20,7 +20,7 @@ CHECK_SECONDS = 60.0
 
 
 def stores_user_certificates(view: View) -> bool:
-    return view.cluster is not None and view.cluster.feature_level >= UserCertificate.needs_level
+    return view.supports(UserCertificate.needs_level)
 
 
 class ExpiryRecorder:

@@ -199,7 +199,7 @@ class DockerWrites:
         responses match what it sent. This needs all managers to support it.
         """
         view = self._view
-        if not request.node or view.cluster is None or view.cluster.feature_level < DOCKER_API_LEVEL:
+        if not request.node or not view.supports(DOCKER_API_LEVEL):
             return []
         own = service_spec(view, service.name, service.stack, service.spec, service.settings)
         spelling = spelling_of(own, as_swarm_stores(own, service.sent))

@@ -59,8 +59,8 @@ def apply_compose_keys(view: View, stacks: Sequence[StackSpec], prepared: Prepar
             StackKeys(
                 stack=stack.name,
                 ignored=tuple(key for _, keys in decided for key in keys),
-                external_volumes=stack.external_volumes if decider.level >= TASK_DATA_LEVEL else (),
-                loose_pins=loose_pins_of(stack) if decider.level >= LOOSE_PINS_LEVEL else (),
+                external_volumes=stack.external_volumes if view.supports(TASK_DATA_LEVEL) else (),
+                loose_pins=loose_pins_of(stack) if view.supports(LOOSE_PINS_LEVEL) else (),
             )
         )
     used = dict.fromkeys(service.spec for manifest in manifests for service in manifest.services)
@@ -84,18 +84,17 @@ class _Decider:
     def __init__(self, view: View, specs: Iterable[SpecRow]) -> None:
         self.specs = {row.digest: row for row in specs}
         self.violations: list[Violation] = []
-        self.level = view.cluster.feature_level if view.cluster is not None else 1
-        self.can_record = self.level >= COMPOSE_KEYS_LEVEL
+        self.can_record = view.supports(COMPOSE_KEYS_LEVEL)
         self._view = view
 
     def decide(self, stack: str, service: ServiceSpec, manifest: ServiceManifest) -> tuple[ServiceManifest, list[IgnoredKey]]:
         """Return the service to deploy, and those of its Compose keys that stay ignored."""
-        if manifest.settings.drain_stop_first and self.level < DRAIN_ORDER_LEVEL:  # it is the default at that level
+        if manifest.settings.drain_stop_first and not self._view.supports(DRAIN_ORDER_LEVEL):  # the default at that level
             manifest = replace(manifest, settings=replace(manifest.settings, drain_stop_first=False))
-        if manifest.settings.unlimited_pids and self.level < field_level(ServiceSettings, "unlimited_pids"):
+        if manifest.settings.unlimited_pids and not self._view.supports(field_level(ServiceSettings, "unlimited_pids")):
             manifest = replace(manifest, settings=replace(manifest.settings, unlimited_pids=False))
         if service.corrections:
-            manifest = replace(manifest, settings=service.without_corrections(manifest.settings, self.level))
+            manifest = replace(manifest, settings=service.without_corrections(manifest.settings, self._view.feature_level))
         has_seeds = any(mount.seeded_from for mount in service.task.container.mounts)
         if not (service.compose_keys or has_seeds or service.implied_lifecycle or service.runs_once_as):
             return manifest, []
@@ -126,7 +125,7 @@ class _Decider:
         if present is not None and (row := self._view.specs.get(present.submitted.spec)) is not None:
             return bool(row.spec.lifecycle)
         described = (status.description.features for status in self._view.node_statuses.values())
-        return self.level >= LIFECYCLE_LEVEL and all(LEVEL_7_SPECS in features for features in described if features)
+        return self._view.supports(LIFECYCLE_LEVEL) and all(LEVEL_7_SPECS in features for features in described if features)
 
     def _still_ignored(
         self, present: Service, task: TaskSpec, settings: ServiceSettings, keys: Sequence[ComposeKey]

@@ -203,8 +203,7 @@ class TagResolver:
         return TagBuilds(lookups, await self._ask_nodes(local), self._node_ids())
 
     async def _ask_nodes(self, images: Collection[str]) -> Mapping[str, LocalCopies]:
-        cluster = self._get_view().cluster
-        if not images or self._find_copies is None or cluster is None or cluster.feature_level < LOCAL_IDS_LEVEL:
+        if not images or self._find_copies is None or not self._get_view().supports(LOCAL_IDS_LEVEL):
             return {}
         copies = await self._find_copies(sorted(images))
         self._latest_copies |= copies
@@ -234,7 +233,7 @@ class TagResolver:
         news = tuple(
             one for one in lookups if (one.code, one.has_broken_credentials) != (failed.get(one.image, ""), one.image in broken)
         )
-        if news and self._submit is not None and cluster is not None and cluster.feature_level >= TAG_LOOKUPS_LEVEL:
+        if news and self._submit is not None and self._get_view().supports(TAG_LOOKUPS_LEVEL):
             try:
                 await self._submit(ReportTagLookups(lookups=news))
             except StackdError as error:  # the deployment itself is stored, and must not be reported as failed
@@ -393,8 +392,9 @@ def _kept_digests(view: View, prepared: PreparedStacks) -> dict[tuple[str, str],
 
 def _has_tag(view: View, spec: TaskSpec) -> bool:
     """Return True if nodes would find the image by a mutable tag."""
-    image, cluster = spec.container.image, view.cluster
-    if cluster is None or cluster.feature_level < LEVEL or "@" in image or image.startswith("sha256:"):
+    image = spec.container.image
+    cluster = view.cluster
+    if cluster is None or not view.supports(LEVEL) or "@" in image or image.startswith("sha256:"):
         return False
     if is_built_name(image):
         return False

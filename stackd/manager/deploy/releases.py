@@ -79,7 +79,7 @@ class ReleaseHandlers:
 def plan_stack_rollback(view: View, request: api.RollbackStackRequest, *, with_data: bool = False) -> StackRollback:
     """Find the release to return to. Raises NotFound, or Refused if the rollback cannot proceed as requested."""
     stack, history = request.stack, _history_of(view, request.stack)
-    if view.cluster is None or view.cluster.feature_level < RELEASES_LEVEL:
+    if not view.supports(RELEASES_LEVEL):
         message = f"cannot roll back {stack} alone: not every manager has a version of stackd that can"
         raise Refused("cluster.upgrading", message, hint="upgrade all managers, or name a revision from `stackd history`")
     if request.to:

@@ -22,4 +22,4 @@ def may_be_restarting(view: View, status: NodeStatus) -> bool:
         return True
     if status.version and status.version != __version__:
         return True
-    return view.cluster is not None and view.cluster.feature_level < field_level(NodeStatus, "is_daemon_stopping")
+    return view.cluster is not None and not view.supports(field_level(NodeStatus, "is_daemon_stopping"))

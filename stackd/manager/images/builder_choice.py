@@ -65,7 +65,7 @@ def choose_builder(view: View, source: Source, build: Build | None, without: Nod
 
 def has_auto_builders(view: View) -> bool:
     """Return True if all managers are new enough for automatic builders."""
-    return view.cluster is not None and view.cluster.feature_level >= AUTO_BUILDER_LEVEL
+    return view.supports(AUTO_BUILDER_LEVEL)
 
 
 def named_builder(view: View, source: Source) -> NodeId:

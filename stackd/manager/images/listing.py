@@ -34,7 +34,7 @@ def list_images(view: View, images: Iterable[PushedImage]) -> PushedImages:
         )
         for image in sorted(images, key=lambda image: image.name)
     )
-    takes_layouts = view.cluster is not None and view.cluster.feature_level >= LAYOUTS_LEVEL
+    takes_layouts = view.supports(LAYOUTS_LEVEL)
     return PushedImages(items=tuple(items), takes_layouts=takes_layouts)
 
 

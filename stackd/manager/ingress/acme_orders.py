@@ -146,9 +146,9 @@ class AcmeOrders:
         return cluster.acme if cluster is not None else None
 
     def _with_directory(self, certificate: Certificate, acme: Acme) -> Certificate:
-        cluster = self._view().cluster
-        is_stored = cluster is not None and cluster.feature_level >= DIRECTORY_LEVEL
-        return msgspec.structs.replace(certificate, directory=acme.directory) if is_stored else certificate
+        if not self._view().supports(DIRECTORY_LEVEL):
+            return certificate
+        return msgspec.structs.replace(certificate, directory=acme.directory)
 
     def _client(self, acme: Acme) -> AcmeClient:
         return AcmeClient(acme.directory, self._sealer.open_blob(acme.sealed_key, ACCOUNT), roots=acme.roots)
@@ -330,9 +330,7 @@ class AcmeOrders:
             return
         order = self._view().name_orders.get(host) or CertificateOrder(host=host)
         noted = after_failure(order, error, acme.directory, self._clock.now())
-        cluster = self._view().cluster
-        assert cluster is not None
-        await self._submit(PutCertificates(orders=(downgrade(noted, cluster.feature_level),)))
+        await self._submit(PutCertificates(orders=(downgrade(noted, self._view().feature_level),)))
 
 
 def renewal_time(begin: Instant, end: Instant) -> Instant:

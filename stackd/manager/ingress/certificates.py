@@ -82,7 +82,7 @@ class CertificateReconciler:
     async def reconcile(self) -> None:
         """Replace missing and expiring certificates: sign cluster-internal names locally, and order the others through ACME."""
         view, now = self._view(), self._clock.now()
-        if view.cluster is None or view.cluster.feature_level < ROUTES_LEVEL:
+        if view.cluster is None or not view.supports(ROUTES_LEVEL):
             return
         await self._record_directories(view)
         served = wanted_hosts(view)
@@ -98,7 +98,7 @@ class CertificateReconciler:
         failures = tuple(order for host, order in bad.items() if view.name_orders.get(host) != order)
         if expired or given_up or failures:
             await self._submit(PutCertificates(removed=expired, finished=given_up, orders=failures))
-        if expiries != view.cluster.certificate_expiries and view.cluster.feature_level >= EXPIRIES_LEVEL:
+        if expiries != view.cluster.certificate_expiries and view.supports(EXPIRIES_LEVEL):
             await self._submit(PutCertificates(expiries=expiries))
         if due:
             await self._sign(view, due, now)
@@ -108,7 +108,7 @@ class CertificateReconciler:
 
     async def _record_directories(self, view: View) -> None:
         """Attribute the certificates from before DIRECTORY_LEVEL to the present CA, so that a later change replaces them."""
-        if view.cluster is None or (acme := view.cluster.acme) is None or view.cluster.feature_level < DIRECTORY_LEVEL:
+        if view.cluster is None or (acme := view.cluster.acme) is None or not view.supports(DIRECTORY_LEVEL):
             return
         hosts = [row.host for row in view.certificates.values() if row.host and not row.directory]
         hosts = [host for host in hosts if not internal_ca.is_private_name(host)]

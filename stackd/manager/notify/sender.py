@@ -203,7 +203,7 @@ class NotificationSender:
         errors = [error for one in results for error in one.values() if error is not None]
         problems = {_key(record) for _, record in found.news if not record.is_over}
         sent = _records_to_store(before, found, statuses, state.attempts.finished(results, problems))
-        sent = tuple(downgrade(one, view.cluster.feature_level if view.cluster is not None else 1) for one in sent)
+        sent = tuple(downgrade(one, view.feature_level) for one in sent)
         delivery_error = next(map(_error_text, errors), "") if found.news or statuses else former_error
         if errors and delivery_error != former_error:
             log.warning("notification failed: source=%s reason=%s", label_of(channel), delivery_error)

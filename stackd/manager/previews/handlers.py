@@ -50,7 +50,7 @@ class PreviewHandlers:
 
     def _settings(self, source: Source, request: SetPreviewsRequest) -> PreviewSettings:
         view = self._writer.view
-        if view.cluster is None or view.cluster.feature_level < SOURCE_PREVIEWS_LEVEL:
+        if view.cluster is None or not view.supports(SOURCE_PREVIEWS_LEVEL):
             hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
             raise Refused("cluster.upgrading", f"cannot give {source.name} previews: a manager is too old", hint=hint)
         if request.forge and request.forge not in tuple(Forge):

@@ -44,7 +44,7 @@ def match_builds(
     With `is_before_builds`, a hotfix lacks the images that were built for it. Raises SpecErrors.
     """
     snapshot = with_earlier_readings(view, name, snapshot)
-    level = view.cluster.feature_level if view.cluster is not None else 1
+    level = view.feature_level
     if level < FEATURE_LEVEL:
         snapshot = _without_newer_builds(snapshot, level)
     if level < BUILDS_LEVEL:

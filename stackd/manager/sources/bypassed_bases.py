@@ -51,7 +51,7 @@ def bypass_failed_bases(view: View, source: Source, snapshot: SourceSnapshot) ->
     """Let the builds of a commit start from existing images, where a stored failure allows that."""
     failures: dict[str, Build] = {}
     images: dict[str, tuple[str, ...]] = {}
-    is_supported = view.cluster is not None and view.cluster.feature_level >= FALLBACKS_LEVEL
+    is_supported = view.supports(FALLBACKS_LEVEL)
     if not is_supported or not any(stack.optional_bases for stack in snapshot.stacks):
         return BaseFallbacks(snapshot, failures, images)
     stacks = []

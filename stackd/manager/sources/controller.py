@@ -230,8 +230,7 @@ def with_allowlist(view: View, source: Source) -> Source:
 
 def _triggers(view: View) -> dict[str, object]:
     """Return for each source the values whose change is worth a poll ahead of its interval."""
-    level = view.cluster.feature_level if view.cluster is not None else 0
-    return {source.name: (source.approval, source.resumed_at, level) for source in view.sources.values()}
+    return {source.name: (source.approval, source.resumed_at, view.feature_level) for source in view.sources.values()}
 
 
 def _resume_times(view: View) -> dict[str, Instant]:

@@ -119,7 +119,6 @@ class _DraftedCommit:
         self._snapshot = decision.selection.snapshot
         self._source = drafted.command.source
         self._is_disposable = origin_of_source(view, self._source) is not None
-        self._level = view.cluster.feature_level if view.cluster is not None else 1
         self._whole = with_adoption(view, drafted.command, drafted.changed, decision.changes, options)
 
     def decide(self, facts: Facts) -> Decision | Question:
@@ -277,8 +276,8 @@ class _DraftedCommit:
             release_tag=snapshot.tag,
             fetch_ns=snapshot.fetch_ns,
             places=tuple(self._places()),
-            left=(*sorted(waiting), *skipped) if self._level >= WAITS_LEVEL else (),
-            reverts=snapshot.settings.reverts and self._level >= REVERTS_LEVEL,
+            left=(*sorted(waiting), *skipped) if self._view.supports(WAITS_LEVEL) else (),
+            reverts=snapshot.settings.reverts and self._view.supports(REVERTS_LEVEL),
             ignored_keys=tuple(keys for keys in self._whole.ignored_keys if keys.stack not in waiting),
         )
         command = with_adoption(view, command, self._drafted.changed, self._changes, self._options)
@@ -305,7 +304,7 @@ class _DraftedCommit:
 
     def _may_change_nothing(self, waiting: Set[str]) -> bool:
         """Return True if no new definition is deployed, so that reading the commit for other environments is worth the time."""
-        return not self._options.is_plan and self._level >= CONCERNS_LEVEL and self._new_definitions <= waiting
+        return not self._options.is_plan and self._view.supports(CONCERNS_LEVEL) and self._new_definitions <= waiting
 
     def _places(self) -> Iterator[KeyPosition]:
         """Yield the positions of the keys of each new definition, so that a change or a refusal can point to its line."""

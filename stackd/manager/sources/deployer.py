@@ -106,6 +106,6 @@ class SourceDeployer:
     def _new_contents(self, prepared: PreparedStacks) -> set[str]:
         """Return the digests of the files that new task specs mount. A cluster that can't store them refuses the command."""
         view = self.writer.view
-        if view.cluster is None or view.cluster.feature_level < CONTENT_LEVEL:
+        if not view.supports(CONTENT_LEVEL):
             return set()
         return {content for row in prepared.specs if row.digest not in view.specs for content in contents_of(row.spec)}

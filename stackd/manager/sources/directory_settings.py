@@ -30,7 +30,7 @@ def directory_source(view: View, request: PutSourceRequest, before: Source | Non
     if others != PutSourceRequest(name=request.name, new=request.new):
         message = f"cannot save source {request.name}: a directory takes only --node, --approval and --on-failure"
         raise Refused("source.git.needed", message, hint="omit the other options, or use --git URL")
-    if view.cluster is None or view.cluster.feature_level < DIRECTORIES_LEVEL:
+    if not view.supports(DIRECTORIES_LEVEL):
         message = f"cannot save source {request.name}: not every manager can read a directory on another one yet"
         raise Refused("cluster.upgrading", message, hint="upgrade all managers; `stackd node ls -o wide` shows their versions")
     source = _as_directory(request.name, before)

@@ -52,7 +52,7 @@ def _find_readings(view: View, source: str, snapshot: SourceSnapshot) -> dict[st
     status = view.source_statuses.get(source)
     if status is None or view.cluster is None or status.earlier_readings == ():
         return {}
-    is_upgraded = view.cluster.feature_level >= field_level(SourceStatus, "earlier_readings")
+    is_upgraded = view.supports(field_level(SourceStatus, "earlier_readings"))
     known = stacks_of_source(view, source)
     readings = {}
     for stack in snapshot.stacks:

@@ -236,7 +236,7 @@ def _check_may_choose(view: View, source: Source, commit: str) -> None:
             f"source {source.name} has moved to another commit{rule}",
             hint="review the new commit and approve it",
         )
-    if view.cluster is None or view.cluster.feature_level < CHOSEN_COMMITS_LEVEL:
+    if not view.supports(CHOSEN_COMMITS_LEVEL):
         hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
         raise Refused("cluster.upgrading", "not every manager can promote a chosen commit yet", hint=hint)
 

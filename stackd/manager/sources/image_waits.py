@@ -27,9 +27,10 @@ def image_waits(
     passed or a user has ended the wait with `approve --now`. Deadlines are stored, so that a new leader or commit doesn't
     extend them. With `by_stack`, each stack's wait ends by itself.
     """
-    source, status, cluster = view.sources.get(name), view.source_statuses.get(name), view.cluster
+    source = view.sources.get(name)
+    status = view.source_statuses.get(name)
     missing = {one.image for one in prepared.lookups if one.is_missing}
-    if not (missing and source and source.kind is SourceKind.GIT and cluster and cluster.feature_level >= TAG_LOOKUPS_LEVEL):
+    if not (missing and source and source.kind is SourceKind.GIT and view.supports(TAG_LOOKUPS_LEVEL)):
         return ()
     images = {row.digest: row.spec.container.image for row in prepared.specs}
     known = {(gate.stack, gate.image): gate for change in progress_of(status).pending for gate in change.gates}

@@ -203,7 +203,7 @@ class SourceRunner:
         self._check_same_preview()
         if self._origin is not None:
             report = replace(report, outlets=None)  # a branch must not choose where secrets and messages are sent
-        is_stored = view.cluster is not None and view.cluster.feature_level >= PENDING_LEVEL
+        is_stored = view.supports(PENDING_LEVEL)
         self._unstored = None if is_stored else report.progress
         if is_news(view, report):
             self._log(result, report)

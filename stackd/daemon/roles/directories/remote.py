@@ -107,7 +107,7 @@ class RemoteDirectory:
             yield self._calls
         except Unavailable as error:
             log.debug("source %s: cannot reach %s: %s", source.name, host, error)
-            if view.cluster is not None and view.cluster.feature_level < DIRECTORIES_LEVEL:
+            if view.cluster is not None and not view.supports(DIRECTORIES_LEVEL):
                 raise self._unavailable(f"{host} is down or runs an older stackd", f"upgrade and start {host}") from error
             raise self._unavailable(f"{host} does not answer", f"bring {host} back, or {move}") from error
         except StackdError as error:

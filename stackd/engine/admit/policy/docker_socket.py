@@ -29,7 +29,7 @@ def with_docker_socket(view: View, spec: TaskSpec, settings: ServiceSettings, pr
         return msgspec.structs.replace(spec, docker_socket="") if spec.docker_socket else spec
     if spec.docker_socket:
         return spec
-    can_store = view.cluster is not None and view.cluster.feature_level >= DOCKER_API_LEVEL
+    can_store = view.supports(DOCKER_API_LEVEL)
     if label := dict(settings.labels).get(SOCKET_LABEL):
         if label not in DOCKER_SOCKETS:
             hint = f"use one of: {', '.join(DOCKER_SOCKETS)}"

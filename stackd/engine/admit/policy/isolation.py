@@ -107,12 +107,12 @@ def _enable_label_rules(draft: Draft, before: Mapping[str, Service], after: Mapp
     def definition(service: Service) -> object:
         return service.submitted.spec, msgspec.structs.replace(service.submitted.settings, replicas=0)
 
-    for name, row in after.items() if draft.level >= ROUTE_RULES_LEVEL else ():
+    for name, row in after.items() if draft.supports(ROUTE_RULES_LEVEL) else ():
         is_changed = name not in before or (row is not before[name] and definition(row) != definition(before[name]))
         if is_changed:
             rule = draft.cluster.ingress.default_rule if draft.cluster is not None else ""
             current = msgspec.structs.replace(row, reads_label_rules=True, orders_routers=True, default_rule=rule)
-            if (current := downgrade(current, draft.level)) != row and (
+            if (current := downgrade(current, draft.feature_level)) != row and (
                 row.default_rule or label_routing(draft, current.submitted).routers
             ):
                 draft.put(current)

@@ -22,7 +22,7 @@ from stackd.engine.state.view import View
 def would_break_route(draft: Draft, service: Service, version: NextVersion) -> bool:
     """Return True if a new version keeps tasks that serve a route, and moves it to a port on which they don't listen."""
     queued = replace(service, next=version)
-    if draft.level < UPDATE_ORDER_LEVEL or service.frozen or not _keeps_program(draft, queued):
+    if not draft.supports(UPDATE_ORDER_LEVEL) or service.frozen or not _keeps_program(draft, queued):
         return False
     wanted = DesiredSpec(draft, queued.submitted)
     kept = [task for task in draft.tasks_of_service(service.id) if wanted.is_up_to_date(task)]

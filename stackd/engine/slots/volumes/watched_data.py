@@ -20,7 +20,7 @@ def may_check_writes(view: View, service: Service) -> bool:
     """Return True if a service's settings let it return after a write check. Members also keep their data in their peers."""
     if not service.settings.returns_with_release or service.settings.mode is not ServiceMode.REPLICATED:
         return False
-    if view.cluster is None or view.cluster.feature_level < WRITE_CHECKS_LEVEL:
+    if not view.supports(WRITE_CHECKS_LEVEL):
         return False
     return not has_members(view, service)
 

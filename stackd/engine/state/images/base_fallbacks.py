@@ -41,7 +41,7 @@ def _built_by(view: View, source: str) -> set[tuple[str, str]]:
 def remember_built_services(draft: Draft, source: str) -> None:
     """Store what a source has built, before the records that show it are removed or lose their images."""
     status = draft.source_statuses.get(source)
-    if status is None or draft.level < FALLBACKS_LEVEL:
+    if status is None or not draft.supports(FALLBACKS_LEVEL):
         return
     with_builds = {build.stack for build in builds_of(draft, source)}
     built = sorted(_built_by(draft, source))

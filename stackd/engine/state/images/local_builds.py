@@ -80,7 +80,7 @@ def before_restart(view: View, service: Service) -> Service:
 
 
 def _with_undone(view: View, service: Service, image_ids: list[str]) -> Service:
-    if view.cluster is None or view.cluster.feature_level < UNDONE_BUILDS_LEVEL:
+    if not view.supports(UNDONE_BUILDS_LEVEL):
         return service
     return replace(service, undone_builds=tuple(image_ids[-UNDONE_BUILDS_KEPT:]))
 

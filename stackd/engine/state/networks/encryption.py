@@ -46,7 +46,7 @@ def target_stage(view: View) -> TunnelStage:
 def is_undecided(view: View) -> bool:
     """Return True if the cluster could store the setting, and nobody has turned it on or off."""
     cluster = view.cluster
-    return cluster is not None and cluster.feature_level >= ENCRYPTION_LEVEL and cluster.encrypts_traffic is None
+    return cluster is not None and view.supports(ENCRYPTION_LEVEL) and cluster.encrypts_traffic is None
 
 
 def encryption_obstacle(status: NodeStatus) -> str:

@@ -112,7 +112,7 @@ def resumed(source: Source) -> Source:
 def hold_after_failure_action(draft: Draft, service: Service, at: Instant) -> None:
     """Hold the release from which a service has rolled back by itself, and record the version that it has instead."""
     source = draft.sources.get(source_of(draft, service.stack))
-    if source is None or service.override or draft.level < RELEASES_LEVEL:
+    if source is None or service.override or not draft.supports(RELEASES_LEVEL):
         return
     release = current_release(draft, service.stack)
     if release is None or (row := draft.manifests.get(release.manifest)) is None:

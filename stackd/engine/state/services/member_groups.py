@@ -15,7 +15,7 @@ MEMBERS_HINT = "if the replicas need no quorum, set `x-stackd.update.members: ne
 
 def is_guarded(view: View, service: Service) -> bool:
     """Return True if a service's file asks for the rules of members: it names a group, or has data for each slot."""
-    if service.iteration or service.removing or view.cluster is None or view.cluster.feature_level < MEMBERS_LEVEL:
+    if service.iteration or service.removing or not view.supports(MEMBERS_LEVEL):
         return False
     if group_name(service):
         return not is_exempt(view, service)

@@ -30,13 +30,15 @@ from stackd.engine.state.volumes.task_data import TASK_DATA_LEVEL, describe_data
 
 def tracks_identity(view: View) -> bool:
     """Return True once all managers can store the identity of data."""
-    return view.cluster is not None and view.cluster.feature_level >= DATA_IDENTITY_LEVEL
+    return view.supports(DATA_IDENTITY_LEVEL)
 
 
 def reports_data(view: View, node_id: NodeId) -> bool:
     """Return True if a node reports the host folders and anonymous volumes of its tasks, and all managers can store that."""
-    status, level = view.node_statuses.get(node_id), view.cluster.feature_level if view.cluster is not None else 0
-    return status is not None and LEVEL_8_SPECS in status.description.features and level >= TASK_DATA_LEVEL
+    if not view.supports(TASK_DATA_LEVEL):
+        return False
+    status = view.node_statuses.get(node_id)
+    return status is not None and LEVEL_8_SPECS in status.description.features
 
 
 def copy_on(view: View, name: str, node_id: NodeId) -> Volume:
@@ -135,9 +137,8 @@ def expected_copies(view: View, node_id: NodeId) -> tuple[ExpectedCopy, ...]:
     """
     copies = sorted(view.volumes_on(node_id), key=lambda copy: copy.name) if tracks_identity(view) else ()
     copies = [copy for copy in copies if not is_folder(copy.name) or reports_data(view, node_id)]
-    level = view.cluster.feature_level if view.cluster is not None else 0
     return tuple(
-        replace(_expectation_for_node(view, copy), feature_level=level)
+        replace(_expectation_for_node(view, copy), feature_level=view.feature_level)
         for copy in copies
         if copy.since and not copy.removing and "{{" not in copy.name
     )

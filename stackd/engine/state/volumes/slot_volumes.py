@@ -83,7 +83,7 @@ def own_anonymous_volumes(view: View, service: Service, slot: int | None = None)
 
 def _expands(view: View, names: tuple[str, ...]) -> bool:
     has_template = any(".Task.Slot" in name for name in names)
-    return has_template and view.cluster is not None and view.cluster.feature_level >= MEMBERS_LEVEL
+    return has_template and view.supports(MEMBERS_LEVEL)
 
 
 def expand_recorded_templates(draft: Draft) -> None:

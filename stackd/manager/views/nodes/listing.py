@@ -106,7 +106,7 @@ def cluster_view(view: View) -> ClusterView:
         name=cluster.name,
         dashboard_url=next(iter(dashboard_origins(view)), ""),
         history_limit=cluster.history_limit,
-        audit_days=cluster.audit_days if cluster.feature_level >= AUDIT_LEVEL else 0,
+        audit_days=cluster.audit_days if view.supports(AUDIT_LEVEL) else 0,
         rebalance_tasks=cluster.rebalance_tasks,
         address_pools=cluster.address_pools,
         subnet_bits=cluster.subnet_bits,

@@ -30,7 +30,7 @@ def full_pass(draft: Draft, dirty: Dirty, given: FullPass) -> Applied:
     reset_node_states(draft)
     restart_deadlines(draft)
     end_holds(draft)
-    if draft.level < GROUPS_LEVEL:
+    if not draft.supports(GROUPS_LEVEL):
         store_implied_holds(draft)
     expand_recorded_templates(draft)
     restart_observations(draft)

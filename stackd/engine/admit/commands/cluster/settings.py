@@ -80,7 +80,7 @@ def update_cluster(draft: Draft, dirty: Dirty, given: UpdateCluster) -> Applied:
     if given.rebalance_tasks is not None:
         _check_range("rebalance", given.rebalance_tasks, 0, REBALANCE_MAX)
         changed = msgspec.structs.replace(changed, rebalance_tasks=given.rebalance_tasks)
-    if given.rebalance_tasks and draft.level >= COMPOSE_REBALANCE_LEVEL:
+    if given.rebalance_tasks and draft.supports(COMPOSE_REBALANCE_LEVEL):
         changed = msgspec.structs.replace(changed, rebalances_compose=True)
     if (retention := given.pushed_image_retention_ns) is not None:
         if retention and not MINUTE <= retention <= 87_600 * HOUR:
@@ -215,7 +215,6 @@ def raise_level(draft: Draft, dirty: Dirty, given: RaiseLevel) -> Applied:
     if present is None or given.level <= present.feature_level:
         return Applied(changed=False)
     draft.put(msgspec.structs.replace(present, feature_level=given.level))
-    draft.level = given.level
     expand_recorded_templates(draft)
     if present.feature_level < Volume.needs_level <= given.level:
         track_existing_volumes(draft)

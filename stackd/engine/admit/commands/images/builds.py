@@ -64,7 +64,7 @@ LINE_LENGTH = 300
 def report_builds(draft: Draft, given: ReportBuilds) -> Applied:
     """Store the builds of a source's newest commit."""
     source = draft.sources.get(given.source)
-    if source is None or draft.level < BUILDS_LEVEL:
+    if source is None or not draft.supports(BUILDS_LEVEL):
         return Applied(changed=False)
     known = {build.key: build for build in builds_of(draft, source.name)}
     rows = builds_after(draft, source, given.builds)
@@ -180,7 +180,7 @@ def record_build(draft: Draft, given: RecordBuild) -> Applied:
     is_trusted = given.role is UserRole.ADMIN or any(known.name == name and known.is_trusted for known in build.images)
     bases = tuple(pair for pair in given.base_digests[:BASE_DIGESTS_KEPT] if _BASE_DIGEST.fullmatch("@".join(pair)))
     image = BuiltImage(name=name, by=given.principal, at=draft.now, is_trusted=is_trusted, base_digests=bases)
-    draft.put(_with_image(build, downgrade(image, draft.level)))
+    draft.put(_with_image(build, downgrade(image, draft.feature_level)))
     remember_result(draft, build.key)
     is_from_approved_commit = given.principal.kind is PrincipalKind.NODE and not build.images
     if is_trusted and build.state is not BuildState.BUILT and _follows_approval(draft, build):

@@ -98,7 +98,7 @@ def _should_evacuate(draft: Draft, before: NodeStatus | None, given: RegisterNod
     They stay if no other node is available, because Docker Engine may recover with its containers intact. Once they move, the
     decision holds until the node is healthy.
     """
-    if given.trouble is None or draft.level < NODE_CONDITION_LEVEL:
+    if given.trouble is None or not draft.supports(NODE_CONDITION_LEVEL):
         return False
     if before is not None and (before.trouble or (before.state is NodeState.DOWN and given.trouble.unattended)):
         return True

@@ -98,7 +98,7 @@ def apply_stacks(draft: Draft, dirty: Dirty, given: ApplyStacks) -> Applied:
 
 def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
     """Deploy a commit that has passed its source's gates, and end the holds that it makes obsolete."""
-    if draft.level < RELEASES_LEVEL and (held := rolled_back_before(draft, given)) is not None:
+    if not draft.supports(RELEASES_LEVEL) and (held := rolled_back_before(draft, given)) is not None:
         return Applied(changed=False, revision=held.id)
     check_source_may_deploy(draft, given)
     freed = end_holds_of_commit(draft, given)

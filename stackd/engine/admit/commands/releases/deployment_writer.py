@@ -309,7 +309,7 @@ class DeploymentWriter:
         ):
             return _JobRollback.LEAVE
         if self._has_run_before or completed_spec(draft, job):
-            return _JobRollback.RESTORE if draft.level >= DEPLOYED_RUNS_LEVEL else _JobRollback.LEAVE
+            return _JobRollback.RESTORE if draft.supports(DEPLOYED_RUNS_LEVEL) else _JobRollback.LEAVE
         return _JobRollback.LEAVE if job.next is None and job.current_skip is None else None
 
     def _restore_job(self, job: Service, one: ServiceManifest, allowed: tuple[str, ...]) -> None:
@@ -413,7 +413,7 @@ class DeploymentWriter:
         self._checkpoint.add_change(name)
         self._changes.created(service.name)
         self._emit_event("service.created", service.name, "created", stack.name)
-        if self._has_run_before and stack.name in draft.stacks and draft.level >= DEPLOYED_RUNS_LEVEL:
+        if self._has_run_before and stack.name in draft.stacks and draft.supports(DEPLOYED_RUNS_LEVEL):
             return decide_run(draft, service, service, skips_run=True)  # a job that the undone release had renamed or removed
         return service
 

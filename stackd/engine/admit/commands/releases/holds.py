@@ -123,7 +123,7 @@ def hold_restored_stacks(draft: Draft, given: RestoreStacks) -> set[str]:
         return set()
     holds = {hold.stack: hold for hold in source.held_stacks}
     wanted: dict[str, StackManifest | None] = {}
-    if draft.level >= RELEASES_LEVEL:
+    if draft.supports(RELEASES_LEVEL):
         wanted |= dict.fromkeys(given.prune)
         wanted |= {stack.name: stack for stack in differing_stacks(draft, given, holds.keys())}
     for name, history in release_histories(draft, wanted).items():

@@ -27,7 +27,7 @@ from stackd.spec.stack import ExternalKind
 
 def store_implied_releases(draft: Draft) -> None:
     """Store the releases of the stacks that have none yet, over as many log entries as that takes."""
-    if draft.level < RELEASES_LEVEL:
+    if not draft.supports(RELEASES_LEVEL):
         return
     known = {release.stack for release in draft.releases.values()}
     stacks = {row.name: row for row in draft.stacks.values() if row.name not in known}

@@ -46,7 +46,7 @@ def read_outgoing(view: View, given: DeployRevision) -> Outgoing:
 
 def _with_served(draft: Draft, release: Release, judgement: Judgement | None) -> Release:
     """Return a release with the record of what has served, and store what that refers to, if the log entry has room."""
-    if judgement is None or draft.level < Served.needs_level:
+    if judgement is None or not draft.supports(Served.needs_level):
         return release
     if judgement.served.manifest not in draft.manifests and not keep_manifests(draft, [judgement.stack]):
         return release
@@ -62,7 +62,7 @@ def record_releases(
     """Add a release to each stack whose definition a deployment has changed or retried, and return their names. `written` has
     the stacks in which it has changed anything, which includes undoing a manual change.
     """
-    if draft.level < RELEASES_LEVEL:
+    if not draft.supports(RELEASES_LEVEL):
         return []
     stacks = [stack for stack in differing_stacks(draft, given, written) if not given.leaves(stack.name)]
     created = {stack.name for stack in stacks if draft.former(Stack, stack.name) is None}  # no need to search the revisions

@@ -29,7 +29,12 @@ def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
     """
     if would_break_route(draft, service, version):
         return True
-    if version.spec == service.spec or service.frozen or service.settings.mode in JOB_MODES or draft.level < UPDATE_ORDER_LEVEL:
+    if (
+        version.spec == service.spec
+        or service.frozen
+        or service.settings.mode in JOB_MODES
+        or not draft.supports(UPDATE_ORDER_LEVEL)
+    ):
         return False
     # This deployment may add the peers later. A group with the service's own name, as `defaults` gives, usually has none.
     may_have_peers = version.settings.update_group not in ("", service.name.removeprefix(f"{service.stack}_"))
@@ -40,7 +45,7 @@ def may_wait(draft: Draft, service: Service, version: NextVersion) -> bool:
 
 def would_interrupt_job(draft: Draft, service: Service, version: NextVersion, *, is_protected: bool) -> bool:
     """Return True if a new version must wait for a running job: the service itself, or a migration that uses it."""
-    if service.frozen or draft.level < UPDATE_ORDER_LEVEL:
+    if service.frozen or not draft.supports(UPDATE_ORDER_LEVEL):
         return False
     if service.iteration:
         return any(running_attempts(draft, service)) if is_protected else version.skips_run and is_mid_run(draft, service)

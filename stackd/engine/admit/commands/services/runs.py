@@ -103,7 +103,7 @@ def _stop_deployed_job(draft: Draft, dirty: Dirty, job: Service, given: StopRun)
         return Applied(changed=False, version=job.version)
     if not draft.ledger.underway.count(job.id) or given.iteration not in (0, job.iteration):
         raise Refusal("run.none", f"cannot stop a run of {job.name}: none is in progress")
-    if draft.level < DEPLOYED_RUNS_LEVEL:
+    if not draft.supports(DEPLOYED_RUNS_LEVEL):
         message = f"cannot stop the run of {job.name}: that needs a version of stackd that not every manager has yet"
         raise Refusal("cluster.upgrading", message, f"run `stackd service update --force {job.name}` to replace the run")
     stop_job(draft, dirty, job, RunResult.STOPPED, given.reason or f"stopped by {given.principal.name}")

@@ -290,7 +290,7 @@ def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Appl
         return _submit(draft, dirty, service, previous.spec, previous.settings, given.principal, allowed=previous.allowed)
     if _is_owned(draft, service):
         service = msgspec.structs.replace(service, override=True)
-    may_wait = not (given.interrupts or service.frozen) and draft.level >= UPDATE_ORDER_LEVEL and is_protected(draft, service)
+    may_wait = not (given.interrupts or service.frozen) and draft.supports(UPDATE_ORDER_LEVEL) and is_protected(draft, service)
     if may_wait and any(running_attempts(draft, service)):
         service = before_rollback(draft, service, previous.spec)
         fields = {"allowed": previous.allowed}

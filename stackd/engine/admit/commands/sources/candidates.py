@@ -39,7 +39,7 @@ from stackd.engine.state.view import View
 
 def track_candidates(draft: Draft, dirty: Dirty) -> None:
     """Record what this step has changed for the sources that follow another."""
-    followers = [one for one in draft.sources.values() if one.after] if draft.level >= STACK_PROMOTION_LEVEL else []
+    followers = [one for one in draft.sources.values() if one.after] if draft.supports(STACK_PROMOTION_LEVEL) else []
     services = (draft.services.get(key) or draft.former(Service, key) for key in (dirty.services if followers else ()))
     marked = {row.stack for row in services if row is not None}
     for source in followers if marked or draft.changed(Revision) or draft.changed(Source) or draft.changed(Candidate) else ():

@@ -118,7 +118,7 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
     elif commit := _commit_needing_no_approval(draft, source, before):
         approval = Approval(commit=commit, at=draft.now, principal=given.principal)
         source = msgspec.structs.replace(source, approval=approval)
-    if downgrade(source, draft.level) == before:
+    if downgrade(source, draft.feature_level) == before:
         return Applied(changed=False)
     if before is None or _upstream(before) != _upstream(source):
         check_upstream(draft, source)
@@ -145,7 +145,7 @@ def put_source(draft: Draft, given: PutSource) -> Applied:
 
 
 def _check_may_follow_tags(draft: Draft, source: Source) -> None:
-    if follows_tags(source.ref) and draft.level < RELEASE_TAGS_LEVEL:
+    if follows_tags(source.ref) and not draft.supports(RELEASE_TAGS_LEVEL):
         message = "following release tags needs a version of stackd that not every manager has yet"
         raise Refusal("cluster.upgrading", message, "upgrade all managers; `stackd node ls -o wide` shows their versions")
 

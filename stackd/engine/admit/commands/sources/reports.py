@@ -45,9 +45,8 @@ def is_news(view: View, given: ReportSource) -> bool:
     if (source := view.sources.get(given.name)) is not None and _ends_move(source, given):
         return True
     status = _status_after(view, given)
-    level = view.cluster.feature_level if view.cluster is not None else 1
-    if level < FEATURE_LEVEL:
-        status = downgrade(status, level)
+    if not view.supports(FEATURE_LEVEL):
+        status = downgrade(status, view.feature_level)
     return status != view.source_statuses.get(given.name)
 
 
