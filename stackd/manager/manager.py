@@ -50,8 +50,8 @@ from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.previews.controller import PullRequestPreviews
 from stackd.manager.rehearsal.runner import RehearsalRunner
 from stackd.manager.sources.cluster_file.drift import drift_watch
-from stackd.manager.sources.planner import SourcePlanner, SourcePreviews
-from stackd.manager.sources.promotion_watch import PromotionWatch
+from stackd.manager.sources.plans.planner import SourcePlanner, SourcePreviews
+from stackd.manager.sources.promotion.failure_watch import PromotionWatch
 from stackd.manager.usage.monitor import UsageMonitor
 from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler

@@ -38,8 +38,8 @@ from stackd.manager.deploy.data_paths.inspector import PathInspector
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.ingress.routes import RouteTable
 from stackd.manager.notify.pending import statuses_due, with_statuses
-from stackd.manager.sources.deployer import SourceDeployer
-from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.sources.deciding.deployer import SourceDeployer
+from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.notify.commit_status import Outcome
 from stackd.spec.builds.recipe import built_name, is_built_name
 from stackd.spec.cluster_file.read import read_cluster_file

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.engine.state.values.pending_changes import SyncProgress
-from stackd.manager.sources.deployer import SourceDeployer
-from stackd.manager.sources.runner import SourceRunner
+from stackd.manager.sources.deciding.deployer import SourceDeployer
+from stackd.manager.sources.watching.watcher import SourceWatcher
 from tests.explore.search import parse_scenario, simulation
 from tests.support.builders.live_manager import at_once
 
@@ -27,7 +27,7 @@ def replace_poller(runner):
     """Give a runner the fields and caches of a new one, except for those that schedule its polls."""
     old = runner._deployer
     deployer = SourceDeployer(old.writer, old.sealer, tags=old._tags, off_loop=at_once)
-    new = SourceRunner(runner.name, runner._provider, deployer, runner._clock)
+    new = SourceWatcher(runner.name, runner._provider, deployer, runner._clock)
     runner.__dict__ = vars(new) | {name: getattr(runner, name) for name in _SCHEDULING}
 
 
@@ -42,7 +42,7 @@ def blank(**fields):
 
 def history(scenario, forget=lambda _runner: None):
     """Return the releases and results of a scenario in which each poll begins with `forget`."""
-    read = SourceRunner._read
+    read = SourceWatcher._read
 
     async def forget_and_read(runner, options):
         forget(runner)
@@ -50,7 +50,7 @@ def history(scenario, forget=lambda _runner: None):
 
     shape, steps = parse_scenario(scenario)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(SourceRunner, "_read", forget_and_read)
+        patch.setattr(SourceWatcher, "_read", forget_and_read)
         with simulation(shape, 1, checks=()) as (run, advance):
             advance(run.play(steps))
             advance(run.settle())

@@ -23,7 +23,7 @@ from tests.fuzz.values import odd_json, odd_source, odd_syntax
 from tests.support.builders.managed_cluster import play_managed
 from tests.support.builders.planned_source import text_tree
 from tests.support.state_checks import check_state
-from tests.unit.manager.sources.cluster_file_support import EVERYTHING, FILES
+from tests.unit.manager.sources.cluster_file.cluster_file_support import EVERYTHING, FILES
 
 _CLUSTER = YAML(typ="safe").load(EVERYTHING)
 _SETTINGS = {

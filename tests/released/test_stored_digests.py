@@ -24,11 +24,15 @@ except ModuleNotFoundError:  # the paths of releases up to 1.3
 from stackd.engine.state.values import Owner
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.staging import prepare
-from stackd.manager.sources.content_digests import commit_digest, no_fixed_digest
 from stackd.security.keys import RootKey
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import LoadContext
 from pathlib import Path
+
+try:
+    from stackd.manager.sources.deciding.content_digests import commit_digest, no_fixed_digest
+except ModuleNotFoundError:  # the path in earlier releases
+    from stackd.manager.sources.content_digests import commit_digest, no_fixed_digest
 
 try:  # the form in which a source recognizes a stack that 1.2 has deployed or holds
     from stackd.manager.deploy.corrected_defaults import uncorrected

@@ -31,9 +31,9 @@ from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
 from stackd.gitops.reader import StackReader
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.options import POLL, SyncOptions
-from stackd.manager.sources.runner import SourceRunner
+from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.spec.stack import ExternalKind
 from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.commits import FaultyNode
@@ -53,7 +53,7 @@ class Repository:
         self._reader = StackReader({})
         tags = TagResolver(lambda: manager.view, manager._ask)
         deployer = SourceDeployer(manager.writer, manager.key, tags=tags, off_loop=at_once)
-        self.runner = SourceRunner("main", self, deployer, VirtualClock())
+        self.runner = SourceWatcher("main", self, deployer, VirtualClock())
 
     async def snapshot(self):
         label = hashlib.sha256(json.dumps(self.files).encode()).hexdigest()
@@ -193,10 +193,10 @@ def look_at_every_stack(patch: pytest.MonkeyPatch) -> None:
     """Turn off the memo, and everything that skips a stack because of its results."""
     patch.setattr("stackd.engine.state.store.Tables.memoized", View.memoized)
     patch.setattr("stackd.gitops.trees.git_tree.GitTree.edits_since", lambda *_: None)
-    patch.setattr("stackd.manager.sources.stack_drafts.pin_unchanged", lambda *_: None)
-    patch.setattr("stackd.manager.sources.decide.changes_volumes", lambda *_: True)
+    patch.setattr("stackd.manager.sources.deciding.stack_drafts.pin_unchanged", lambda *_: None)
+    patch.setattr("stackd.manager.sources.deciding.decide.changes_volumes", lambda *_: True)
     patch.setattr("stackd.engine.admit.unchanged_stacks.without_unchanged_stacks", lambda _, given: given)
-    patch.setattr("stackd.manager.sources.approvals.changed_stacks", _changed_stacks_among_all)
+    patch.setattr("stackd.manager.sources.deciding.approvals.changed_stacks", _changed_stacks_among_all)
     patch.setattr("stackd.engine.outcome.revision_results._has_all_outcomes", lambda _: False)
     patch.setattr("stackd.manager.views.overview._summarize", lambda *_: None)
 

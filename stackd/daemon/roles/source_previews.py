@@ -19,7 +19,7 @@ from stackd.gitops.sources.ancestry import CommitGraph
 from stackd.gitops.sources.git_source import GitSource
 from stackd.manager.core.writer import Writer
 from stackd.manager.images.content_replicator import ContentReplicator
-from stackd.manager.sources.controller import with_allowlist
+from stackd.manager.sources.watching.controller import with_allowlist
 
 PREVIEW_MIRROR = "preview"
 """Name of the subdirectory that holds a git source's second local mirror, which is used only for `stackd plan`."""
@@ -34,7 +34,7 @@ Both versions are read into memory.
 class MirrorPreviews:
     """Reads the stack files of a git or directory source so that `stackd plan` can preview their deployment.
 
-    Implements `manager.sources.planner.SourcePreviews`. Git readers are kept, because they cache parsed stacks.
+    Implements `manager.sources.plans.planner.SourcePreviews`. Git readers are kept, because they cache parsed stacks.
     """
 
     def __init__(

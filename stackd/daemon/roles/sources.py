@@ -36,11 +36,11 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.data_paths.inspector import PathInspector
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.images.content_replicator import ContentReplicator
-from stackd.manager.sources.controller import SyncController
-from stackd.manager.sources.deployer import SourceDeployer, replicate_nothing
-from stackd.manager.sources.promotion import PromotedCommits
-from stackd.manager.sources.replaced_files import FindReplaced, ReplacedFiles
-from stackd.manager.sources.runner import SourceRunner
+from stackd.manager.sources.deciding.deployer import SourceDeployer, replicate_nothing
+from stackd.manager.sources.promotion.commits import PromotedCommits
+from stackd.manager.sources.watching.controller import SyncController
+from stackd.manager.sources.watching.replaced_files import FindReplaced, ReplacedFiles
+from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.security.keys import RootKey
 from stackd.spec.files import Packed, PackedFile
 from stackd.spec.named_environment import NamedEnvironment
@@ -142,7 +142,7 @@ class SourceController(SyncController):
         """Raise the cluster's error if it refused the git or directory source given to `stackd up`. Retrying cannot help."""
         raise await self._refusals.get()
 
-    def create_runner(self, source: Source) -> SourceRunner:
+    def create_watcher(self, source: Source) -> SourceWatcher:
         replicate = self._contents.replicate if self._contents is not None else replicate_nothing
         deployer = SourceDeployer(self._writer, self._key, replicate, self._tags, paths=self._paths)
         mounted = None
@@ -151,7 +151,7 @@ class SourceController(SyncController):
         origin = self._open(source)
         if not self._is_remote(source):
             origin = HostLabelledOrigin(self._host_name, origin)
-        return SourceRunner(source.name, origin, deployer, self._clock, mounted)
+        return SourceWatcher(source.name, origin, deployer, self._clock, mounted)
 
     def open_reader(self, source: Source, mirror: str = "") -> SnapshotProvider:
         """Return a new reader of a source. `mirror` names a second mirror of a git repository. Raises StackdError."""

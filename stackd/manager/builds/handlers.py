@@ -24,7 +24,7 @@ from stackd.manager.builds.progress import BuildProgress
 from stackd.manager.core.lookup import find_builder
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.images.builder_choice import named_builder, source_builder
-from stackd.manager.sources.commit_results import find_source
+from stackd.manager.sources.handlers.commit_results import find_source
 from stackd.manager.views.releases.revisions import evidence_view
 from stackd.manager.views.sources.builds import build_evidence
 from stackd.manager.views.stacks.listing import source_waits_view

@@ -49,10 +49,10 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.releases import ReleaseHandlers, plan_stack_rollback
 from stackd.manager.deploy.retries import retry_source
 from stackd.manager.deploy.revisions import RevisionHandlers, plan_rollback, rollback_command
-from stackd.manager.sources.handlers import check_may_resume
-from stackd.manager.sources.plan_handlers import PlanHandlers
-from stackd.manager.sources.plan_text import outline
-from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.sources.handlers.plans import PlanHandlers
+from stackd.manager.sources.handlers.sources import check_may_resume
+from stackd.manager.sources.plans.planner import SourcePlanner
+from stackd.manager.sources.plans.text import outline
 from stackd.redaction.plan_entries import describe_recorded
 
 _SIGNS = {"create": "+", "remove": "-"}

@@ -50,14 +50,14 @@ from stackd.manager.notify.handlers import NotificationHandlers
 from stackd.manager.previews.handlers import PreviewHandlers
 from stackd.manager.rebuild.handlers import RebuildHandlers
 from stackd.manager.rehearsal.handlers import RehearsalHandlers
-from stackd.manager.sources.build_handlers import BuildHandlers, RecordImage, refuse_image
-from stackd.manager.sources.commit_results import CommitHandlers, LastSnapshot
-from stackd.manager.sources.deployer import Replicate, SourceDeployer
-from stackd.manager.sources.drift_handlers import DriftHandlers
-from stackd.manager.sources.handlers import SourceHandlers
-from stackd.manager.sources.hotfixes import HotfixHandlers
-from stackd.manager.sources.plan_handlers import PlanHandlers
-from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.sources.deciding.deployer import Replicate, SourceDeployer
+from stackd.manager.sources.handlers.builds import BuildHandlers, RecordImage, refuse_image
+from stackd.manager.sources.handlers.commit_results import CommitHandlers, LastSnapshot
+from stackd.manager.sources.handlers.drift import DriftHandlers
+from stackd.manager.sources.handlers.hotfixes import HotfixHandlers
+from stackd.manager.sources.handlers.plans import PlanHandlers
+from stackd.manager.sources.handlers.sources import SourceHandlers
+from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.usage.monitor import UsageMonitor
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.volumes.backup_handlers import BackupHandlers

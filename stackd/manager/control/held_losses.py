@@ -8,7 +8,7 @@ from stackd.engine.state.sources.cluster_file_entries import managing_source
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.view import View
 from stackd.manager.control.handlers import SourceControl
-from stackd.manager.sources.handlers import check_may_control
+from stackd.manager.sources.handlers.sources import check_may_control
 
 
 async def check_may_prune(view: View, sources: SourceControl, name: str, caller: Caller) -> None:

@@ -9,7 +9,7 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.engine.state.model import Source
 from stackd.manager.control.handlers import SourceControl
 from stackd.manager.core.writer import Writer
-from stackd.manager.sources.repairs import repair_command
+from stackd.manager.sources.deciding.drift_correction import repair_command
 from stackd.manager.views.sources.commits import Focus, commit_result, is_refusal, source_chain
 
 

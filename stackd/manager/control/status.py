@@ -33,7 +33,7 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.retries import retry_source
 from stackd.manager.ingress.dns_records import check_dns_provider
 from stackd.manager.ingress.handlers import ingress_changes, updated_acme_settings
-from stackd.manager.sources.commit_results import find_source, focus_of
+from stackd.manager.sources.handlers.commit_results import find_source, focus_of
 from stackd.manager.views.applications.listing import application_views
 from stackd.manager.views.contained import placeholder
 from stackd.manager.views.images.newer_images import newer_base_views, newer_image_views

@@ -24,7 +24,7 @@ from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.source_secrets import has_own_hook_secret, hook_secret, webhook_label
 from stackd.manager.core.writer import Writer
 from stackd.manager.ingress.certificates import wanted_hosts
-from stackd.manager.sources.commit_results import find_source
+from stackd.manager.sources.handlers.commit_results import find_source
 from stackd.security.internal_ca import is_private_name
 
 SECRET_BYTES = 32

@@ -12,8 +12,8 @@ from stackd.base.errors import StackdError
 from stackd.base.waiting import APPROVAL
 from stackd.engine.state.values import SentNotification
 from stackd.manager.core.controller import Controller
-from stackd.manager.sources.plan_text import outline
-from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.sources.plans.planner import SourcePlanner
+from stackd.manager.sources.plans.text import outline
 from stackd.notify.message import Notification
 
 PLAN_SECONDS = 15.0

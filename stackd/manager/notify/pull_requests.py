@@ -26,7 +26,7 @@ from stackd.manager.core.source_secrets import unseal_credentials
 from stackd.manager.core.writer import Writer
 from stackd.manager.notify.plan_report import FORK_REPORT, PlanReport, comment_text, error_report, plan_report
 from stackd.manager.notify.sender import forge_token
-from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.views.sources.commits import source_chain
 from stackd.notify.commit_status import CommitStatus, Outcome, detect_forge, repository_api
 from stackd.notify.http_post import RateLimited

@@ -47,7 +47,7 @@ from stackd.manager.notify.topics import (
     topics_of,
     unsettled_groups,
 )
-from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.problem_list import current_problems
 from stackd.notify.commit_status import CommitStatus, build_status_request, detect_forge, is_duplicate_status

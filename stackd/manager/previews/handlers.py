@@ -17,7 +17,7 @@ from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.notify.application_states import current_status
 from stackd.manager.previews.forge import open_forge, token_label
-from stackd.manager.sources.commit_results import find_source
+from stackd.manager.sources.handlers.commit_results import find_source
 from stackd.manager.views.applications.previews import pull_request_previews
 from stackd.notify.commit_status import Forge
 

@@ -27,7 +27,7 @@ from stackd.manager.rebuild.gaps import rebuild_plan
 from stackd.manager.rebuild.progress import rebuild_progress
 from stackd.manager.rebuild.trial import RebuildTrial
 from stackd.manager.sources.cluster_file.losses import label_losses
-from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.problem_list import current_problems
 from stackd.manager.volumes.backups import VolumeBackups

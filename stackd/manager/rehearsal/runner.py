@@ -28,7 +28,7 @@ from stackd.manager.rehearsal.copy import build_copy, select_services
 from stackd.manager.rehearsal.definitions import Definition, definition_in
 from stackd.manager.rehearsal.placement import data_nodes, original_copies, place_services
 from stackd.manager.rehearsal.verdict import judge_copy
-from stackd.manager.sources.planner import SourcePlanner
+from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.volumes.backups import VolumeBackups, is_transient, snapshot_label
 from stackd.manager.volumes.choice import Need, choose_snapshot
 from stackd.manager.volumes.drills import due_drills

@@ -16,8 +16,8 @@ from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.git.mirror import Commit
 from stackd.gitops.settings.file import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.sources.deployer import SourceDeployer
-from stackd.manager.sources.runner import SourceRunner
+from stackd.manager.sources.deciding.deployer import SourceDeployer
+from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.load import LoadedStack
 from stackd.spec.stack import ServiceSpec
@@ -66,9 +66,9 @@ class Repository:
     async def poll(self) -> None:
         await self.runner().sync_now()
 
-    def runner(self) -> SourceRunner:
+    def runner(self) -> SourceWatcher:
         deployer = SourceDeployer(self.manager.writer, self.manager.key, _on_the_only_manager, off_loop=at_once)
-        return SourceRunner("main", self, deployer, VirtualClock())
+        return SourceWatcher("main", self, deployer, VirtualClock())
 
     def images(self) -> dict[str, str]:
         view = self.manager.view

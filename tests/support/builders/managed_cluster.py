@@ -13,7 +13,7 @@ from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.gitops.sources.cluster_file import with_cluster_file
 from stackd.manager.rebuild.export import exported_entries
 from stackd.manager.rebuild.handlers import RebuildHandlers
-from stackd.manager.sources.drift_handlers import DriftHandlers
+from stackd.manager.sources.handlers.drift import DriftHandlers
 from stackd.manager.views.sources.cluster_file import cluster_file_problems
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.security import age

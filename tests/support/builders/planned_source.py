@@ -21,11 +21,11 @@ from stackd.gitops.snapshot import Preview
 from stackd.gitops.trees.git_tree import GitTree
 from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
-from stackd.manager.sources.planner import SourcePlanner
-from stackd.manager.sources.promotion import PromotedCommits
-from stackd.manager.sources.runner import SourceRunner
+from stackd.manager.sources.plans.planner import SourcePlanner
+from stackd.manager.sources.promotion.commits import PromotedCommits
+from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.spec.files import Packed
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.live_manager import at_once
@@ -79,10 +79,10 @@ class PlannedSource:
     def deployer(self) -> SourceDeployer:
         return SourceDeployer(self.manager.writer, self.manager.key, self._replicate, self._tags, at_once)
 
-    def runner(self) -> SourceRunner:
+    def runner(self) -> SourceWatcher:
         follows = self.manager.view.sources.get(self.name).after
         provider = PromotedCommits(self.name, self, self.manager.writer, 30 * SECOND) if follows else self
-        return SourceRunner(self.name, provider, self.deployer(), VirtualClock())
+        return SourceWatcher(self.name, provider, self.deployer(), VirtualClock())
 
     async def close(self) -> None:
         """Do nothing, as there is no mirror."""

@@ -7,8 +7,8 @@ from contextlib import asynccontextmanager
 
 from stackd.engine.admit.inputs import Applied
 from stackd.engine.state.status import SourceStatus
-from stackd.manager.sources.deployer import SourceDeployer
-from stackd.manager.sources.runner import SourceRunner
+from stackd.manager.sources.deciding.deployer import SourceDeployer
+from stackd.manager.sources.watching.watcher import SourceWatcher
 from tests.support.builders.live_manager import LiveManager, at_once
 from tests.support.builders.planned_source import PlannedSource
 from tests.support.builders.sources import until
@@ -23,7 +23,7 @@ class SyncedCluster(SourceDeployer):
     def __init__(self, manager: LiveManager, provider) -> None:
         super().__init__(manager.writer, manager.key, off_loop=at_once)
         self.manager = manager
-        self.runner = SourceRunner("infra", provider, self, manager.clock)
+        self.runner = SourceWatcher("infra", provider, self, manager.clock)
         self.deployed = []
         self.pruned = []
         self.reports = []

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.engine.admit.inputs import PutUser
 from stackd.manager.auth.authorization import Authorizer
-from stackd.manager.sources.commit_results import CommitHandlers
-from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.deciding.deployer import SourceDeployer
+from stackd.manager.sources.handlers.commit_results import CommitHandlers
 from stackd.manager.sources.options import SyncOptions
-from stackd.manager.sources.runner import SourceRunner
+from stackd.manager.sources.watching.watcher import SourceWatcher
 from tests.explore import virtual_cli
 from tests.explore.world import Command
 from tests.support.builders.live_manager import ANN, at_once
@@ -27,7 +27,7 @@ class Team:
     async def start(self, manager, settings, options):
         self.manager, self.source = manager, await PlannedSource(manager).add(**options)
         deployer = SourceDeployer(manager.writer, manager.key, off_loop=at_once)
-        runner = SourceRunner("main", self.source, deployer, VirtualClock())
+        runner = SourceWatcher("main", self.source, deployer, VirtualClock())
 
         def sync_now(_name, insist, **_):
             return runner.sync_now(SyncOptions(force=insist))

@@ -32,9 +32,9 @@ from stackd.gitops.git import mirror as git
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
-from stackd.manager.sources.runner import SourceRunner
+from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.manager.views.releases.revisions import history
 from stackd.spec.files import DictFiles
 from tests.support.simulator.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster, Violation
@@ -245,7 +245,7 @@ class CommitSimulation:
             try:
                 async with asyncio.timeout(COMMAND_TIMEOUT_SECONDS):
                     proposals = SourceDeployer(self.cluster.leader.writer, self.cluster.key)
-                    await SourceRunner(NAME, self, proposals, VirtualClock()).sync_now(SyncOptions(approve_prune=True))
+                    await SourceWatcher(NAME, self, proposals, VirtualClock()).sync_now(SyncOptions(approve_prune=True))
                 if commit.is_broken:
                     self._report(f"commit {commit.label} was accepted although it contains an invalid file")
                 self._expect(commit, commit.manual)

@@ -17,9 +17,9 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.values import SYSTEM, PrincipalKind, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
-from stackd.manager.sources.runner import SourceRunner
+from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.load import LoadedStack
 from tests.support.simulator.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster
@@ -111,7 +111,7 @@ class SimulatedSource:
             try:
                 async with asyncio.timeout(COMMAND_TIMEOUT_SECONDS):
                     proposals = SourceDeployer(self._cluster.leader.writer, self._cluster.key)
-                    await SourceRunner(NAME, self, proposals, VirtualClock()).sync_now(SyncOptions(approve_prune=approve))
+                    await SourceWatcher(NAME, self, proposals, VirtualClock()).sync_now(SyncOptions(approve_prune=approve))
                 break
             except TimeoutError:
                 pass

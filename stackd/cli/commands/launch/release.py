@@ -20,7 +20,7 @@ from stackd.launch.application import Application, load_application
 from stackd.launch.env_files import UNSET
 from stackd.launch.repository import joined
 from stackd.launch.routes import routes_of
-from stackd.manager.sources.empty_cluster import EmptyCluster, without_secrets
+from stackd.manager.sources.plans.empty_cluster import EmptyCluster, without_secrets
 from stackd.spec.env.encrypted import is_encrypted
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment

@@ -24,7 +24,7 @@ from stackd.gitops.builds.secrets import missing_secret_warnings
 from stackd.gitops.conflicts.shared_objects import conflicts_between
 from stackd.gitops.onboarding.stack_needs import allow_command, allowlist_entries, denied_host_access
 from stackd.gitops.trees.git_tree import GitTree
-from stackd.manager.sources.empty_cluster import EmptyCluster
+from stackd.manager.sources.plans.empty_cluster import EmptyCluster
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.env.variables import UNAVAILABLE

@@ -96,7 +96,7 @@ def _cluster_files(root: Path) -> list[Path]:
 
 
 def _cluster_problems(folder: Path, now: Instant) -> Sequence[Problem]:
-    from stackd.manager.sources.empty_cluster import EmptyCluster  # lazy import: `stackd --help` loads this module
+    from stackd.manager.sources.plans.empty_cluster import EmptyCluster  # lazy import: `stackd --help` loads this module
 
     try:
         file = read_cluster_file(DirectoryFiles(folder))
@@ -107,7 +107,7 @@ def _cluster_problems(folder: Path, now: Instant) -> Sequence[Problem]:
 
 def _stack_problems(stacks: Sequence[LoadedStack], environment: NamedEnvironment, now: Instant) -> Iterator[Problem]:
     """Yield what a cluster or an editor would object to in each stack alone. Only a source deploys them together."""
-    from stackd.manager.sources.empty_cluster import EmptyCluster
+    from stackd.manager.sources.plans.empty_cluster import EmptyCluster
 
     cluster = EmptyCluster(now)
     for stack in stacks:

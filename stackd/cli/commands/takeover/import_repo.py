@@ -132,7 +132,7 @@ def _with_refusals(stacks: Sequence[StackNeeds], now: Instant) -> list[StackNeed
     """Add to each stack's errors why a new cluster would refuse it, even after the commands that `_steps` prints."""
     from stackd.engine.state.host_policy import DATA_FOLDERS
     from stackd.gitops.onboarding.stack_needs import objects_to_create
-    from stackd.manager.sources.empty_cluster import EmptyCluster
+    from stackd.manager.sources.plans.empty_cluster import EmptyCluster
 
     cluster = EmptyCluster(now)
     allowed = {*DATA_FOLDERS, *(entry for one in stacks for entry in one.host_access)}

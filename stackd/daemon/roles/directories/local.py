@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from stackd.agent.executor.monitor.rootfs.mountinfo import mounts
 from stackd.engine.state.model import Source
 from stackd.gitops.sources.disks import Disks
-from stackd.manager.sources.replaced_files import InodeRecord
+from stackd.manager.sources.watching.replaced_files import InodeRecord
 from stackd.security.keys import RootKey
 
 if TYPE_CHECKING:

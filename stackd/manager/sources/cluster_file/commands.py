@@ -31,7 +31,7 @@ from stackd.manager.core.source_secrets import unseal_credentials
 from stackd.manager.deploy.sops_keys import seal_key
 from stackd.manager.images.registry_logins import seal_login
 from stackd.manager.ingress.handlers import updated_acme_settings
-from stackd.manager.sources.handlers import server_of, updated_source
+from stackd.manager.sources.git_settings import server_of, updated_source
 from stackd.manager.volumes.targets import seal_target
 from stackd.security import age
 from stackd.spec.cluster_file.keys import BACKUP_TARGETS, SETTINGS, Entries, entries_in, key_of, split_path

@@ -16,7 +16,7 @@ from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.cluster_file.describe import describe_cluster
 from stackd.manager.sources.cluster_file.merge import EntryMerger
-from stackd.manager.sources.handlers import server_of
+from stackd.manager.sources.git_settings import server_of
 from stackd.spec.cluster_file.keys import ENVIRONMENTS, SOURCES, Entries, entries_in, key_of
 
 

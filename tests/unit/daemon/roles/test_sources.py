@@ -21,7 +21,7 @@ from stackd.engine.admit.inputs import PutSource, RaiseLevel, UpdateCluster
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.sources.controller import active_sources
+from stackd.manager.sources.watching.controller import active_sources
 from stackd.security.keys import KEY_BYTES, RootKey
 from tests.support.builders.live_manager import LiveManager, play
 from tests.support.builders.sources import Repository, a_stack_file
@@ -85,7 +85,7 @@ def test_directory_of_another_node_is_never_read_from_the_same_path_here(tmp_pat
         other = Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path), node=NodeId("another"))
         controller = SourceController(options(tmp_path), ME, manager.key, SystemClock())
         controller.attach(manager.writer)
-        runner = controller.create_runner(other)
+        runner = controller.create_watcher(other)
         with pytest.raises(StackdError) as refused:
             await runner.sync_now()
         assert refused.value.code == "source.directory.unavailable"

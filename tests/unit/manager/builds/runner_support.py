@@ -9,7 +9,7 @@ from stackd.manager.builds.retries import FailedOnNode
 from stackd.manager.builds.runner import BuildRunner
 from stackd.manager.core.lookup import node_name
 from tests.support.builders.live_manager import play
-from tests.unit.manager.sources.builds_support import BUILDER, Project
+from tests.unit.manager.sources.builds.builds_support import BUILDER, Project
 
 
 class ScriptedBuilder(BuildRunner):

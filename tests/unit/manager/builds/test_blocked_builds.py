@@ -17,7 +17,7 @@ from stackd.manager.builds.runner import KEEP_BUILDER_SECONDS, BuildRunner
 from stackd.manager.core.lookup import node_name
 from tests.support.builders.live_manager import NODE, play
 from tests.support.builders.planned_source import PlannedSource
-from tests.unit.manager.sources.builds_support import BUILDER, Project
+from tests.unit.manager.sources.builds.builds_support import BUILDER, Project
 
 BUILD_SECONDS = 100
 

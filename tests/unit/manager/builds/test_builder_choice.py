@@ -9,7 +9,7 @@ from stackd.api.control.builders import CheckBuildersRequest
 from stackd.manager.builds.builders import plan_builds
 from stackd.manager.builds.handlers import BuilderHandlers
 from tests.support.builders.live_manager import ANN, play
-from tests.unit.manager.sources.builds_support import FILES, Project, register
+from tests.unit.manager.sources.builds.builds_support import FILES, Project, register
 
 
 @pytest.mark.parametrize(("new_name", "stored"), [("web", "web"), ("host1", "node2"), ("node1", "node2")])

@@ -18,7 +18,7 @@ from stackd.manager.images.builder_choice import source_builder
 from tests.support.builders.engine import a_node
 from tests.support.builders.live_manager import ANN, NODE, play
 from tests.support.builders.planned_source import PlannedSource
-from tests.unit.manager.sources.builds_support import BUILDER, FILES, Project
+from tests.unit.manager.sources.builds.builds_support import BUILDER, FILES, Project
 
 BUILD_SECONDS = 100
 NO_BASE = BuildReport(phase=BuildPhase.FAILED, error="docker build failed", code="build.failed", missing_bases=("base:1",))

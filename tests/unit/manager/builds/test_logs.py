@@ -18,7 +18,7 @@ from stackd.manager.core.lookup import node_name
 from tests.support.builders.live_manager import ANN, play
 from tests.unit.manager.auth.stack_limits_support import CI
 from tests.unit.manager.builds.runner_support import list_undeployed_commits
-from tests.unit.manager.sources.builds_support import FILES, Project
+from tests.unit.manager.sources.builds.builds_support import FILES, Project
 
 
 class Builder:

@@ -12,7 +12,7 @@ from stackd.manager.builds.handlers import BuilderHandlers
 from stackd.manager.builds.progress import BuildProgress
 from stackd.manager.core.lookup import node_name
 from tests.support.builders.live_manager import ANN, play
-from tests.unit.manager.sources.builds_support import Project
+from tests.unit.manager.sources.builds.builds_support import Project
 
 SECOND_STACK = {"admin/stack.yaml": "services:\n  web: {build: .}\n", "admin/Dockerfile": "FROM scratch"}
 

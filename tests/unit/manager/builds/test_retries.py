@@ -12,7 +12,7 @@ from stackd.manager.notify.pending import statuses_due
 from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.sources.builds import build_problems
 from tests.unit.manager.builds.runner_support import with_builder
-from tests.unit.manager.sources.builds_support import image
+from tests.unit.manager.sources.builds.builds_support import image
 
 CHANGE = {"shop/src/code": "2"}
 

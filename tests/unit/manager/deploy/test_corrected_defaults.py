@@ -8,7 +8,7 @@ from stackd.engine.admit.inputs import PutSource, RaiseLevel, Rejected, UpdateCl
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Owner, Principal, PrincipalKind, SourceKind
 from stackd.manager.deploy.staging import prepare
-from stackd.manager.sources.stack_drafts import StackDrafts
+from stackd.manager.sources.deciding.stack_drafts import StackDrafts
 from tests.support.builders.engine import ENDING
 from tests.support.builders.spec import load
 from tests.unit.engine.volumes.task_data_support import DataCluster

@@ -15,9 +15,9 @@ from stackd.base.errors import Refused
 from stackd.gitops.settings.file import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.orphaned_volumes import RECENT_REVISIONS
-from stackd.manager.sources.deployer import SourceDeployer
+from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
-from stackd.manager.sources.runner import SourceRunner
+from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_stack
@@ -40,7 +40,7 @@ def a_stack(name="shop", service="db", volume="data", target="/data", image="pos
 async def push(manager, *stacks, settings=NO_SETTINGS, **options):
     repository = Repository(manager)
     repository.commit = SourceSnapshot(label=f"commit{manager.view.version}", stacks=stacks, settings=settings)
-    runner = SourceRunner("main", repository, SourceDeployer(manager.writer, manager.key), VirtualClock())
+    runner = SourceWatcher("main", repository, SourceDeployer(manager.writer, manager.key), VirtualClock())
     await runner.sync_now(SyncOptions(**options))
     await manager.settle()
 

@@ -12,8 +12,8 @@ from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import PutUser, ScaleService, SuspendSource
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.images.retention import retained_images
-from stackd.manager.sources.controller import active_sources
 from stackd.manager.sources.options import POLL
+from stackd.manager.sources.watching.controller import active_sources
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, play
 from tests.unit.manager.auth.stack_limits_support import CI, DENIED

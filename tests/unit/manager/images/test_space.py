@@ -33,7 +33,7 @@ from tests.explore import virtual_cli
 from tests.support.builders.live_manager import ANN, play
 from tests.support.images.archives import docker_archive
 from tests.support.images.layered import LayerCluster, a_layer
-from tests.unit.manager.sources.builds_support import Project, image, pipeline
+from tests.unit.manager.sources.builds.builds_support import Project, image, pipeline
 
 UNIT = len(a_layer("any"))
 MIB = 1 << 20

@@ -25,7 +25,7 @@ from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.variables import encrypted
 from tests.support.servers.registry import FakeRegistry, write_docker_logins
 from tests.unit.manager.deploy.sops_support import key_of
-from tests.unit.manager.sources.builds_support import BUILDER, FILES, Project, image
+from tests.unit.manager.sources.builds.builds_support import BUILDER, FILES, Project, image
 
 pytestmark = pytest.mark.slow
 

@@ -3,7 +3,7 @@
 from stackd.engine.state.store import Store
 from stackd.gitops.reader import StackReader
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
-from stackd.manager.sources.empty_cluster import without_secrets
+from stackd.manager.sources.plans.empty_cluster import without_secrets
 from stackd.security.keys import RootKey
 from tests.support.builders.planned_source import text_tree
 from tests.support.builders.spec import service_file

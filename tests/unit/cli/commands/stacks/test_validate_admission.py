@@ -8,7 +8,7 @@ from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from tests.support.builders.managed_cluster import sealed
 from tests.support.builders.planned_source import app
 from tests.support.builders.sources import Repository, write
-from tests.unit.manager.sources.cluster_file_support import EVERYTHING, FILES
+from tests.unit.manager.sources.cluster_file.cluster_file_support import EVERYTHING, FILES
 
 
 @pytest.fixture

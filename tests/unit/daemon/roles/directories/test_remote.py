@@ -40,7 +40,7 @@ class Managers:
         self.leader = SourceController(UpOptions(data_dir=home / "leader"), "leader", manager.key, manager.clock)
         self.leader.attach(manager.writer)
         self.leader.connect(self.follower)
-        self.runner = self.leader.create_runner(self.source)
+        self.runner = self.leader.create_watcher(self.source)
 
     async def poll(self, options=POLL):
         """Return the poll's error code, and the stacks after it."""
@@ -212,7 +212,7 @@ def test_directory_that_an_earlier_release_did_not_read_is_dormant(play, ended_b
         else:
             moved = replace(managers.source, location=str(managers.root.rename(managers.root.with_name("new"))))
             await submit(PutSource(source=moved, principal=SYSTEM))
-            managers.runner = managers.leader.create_runner(moved)
+            managers.runner = managers.leader.create_watcher(moved)
         assert await managers.poll() == ("", BOTH)
 
     play(story)

@@ -27,7 +27,7 @@ from tests.support.builders.variables import encrypted
 from tests.unit.manager.auth.stack_limits_support import CI
 from tests.unit.manager.builds.runner_support import list_undeployed_commits
 from tests.unit.manager.deploy.sops_support import key_of
-from tests.unit.manager.sources.builds_support import FILES, Project, image
+from tests.unit.manager.sources.builds.builds_support import FILES, Project, image
 
 
 async def started(manager, files=None):

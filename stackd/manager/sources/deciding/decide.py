@@ -1,0 +1,315 @@
+"""Decides what to do about a commit. Polls, syncs, plans and hotfixes all call `decide` (design/043). No I/O.
+
+Lookups are slow, and most polls need none. So `decide` returns a question when it lacks a fact, and is called again with the
+answer. Each call starts afresh, and the last one sees a single state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Set
+from dataclasses import replace
+from functools import cached_property
+
+from msgspec import structs
+
+from stackd.base.waiting import LOSS_APPROVAL
+from stackd.engine.admit.commands.sources.lifecycle import UNAPPROVED, WAITING, deferral_code
+from stackd.engine.admit.commands.sources.promotion import is_tracked
+from stackd.engine.admit.inputs import DeployCommit, Rejected
+from stackd.engine.state.model.manifest import manifest_of
+from stackd.engine.state.releases.definitions import as_running
+from stackd.engine.state.sources.previews import origin_of_source
+from stackd.engine.state.store import Tables
+from stackd.engine.state.values import Wait, WaitReason
+from stackd.engine.state.values.pending_changes import WHOLE_COMMIT, Consent
+from stackd.manager.deploy.data_paths.replicas import ReplicaChange, changed_replicas
+from stackd.manager.deploy.orphaned_volumes import (
+    OrphanedVolume,
+    changes_volumes,
+    contest_refusal,
+    contested_volumes,
+    orphan_refusal,
+    orphaned_volumes,
+    skipped_stack_refusal,
+    with_path_losses,
+)
+from stackd.manager.sources.builds.matching import build_waits
+from stackd.manager.sources.commit import SourceCommit
+from stackd.manager.sources.deciding.approvals import DeployablePart, deployable_part, deployed_manifests, differing_stacks
+from stackd.manager.sources.deciding.consents import abandoned_volumes, new_consents, with_adoption
+from stackd.manager.sources.deciding.decision import Decision, Deployment, deferral
+from stackd.manager.sources.deciding.facts import (
+    Drafted,
+    DraftStacks,
+    Facts,
+    FindClusterLosses,
+    FindConcerned,
+    FindPathLosses,
+    FindProvenance,
+    FindRefused,
+    Question,
+    TryAdmission,
+)
+from stackd.manager.sources.deciding.gates import NO_WAITS, Gates, Moment, Verdict
+from stackd.manager.sources.deciding.global_losses import global_losses
+from stackd.manager.sources.deciding.image_waits import image_waits
+from stackd.manager.sources.deciding.pending_changes import CommitChanges
+from stackd.manager.sources.deciding.selection import Selection, basis_of, is_carried_out, select_stacks
+from stackd.manager.sources.options import POLL, SyncOptions
+from stackd.spec.diff.key_positions import KeyPosition, key_positions
+
+WAITS_LEVEL = 4
+"""Minimum feature level for recording in a revision which stacks wait. Waiting itself works at every level."""
+
+REVERTS_LEVEL = 4
+"""Minimum feature level for reverting a failed commit."""
+
+CONCERNS_LEVEL = 9
+"""Minimum feature level for judging a commit by the stacks that it changes in other environments."""
+
+_COMMIT_AWAITS_APPROVAL = Verdict((Wait(stack=WHOLE_COMMIT, reason=WaitReason.APPROVAL),))
+
+
+def decide(view: Tables, commit: SourceCommit, facts: Facts, options: SyncOptions, now: Moment) -> Decision | Question:
+    """Return what to deploy of a commit and what has to wait, or the next fact to look up. Raises SpecErrors."""
+    selection = select_stacks(view, commit, facts, options)
+    if not isinstance(selection, Selection):
+        return selection
+    if facts.refused:
+        selection = selection.without(facts.refused)
+    snapshot = selection.snapshot
+    changes = CommitChanges(selection.commit, facts.progress.pending, facts.sealer)
+    decision = Decision(selection, changes, basis_of(view, selection, facts.sealer, now.cluster))
+    if options == POLL and is_carried_out(view, selection, facts.progress, decision.basis, now.wall):
+        return replace(decision, is_carried_out=True)
+    if selection.is_empty:
+        return decision
+
+    if facts.provenance is None:
+        return FindProvenance(snapshot)
+    content = facts.provenance.content
+    code = deferral_code(view.sources.get(commit.source), snapshot.label, content)
+    if not code and facts.provenance.is_unapproved_rewrite:
+        code = UNAPPROVED
+    if code and options.obeys_gates:
+        return replace(decision, outcome=deferral(code), verdict=_COMMIT_AWAITS_APPROVAL if code == UNAPPROVED else NO_WAITS)
+
+    if snapshot.settings.skips_errors and facts.refused is None:
+        return FindRefused(snapshot, selection.removals.prune, content, changes)
+    if facts.drafted is None:
+        return DraftStacks(snapshot, changes)
+    if isinstance(facts.drafted, Rejected):
+        return replace(decision, outcome=facts.drafted)
+    command = structs.replace(facts.drafted.command, prune=selection.removals.prune, content=content)
+    decision = replace(decision, path_losses=facts.path_losses or ())
+    return _DraftedCommit(view, decision, facts.drafted._replace(command=command), options, now).decide(facts)
+
+
+class _DraftedCommit:
+    """The second half of a decision, which takes the drafted stacks through their gates and the checks for losses."""
+
+    def __init__(self, view: Tables, decision: Decision, drafted: Drafted, options: SyncOptions, now: Moment) -> None:
+        self._view = view
+        self._decision = decision
+        self._drafted = drafted
+        self._options = options
+        self._now = now
+        self._selection = decision.selection
+        self._changes = decision.changes
+        self._snapshot = decision.selection.snapshot
+        self._source = drafted.command.source
+        self._is_disposable = origin_of_source(view, self._source) is not None
+        self._whole = with_adoption(view, drafted.command, drafted.changed, decision.changes, options)
+
+    def decide(self, facts: Facts) -> Decision | Question:
+        part, verdict = self._pass_gates()
+        needs_losses = part is not None or self._options.has_consent
+        if needs_losses and facts.path_losses is None and (changes := self._changed_replicas()):
+            return FindPathLosses(changes, self._drafted._replace(command=self._whole))
+        decision = replace(self._decision, verdict=verdict, consents=self._new_consents(facts))
+        if part is None:
+            return replace(decision, outcome=deferral(WAITING))
+        if (refusal := self._check_data(part)) is not None:
+            return replace(decision, outcome=refusal) if refusal.code == WAITING else self._refused(refusal, verdict)
+
+        waiting = {wait.stack for wait in part.waits}
+        command = self._command(part, verdict)
+        if self._may_change_nothing(waiting):
+            if facts.concerned is None:
+                return FindConcerned(self._snapshot)
+            built = {gate.stack for gate in self._changes.earlier_gates() if gate.build} & self._snapshot.stack_names()
+            command = structs.replace(command, concerns=tuple(sorted({*facts.concerned, *(built - waiting)})))
+        deployment = self._deployment(command, waiting)
+        if self._options.is_hotfix and not self._options.is_plan:
+            return replace(decision, outcome=deployment)
+
+        cluster = self._drafted.cluster
+        if cluster is not None and cluster.entries and facts.cluster_losses is None:
+            return FindClusterLosses(deployment.prepared, deployment.command, cluster)
+        losses = self._unaccepted_losses(deployment, facts)
+        if self._options.is_plan:
+            return replace(decision, outcome=deployment, losses=losses)
+        if losses and not (self._options.approve_prune or self._is_disposable):
+            return self._refused(self._loss_refusal(losses), verdict)
+
+        if awaited := self._images_awaited_by_all(deployment):
+            has_begun = all(wait.since for wait in awaited)
+            if not has_begun and facts.is_admitted is None:
+                return TryAdmission(deployment.prepared, deployment.command)
+            if has_begun or facts.is_admitted:  # a commit that would be refused anyway doesn't begin to wait
+                return replace(decision, outcome=deferral(WAITING), verdict=verdict._replace(waits=(*awaited, *verdict.waits)))
+        return replace(decision, outcome=deployment)
+
+    def _refused(self, refusal: Rejected, verdict: Verdict) -> Decision:
+        return replace(self._decision, outcome=refusal, verdict=Verdict(report=verdict.report))
+
+    # Gates
+
+    def _pass_gates(self) -> tuple[DeployablePart | None, Verdict]:
+        """Return the part to deploy now, if any, and what the rest waits for. A plan has the waits, but deploys all."""
+        everything = DeployablePart(self._whole.stacks, self._whole.prune)
+        if self._options.is_hotfix:
+            return everything, NO_WAITS
+        awaited = list(build_waits(self._selection.commit))
+        if self._snapshot.settings.skips_errors:
+            changed = self._drafted.changed
+            awaited += image_waits(self._view, self._source, changed, changed.manifests, self._now.wall, by_stack=True)
+        gates = Gates(self._view, self._selection.commit, self._changes, awaited, self._now)
+        part, verdict = deployable_part(self._view, self._whole, self._drafted.prepared, gates)
+        if self._options.is_plan:
+            return everything, verdict
+        return part, verdict
+
+    def _images_awaited_by_all(self, deployment: Deployment) -> tuple[Wait, ...]:
+        if self._snapshot.settings.skips_errors:
+            return ()
+        return image_waits(self._view, self._source, deployment.prepared, deployment.changed, self._now.wall)
+
+    # Data and losses
+
+    @cached_property
+    def _lacking(self) -> set[str]:
+        """Return the stacks that count as removed. They do even if their removal has to wait, as nothing is checked later."""
+        owned = self._selection.owned
+        return owned.keys() - self._snapshot.stack_names() - self._snapshot.kept_stacks(owned)
+
+    @cached_property
+    def _orphans(self) -> list[OrphanedVolume]:
+        if self._is_disposable:
+            return []
+        if not (self._lacking or changes_volumes(self._view, self._drafted.changed)):
+            return list(self._decision.path_losses)
+        orphans = orphaned_volumes(self._view, self._drafted.prepared, self._lacking)
+        return with_path_losses(orphans, self._decision.path_losses)
+
+    def _changed_replicas(self) -> tuple[ReplicaChange, ...]:
+        changes = tuple(changed_replicas(self._view, self._drafted.changed, self._lacking))
+        if not changes or self._options.force:
+            return changes
+        differing = differing_stacks(self._view, self._whole, self._drafted.changed)  # the others keep their manual changes
+        return tuple(change for change in changes if change.new.stack in differing)
+
+    def _check_data(self, part: DeployablePart) -> Rejected | None:
+        """Hold back a commit that would replace a volume with an empty one, or run two stacks on one volume."""
+        owned = self._selection.owned
+        abandoned = abandoned_volumes(self._orphans, self._changes, self._options)
+        refusal = orphan_refusal(self._orphans, self._source, abandoned)
+        added = [stack.name for stack in self._snapshot.broken if stack.name not in owned and stack.file not in owned.values()]
+        if refusal is None and added:
+            of_removed = (orphan for orphan in self._orphans if orphan.old.stack in part.prune)
+            refusal = skipped_stack_refusal(of_removed, added[0], self._source, abandoned)
+        if refusal is not None:
+            return refusal
+        for old, new in contested_volumes(self._view, self._drafted.prepared, self._lacking - set(part.prune)):
+            if any(wait.stack == old.stack for wait in part.waits):
+                return deferral(WAITING)
+            return contest_refusal(old, new, self._source)
+        return None
+
+    def _unaccepted_losses(self, deployment: Deployment, facts: Facts) -> tuple[str, ...]:
+        """Return what the constraints and the cluster file would take away without a stored consent."""
+        deployed = {WHOLE_COMMIT, *(stack.name for stack in deployment.changed)}
+        return tuple(
+            loss for stack, loss in self._losses(facts) if stack in deployed and not self._changes.consent_to(stack).prunes
+        )
+
+    def _losses(self, facts: Facts) -> Iterator[tuple[str, str]]:
+        """Yield each loss that the whole commit would cause, after the stack that causes it."""
+        _, _, changed, cluster = self._drafted
+        view = self._view if cluster is None else cluster.after.view
+        yield from global_losses(view, changed.manifests, changed.specs)
+        for loss in facts.cluster_losses or ():
+            yield WHOLE_COMMIT, loss
+
+    def _loss_refusal(self, losses: tuple[str, ...]) -> Rejected:
+        cluster = self._drafted.cluster
+        code = "cluster.file.held" if cluster is not None and cluster.entries else "source.placement.held"
+        message = f"the commit is {LOSS_APPROVAL.state}: {'; '.join(losses)}"
+        return Rejected(code=code, message=message, hint=LOSS_APPROVAL.hint(self._source))
+
+    def _new_consents(self, facts: Facts) -> dict[str, Consent]:
+        if not self._options.has_consent:
+            return {}
+        losing = {*self._whole.prune, *(stack for stack, _ in self._losses(facts))}
+        stacks = differing_stacks(self._view, self._whole, self._drafted.changed) | losing
+        return new_consents(stacks, losing, self._orphans, self._changes, self._options)
+
+    # The command
+
+    def _command(self, part: DeployablePart, verdict: Verdict) -> DeployCommit:
+        view = self._view
+        snapshot = self._snapshot
+        waiting = {wait.stack for wait in part.waits}
+        # A skipped stack is included in its deployed version, so that a rollback to this revision doesn't remove it.
+        kept = sorted(snapshot.kept_stacks(self._selection.owned))
+        deployed = deployed_manifests(view, self._source) if kept else {}
+        # A commit with a skipped stack must not be promoted, even if that stack has never been deployed.
+        skipped = sorted(self._selection.skipped_stacks()) if is_tracked(view, self._source) else kept
+        command = structs.replace(
+            self._drafted.command,
+            stacks=(*part.stacks, *(as_running(view, deployed[name]) for name in kept if name in deployed)),
+            prune=part.prune,
+            promotes_stacks=snapshot.settings.promotes_stacks or self._options.is_hotfix,
+            promoted=verdict.promoted,
+            author=snapshot.author,
+            subject=snapshot.subject,
+            release_tag=snapshot.tag,
+            fetch_ns=snapshot.fetch_ns,
+            places=tuple(self._places()),
+            left=(*sorted(waiting), *skipped) if self._view.supports(WAITS_LEVEL) else (),
+            reverts=snapshot.settings.reverts and self._view.supports(REVERTS_LEVEL),
+            ignored_keys=tuple(keys for keys in self._whole.ignored_keys if keys.stack not in waiting),
+        )
+        command = with_adoption(view, command, self._drafted.changed, self._changes, self._options)
+        return structs.replace(command, groups=self._groups(command), origins=self._changes.origins())
+
+    def _groups(self, command: DeployCommit) -> tuple[tuple[str, str], ...]:
+        if not self._changes.earlier:
+            return ()
+        groups = self._changes.groups_with((*differing_stacks(self._view, command, self._drafted.changed), *command.prune))
+        return tuple((stack, groups[stack]) for stack in self._changes.unchanged if stack in groups)
+
+    def _deployment(self, command: DeployCommit, waiting: Set[str]) -> Deployment:
+        _, prepared, changed, cluster = self._drafted
+        if cluster is not None:
+            command = structs.replace(command, cluster=cluster.changes)
+            prepared = structs.replace(prepared, blobs=(*prepared.blobs, *cluster.blobs))
+        deployed = tuple(stack for stack in changed.manifests if stack.name not in waiting)
+        return Deployment(prepared, command, deployed, self._whole, cluster)
+
+    @cached_property
+    def _new_definitions(self) -> set[str]:
+        changed = self._drafted.changed.manifests
+        return {stack.name for stack in changed if manifest_of(stack).digest not in self._view.manifests}
+
+    def _may_change_nothing(self, waiting: Set[str]) -> bool:
+        """Return True if no new definition is deployed, so that reading the commit for other environments is worth the time."""
+        return not self._options.is_plan and self._view.supports(CONCERNS_LEVEL) and self._new_definitions <= waiting
+
+    def _places(self) -> Iterator[KeyPosition]:
+        """Yield the positions of the keys of each new definition, so that a change or a refusal can point to its line."""
+        for stack in self._snapshot.stacks:
+            if stack.spec.name in self._new_definitions:
+                yield from key_positions(
+                    stack.spec, stack.sources.position, lambda name: self._view.service_named(name) is None
+                )

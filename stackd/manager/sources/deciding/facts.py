@@ -1,0 +1,123 @@
+"""The facts that a decision needs but can't find out without I/O, and the questions with which it asks for them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from stackd.base.errors import Problem
+from stackd.engine.admit.inputs import DeployCommit, Rejected
+from stackd.engine.state.values.pending_changes import SyncProgress
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.core.interfaces import SecretSealer
+from stackd.manager.deploy.data_paths.replicas import ReplicaChange
+from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
+from stackd.manager.deploy.staging import PreparedStacks
+from stackd.manager.sources.cluster_file.draft import ClusterDraft
+from stackd.manager.sources.deciding.pending_changes import CommitChanges
+
+
+class Provenance(NamedTuple):
+    """The facts for approving a whole commit: the digest of its `content`, and whether it rewrites a cluster's history."""
+
+    content: str = ""
+    is_unapproved_rewrite: bool = False
+
+
+class Drafted(NamedTuple):
+    """The stacks of a commit, decrypted and with their tags resolved.
+
+    `command` would deploy them all, and `changed` has those that may differ from the deployed ones.
+    """
+
+    command: DeployCommit
+    prepared: PreparedStacks
+    changed: PreparedStacks
+    cluster: ClusterDraft | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """The source's progress, the key for digests, and the answers so far. None means that a question wasn't asked."""
+
+    progress: SyncProgress
+    sealer: SecretSealer
+    moved: Mapping[str, str] | None = None
+    provenance: Provenance | None = None
+    refused: Mapping[str, Problem] | None = None
+    drafted: Drafted | Rejected | None = None
+    path_losses: tuple[OrphanedVolume, ...] | None = None
+    concerned: tuple[str, ...] | None = None
+    cluster_losses: tuple[str, ...] | None = None
+    is_admitted: bool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class FindMoved:
+    """Asks for `moved`: the other source to which the commit gives each of the `missing` stacks, if any."""
+
+    snapshot: SourceSnapshot
+    missing: Set[str]
+
+
+@dataclass(frozen=True, slots=True)
+class FindProvenance:
+    """Asks for `provenance`."""
+
+    snapshot: SourceSnapshot
+
+
+@dataclass(frozen=True, slots=True)
+class FindRefused:
+    """Asks for `refused`: the reason for each stack that the cluster wouldn't take along with the others."""
+
+    snapshot: SourceSnapshot
+    prune: tuple[str, ...]
+    content: str
+    changes: CommitChanges
+
+
+@dataclass(frozen=True, slots=True)
+class DraftStacks:
+    """Asks for `drafted`."""
+
+    snapshot: SourceSnapshot
+    changes: CommitChanges
+
+
+@dataclass(frozen=True, slots=True)
+class FindPathLosses:
+    """Asks for `path_losses`: the data that these replicas would no longer find at its path."""
+
+    changes: tuple[ReplicaChange, ...]
+    drafted: Drafted
+
+
+@dataclass(frozen=True, slots=True)
+class FindConcerned:
+    """Asks for `concerned`: the stacks that the commit changes in other environments."""
+
+    snapshot: SourceSnapshot
+
+
+@dataclass(frozen=True, slots=True)
+class FindClusterLosses:
+    """Asks for `cluster_losses`: what the cluster file would take away."""
+
+    prepared: PreparedStacks
+    command: DeployCommit
+    cluster: ClusterDraft
+
+
+@dataclass(frozen=True, slots=True)
+class TryAdmission:
+    """Asks for `is_admitted`: whether a copy of the state takes the command."""
+
+    prepared: PreparedStacks
+    command: DeployCommit
+
+
+Question = (
+    FindMoved | FindProvenance | FindRefused | DraftStacks | FindPathLosses | FindConcerned | FindClusterLosses | TryAdmission
+)

@@ -1,0 +1,112 @@
+"""Chooses the stacks of a commit to deploy, to skip and to remove, and tells whether that is done already. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from stackd.base.errors import Problem, SpecErrors
+from stackd.base.records import encode
+from stackd.base.time import Instant
+from stackd.engine.state.sources.previews import origin_of_source
+from stackd.engine.state.values import WaitReason
+from stackd.engine.state.values.pending_changes import SyncProgress
+from stackd.engine.state.view import View
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.broken_stacks import without_stacks
+from stackd.manager.core.interfaces import SecretSealer
+from stackd.manager.deploy.removals import Removals, choose_removals, hidden_stacks, move_warning
+from stackd.manager.sources.commit import SourceCommit
+from stackd.manager.sources.deciding.facts import Facts, FindMoved
+from stackd.manager.sources.deciding.pending_changes import REMOVED
+from stackd.manager.sources.deciding.renamed_stacks import hint_after_renames, rename_warnings
+from stackd.manager.sources.options import SyncOptions
+from stackd.manager.sources.promotion.commits import promotion_state
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """A commit without the stacks to skip. `owned` has the file of each stack that its source has deployed."""
+
+    commit: SourceCommit
+    owned: Mapping[str, str]
+    removals: Removals
+    renames: tuple[Problem, ...] = ()
+
+    @property
+    def snapshot(self) -> SourceSnapshot:
+        return self.commit.snapshot
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.snapshot.stacks or self.removals.prune or self.snapshot.cluster_file is not None)
+
+    def skipped_stacks(self) -> set[str]:
+        """Return the stacks that stay as they are because of an error, whether or not they were ever deployed."""
+        return {*self.snapshot.kept_stacks(self.owned), *(broken.name for broken in self.snapshot.broken)}
+
+    def without(self, refused: Mapping[str, Problem]) -> Selection:
+        problems = dict(refused)
+        for rename in self.renames:
+            if problem := refused.get(rename.subject):
+                problems[rename.subject] = replace(problem, hint=hint_after_renames(problem.hint, [rename]))
+        return replace(self, commit=replace(self.commit, snapshot=without_stacks(self.snapshot, problems, self.owned)))
+
+
+def select_stacks(view: View, commit: SourceCommit, facts: Facts, options: SyncOptions) -> Selection | FindMoved:
+    """Find out what a commit means for the stacks that it lacks. Raises SpecErrors if one is only hidden."""
+    snapshot = commit.snapshot
+    owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == commit.source}
+    missing = owned.keys() - snapshot.stack_names() - snapshot.kept_stacks(owned)
+    if not missing:
+        return Selection(commit, owned, Removals())
+    if facts.moved is None:
+        return FindMoved(snapshot, missing)
+    staying = {name: file for name, file in owned.items() if name not in facts.moved}
+    snapshot = replace(snapshot, warnings=(*map(move_warning, facts.moved, facts.moved.values()), *snapshot.warnings))
+    approved = {change.stack for change in facts.progress.pending if change.definition == REMOVED and change.consent.prunes}
+    if options.approve_prune or origin_of_source(view, commit.source) is not None:
+        approved = missing
+    if hidden := {name: problem for name, problem in hidden_stacks(staying, snapshot).items() if name not in approved}:
+        if not snapshot.settings.skips_errors:
+            raise SpecErrors(hidden.values())
+        snapshot = without_stacks(snapshot, hidden, staying)
+    source = view.sources.get(commit.source)
+    removals = choose_removals(staying, snapshot, approved=approved, has_moved=source is not None and source.moved)
+    renames = tuple(rename_warnings(view, commit, set(removals.held)))
+    snapshot = replace(snapshot, warnings=(*renames, *snapshot.warnings))
+    return Selection(replace(commit, snapshot=snapshot), owned, removals, renames)
+
+
+def basis_of(view: View, selection: Selection, sealer: SecretSealer, cluster_time: Instant) -> str:
+    """Hash everything whose change makes a poll submit a commit again. The digest is keyed, as it covers variables."""
+    snapshot = selection.snapshot
+    parts: list[object] = [
+        snapshot.label,
+        sorted(snapshot.variables.items()),
+        sorted(broken.name for broken in snapshot.broken),
+        selection.removals.held,
+        sorted((build.key, build.state, build.attempt, build.images[-1:]) for build in selection.commit.builds),
+    ]
+    if view.cluster is not None:
+        parts += [view.cluster.feature_level, view.cluster.allowed]
+    if (source := view.sources.get(selection.commit.source)) is not None:
+        parts += [source.configuration, source.approval, source.resumed_at, promotion_state(view, source, cluster_time)]
+    return sealer.secret_digest(b"basis" + encode(parts))
+
+
+def is_carried_out(view: View, selection: Selection, progress: SyncProgress, basis: str, now: Instant) -> bool:
+    """Return True if a poll has nothing to do: the `basis` is the stored one, no gate may have opened, and no stack is gone.
+
+    Submitting the commit anyway would not be harmless. It would retry, at every poll, an update that has rolled back.
+    """
+    if basis != progress.basis:
+        return False
+    waits = progress.waits(selection.snapshot.label)
+    if any(wait.reason is WaitReason.IMAGE or 0 < wait.until <= now for wait in waits):
+        return False
+    excused = {wait.stack for wait in waits}
+    if (source := view.sources.get(selection.commit.source)) is not None:
+        excused.update(hold.stack for hold in source.held_stacks)
+    absent = selection.snapshot.stack_names() - selection.owned.keys()
+    return excused.issuperset((*selection.removals.prune, *absent))

@@ -1,0 +1,148 @@
+"""Turns what one poll has found into the report that updates its source's status. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from stackd.base.errors import Problem, Refused, SpecErrors, StackdError
+from stackd.engine.admit.commands.sources.lifecycle import DEFERRAL_CODES, WAITING
+from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource
+from stackd.engine.state.status import SourceStatus
+from stackd.engine.state.values import SkippedCommit
+from stackd.engine.state.values.pending_changes import NewNeeds, SyncProgress
+from stackd.gitops.git.mirror import Commit
+from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.broken_stacks import skipped_error
+from stackd.manager.core.interfaces import SecretSealer
+from stackd.manager.deploy.orphaned_volumes import ORPHANED
+from stackd.manager.sources.deciding.decision import Decision, progress_after
+from stackd.manager.sources.deciding.renamed_stacks import with_rename_hints
+from stackd.manager.sources.reports import (
+    MAX_WARNINGS,
+    format_error,
+    format_warnings,
+    notification_targets,
+    refusal_error,
+    skipped_files,
+)
+from stackd.notify.message import COMMIT_DIGITS
+
+_NON_COMMIT_ERRORS = ("source.suspended", "source.not_found", "source.changing")
+"""Codes of the refusals that are due to the source, and don't count against its commit."""
+
+
+@dataclass
+class PollResult:
+    """The outcome of each step of a poll. The steps after a `failure` have none.
+
+    `overtaken` has the commits that were pushed since the last poll, apart from the newest.
+    """
+
+    source: str
+    snapshot: SourceSnapshot | None = None
+    decision: Decision | None = None
+    reply: Reply | None = None
+    stale_files: Sequence[Problem] = ()
+    overtaken: Sequence[Commit] = ()
+    new_needs: tuple[NewNeeds, ...] = ()
+    failure: StackdError | None = None
+
+    @property
+    def is_refused(self) -> bool:
+        return isinstance(self.reply, Rejected) and self.reply.code not in DEFERRAL_CODES
+
+    @property
+    def error(self) -> StackdError | None:
+        """Return what kept the commit, or some of its stacks, from being deployed. Waiting is no error."""
+        if self.failure is not None or self.decision is None:
+            return self.failure
+        snapshot = self.decision.selection.snapshot
+        if isinstance(self.reply, Rejected) and self.is_refused:
+            return refusal_error(with_rename_hints(self.reply, self.decision.selection.renames), snapshot)
+        return skipped_error(snapshot.broken) if snapshot.broken else None
+
+    def report(self, before: SourceStatus | None, progress: SyncProgress, sealer: SecretSealer) -> ReportSource:
+        """Return the report that follows the status `before`. If the source couldn't be read, only the error changes."""
+        report = ReportSource(name=self.source, seen="", progress=progress)
+        if (error := self.error) is not None:
+            report = replace(report, error=format_error(error, self._short_commit()), error_code=error.code)
+        if self.snapshot is None:
+            if before is None:
+                return report
+            return replace(report, held_prune=before.held_prune, warnings=before.warnings, skipped=before.skipped)
+        selected = self.snapshot if self.decision is None else self.decision.selection.snapshot
+        if self.snapshot.label and not self.snapshot.problems:
+            report = replace(report, outlets=notification_targets(self.snapshot))
+        if isinstance(self.reply, Applied):
+            report = replace(report, revision=self.reply.revision)
+        is_same_commit = before is not None and before.seen == selected.label
+        progress = replace(
+            self._progress(progress, is_same_commit=is_same_commit),
+            proven_losses=self._proven_losses(progress),
+            new_needs=self.new_needs,
+            data_doubts=self._data_doubts(progress, is_same_commit=is_same_commit),
+        )
+        doubts = (Problem(ORPHANED, text) for text in progress.data_doubts)
+        return replace(
+            report,
+            seen=selected.label,
+            tag=self.snapshot.tag,
+            held_prune=self._held_removals(),
+            warnings=format_warnings((*doubts, *self.stale_files, *selected.warnings)),
+            skipped=skipped_files(selected, sealer),
+            passed=tuple(self._undeployed_commits(selected, before)),
+            progress=progress,
+        )
+
+    def _short_commit(self) -> str:
+        if self.snapshot is None or not self.snapshot.author:
+            return ""
+        return self.snapshot.label[:COMMIT_DIGITS]
+
+    def _progress(self, earlier: SyncProgress, *, is_same_commit: bool) -> SyncProgress:
+        if self.decision is not None:
+            return progress_after(self.decision, self.reply)
+        if is_same_commit and not isinstance(self.failure, SpecErrors):
+            return replace(earlier, basis="")  # the failure says nothing about the commit, so its waits stand
+        return earlier.interrupted()
+
+    def _proven_losses(self, earlier: SyncProgress) -> tuple[str, ...]:
+        if self.decision is None:
+            return earlier.proven_losses
+        proven = tuple(sorted({loss.change for loss in self.decision.path_losses if loss.replacement is not None}))
+        if isinstance(self.reply, Applied):
+            return ()
+        return proven or earlier.proven_losses
+
+    def _data_doubts(self, earlier: SyncProgress, *, is_same_commit: bool) -> tuple[str, ...]:
+        """Return the doubts with which the commit was deployed. Later polls can't find them again, so they are kept."""
+        doubts = list(earlier.data_doubts) if is_same_commit else []
+        if self.decision is not None and isinstance(self.reply, Applied):
+            advice = "check its data, and revert the commit if any is missing"
+            doubts += [f"{loss.description}; {advice}" for loss in self.decision.path_losses if loss.replacement is None]
+        return tuple(dict.fromkeys(doubts))[:MAX_WARNINGS]
+
+    def _held_removals(self) -> tuple[str, ...]:
+        if self.decision is None or (isinstance(self.reply, Rejected) and self.reply.code != WAITING):
+            return ()
+        return self.decision.selection.removals.held
+
+    def _undeployed_commits(self, snapshot: SourceSnapshot, before: SourceStatus | None) -> Iterator[SkippedCommit]:
+        """Yield the overtaken commits, and the newest one if it was refused or all its changes wait."""
+        if snapshot.commits_since is None:
+            return
+        for commit in self.overtaken:
+            yield SkippedCommit(commit=commit.id, author=commit.author, subject=commit.subject, newer=snapshot.label)
+        newest = SkippedCommit(commit=snapshot.label, author=snapshot.author, subject=snapshot.subject)
+        error = self.error
+        if isinstance(error, SpecErrors | Refused) and error.code not in _NON_COMMIT_ERRORS:
+            yield replace(newest, error=format_error(error, ""))
+        elif self.decision is None:
+            return
+        elif self.decision.is_carried_out and before is not None:
+            yield from (known for known in before.passed if known.commit == snapshot.label)
+        elif isinstance(self.reply, Rejected) and self.decision.verdict.waits:
+            yield newest
