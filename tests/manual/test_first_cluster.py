@@ -17,6 +17,7 @@ CONCEPTS = Page("getting-started/concepts.md")
 @PAGE.followed()
 def test_three_hosts_become_a_cluster_that_survives_a_drain_and_follows_git(tmp_path):
     with operator_of(tmp_path, 3, managers=0) as user:
+        user.words |= {f"203.0.113.{number}": node.host_of.address for number, node in enumerate(user.cluster.nodes, 7)}
         for node in user.cluster.nodes:
             node.stop()
             user.follow(PAGE["Start the daemons"], on=node)
@@ -46,9 +47,11 @@ def test_three_hosts_become_a_cluster_that_survives_a_drain_and_follows_git(tmp_
 @CONCEPTS.followed()
 def test_the_example_of_the_concepts_has_the_tasks_of_the_diagram(tmp_path):
     with operator_of(tmp_path) as user:
-        user.image("nginx:alpine", serving("web", 80))
-        user.image("redis:7-alpine", serving("from the database", 6379))
-        user.type(f"stackd apply -f {user.write('stack.yaml', CONCEPTS['Stack'])}")
+        user.image("web:1", serving("web"))
+        user.image("postgres:15", serving("from the database", 5432))
+        user.write("shop/compose.yaml", {"services": {"web": {"image": "web:1"}, "db": {"image": "postgres:15"}}})
+        user.write("shop/compose.stackd.yaml", CONCEPTS["Stack"])
+        user.type("stackd apply -f shop/compose.yaml -f shop/compose.stackd.yaml")
         assert {task.name for task in user.manager.running_tasks()} == set(
             re.findall(r"task: (\S+)", CONCEPTS["Concepts"].text)
         )

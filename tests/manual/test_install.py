@@ -53,11 +53,8 @@ def test_a_pip_installation_is_upgraded_with_its_tasks_and_options(tmp_path):
 @pytest.mark.needs("pipx")
 @PAGE.followed("Install only the command line")
 def test_pipx_installs_a_command_that_reaches_a_cluster(tmp_path):
-    command = (
-        PAGE["Install only the command line"].command().replace("https://git.example.org/stackd.git", f"file://localhost{ROOT}")
-    )
-    assert "example" not in command
-    with_package_index(command, tmp_path, PIPX_HOME=f"{tmp_path}/pipx", PIPX_BIN_DIR=f"{tmp_path}/client")
+    script = f"git clone --quiet {ROOT} clone; cd clone; {PAGE['Install only the command line'].command()}"
+    with_package_index(script, tmp_path, PIPX_HOME=f"{tmp_path}/pipx", PIPX_BIN_DIR=f"{tmp_path}/client")
     with operator_of(tmp_path) as user:
         user.type("stackd cluster ca user ann --role viewer --out ann.json")
         assert "node1" in user.type("client/stackd node ls --context ./ann.json")

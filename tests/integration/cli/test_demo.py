@@ -1,4 +1,4 @@
-"""End-to-end tests of `make demo`, and of what it and the README suggest afterwards."""
+"""End-to-end tests of `make demo`, and of what it and examples/README.md suggest afterwards."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.support.hosts.node import free_port
 pytestmark = [pytest.mark.needs("git"), pytest.mark.timeout(400)]
 
 LIMIT_SECONDS = 180.0
-README = (Path(__file__).parents[3] / "README.md").read_text()
+README = (Path(__file__).parents[3] / "examples/README.md").read_text()
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Runs the commands from the README and the tour on a minimal Debian system, as root and as a normal user."""
+"""Runs `make demo` and the commands of docs/getting-started/concepts.md on a minimal Debian system, as root and as a normal user."""
 
 from __future__ import annotations
 
@@ -37,18 +37,11 @@ def test_demo_works_on_bare_debian_with_git_and_installs_no_development_tools() 
 
 
 @pytest.mark.parametrize("user", [ROOT, USER])
-def test_readme_deploy_commands_work_on_bare_debian(machine: BareDebian, user: int) -> None:
-    text = (CHECKOUT / "README.md").read_text().partition("\n## Try it on your machine\n")[2].partition("\n## ")[0]
-    output = run_documented_commands(machine, user, text)
+def test_commands_for_one_machine_work_on_bare_debian(machine: BareDebian, user: int) -> None:
+    page = (CHECKOUT / "docs/getting-started/concepts.md").read_text()
+    output = run_documented_commands(machine, user, page.partition("\n## Try it on one machine\n")[2].partition("\n## ")[0])
     assert "hello_web.1" in output["stackd service ps hello_web"]
-
-
-@pytest.mark.parametrize("user", [ROOT, USER])
-def test_commands_in_the_introductory_tour_work_on_a_minimal_debian_install(machine: BareDebian, user: int) -> None:
-    output = run_documented_commands(
-        machine, user, "```\n. .venv/bin/activate\n```\n" + (CHECKOUT / "docs/getting-started/tour.md").read_text()
-    )
-    assert "work_worker" in output["stackd service ls"]
+    assert "broken_web" in output["stackd plan -f /tmp/bad.yaml"]
     assert output["stackd apply -f /tmp/bad.yaml; echo $?"].splitlines()[-1] == "6"
 
 
@@ -81,14 +74,10 @@ def run_documented_commands(machine: BareDebian, user: int, text: str) -> dict[s
 
 
 def to_script_line(line: str) -> str:
-    """Convert a documented command line to shell script. Long-running commands are backgrounded, or interrupted after a few
-    seconds.
-    """
+    """Convert a documented command line to shell script. `stackd up` runs in the background."""
     command = line.partition(" #")[0]
     if line.startswith(BACKGROUND):
         command += f" > /tmp/up.log 2>&1 & until {ALL_RUN}; do sleep 0.2; done"
-    elif "--follow" in line:
-        command = f"timeout --preserve-status --signal INT 3 {command} || test $? = 130"
     return f"{command}\nprintf '\\n\\001%s\\001%s\\001' $? {quoted(line)}"
 
 

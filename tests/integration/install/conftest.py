@@ -30,8 +30,7 @@ def run(*command: str | Path, cwd: Path = Path("/"), env: dict[str, str] | None 
 def dist(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Build a release's files as the install guide says, and return their folder."""
     folder = tmp_path_factory.mktemp("dist")
-    install_tools, build = Page("getting-started/install.md")["Build the package"].text.splitlines()
-    subprocess.run([*install_tools.split(), "--simulate"], check=True)  # a test installs nothing on this machine
+    build = Page("getting-started/install.md").quoted("make dist")
     subprocess.run([*build.split(), f"DIST={folder}"], cwd=ROOT, check=True)
     return folder
 

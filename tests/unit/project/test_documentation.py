@@ -130,7 +130,11 @@ def test_every_module_named_in_the_architecture_and_the_design_notes_exists() ->
     assert [(page, name) for page, name in sorted(named) if name not in files_and_error_codes and not is_in_source(name)] == []
 
 
-def test_readme_deploys_an_application_with_the_commands_that_are_tested_for_the_quickstart():
+def test_readme_has_only_commands_that_a_test_runs():
+    """tests/manual/test_readme.py follows three sections. The commands of the other two are compared with those of their tests."""
+    sections = {step.section: step.commands for step in steps(ROOT / "README.md")}
     launch, *_ = steps(ROOT / "docs/getting-started/quickstart.md")
-    (shown,) = (step for step in steps(ROOT / "README.md") if step.section == "Deploy your application")
-    assert shown.commands == launch.commands
+    assert sections.pop("Deploy your application") == launch.commands
+    # tests/integration/first_hour/test_bare_debian.py runs the demo, and the first stage of .ci/run runs the tests.
+    assert [command.partition("#")[0].strip() for command in sections.pop("")] == ["make demo", "make test"]
+    assert list(sections) == ["Install", "Run a cluster that follows git", "Deploy without git"]

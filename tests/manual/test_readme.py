@@ -1,0 +1,72 @@
+"""The README's way from a clone to a cluster that follows git, with the stack file of its first screen.
+
+tests/unit/project/test_documentation.py names the tests that run `make demo`, `make test` and `stackd launch`.
+"""
+
+import re
+import subprocess
+
+import pytest
+
+from tests.manual.machines import operator_of, type_until
+from tests.manual.pages import ROOT, Page
+from tests.manual.reader import reader_of, serving
+from tests.manual.surroundings import admin_tools, clone, push, running
+
+README = Page("../README.md")
+INSTALL = Page("getting-started/install.md")
+CLUSTER = "Run a cluster that follows git"
+
+
+@pytest.mark.timeout(900)
+@README.followed("Install")
+def test_the_package_is_built_and_accepted_by_apt_and_the_service_starts(tmp_path):
+    """apt only simulates the installation here. tests/vm runs the same commands of the install guide under systemd."""
+    build = README["Install"].command()
+    assert build == INSTALL["Get the package"].command(1)
+    assert README["Install", 1].source == INSTALL["Install the package"].source + INSTALL["Run it as a service"].source
+    subprocess.run([*build.split(), f"DEB_ARGS=--out {tmp_path}"], cwd=ROOT, check=True)
+    with operator_of(tmp_path, managers=0) as user:
+        admin_tools(user)
+        user.manager.stop()
+        user.follow(INSTALL["Get the package"], 0)
+        assert "Inst stackd " in user.follow(README["Install", 1])
+        assert user.manager.is_running
+
+
+@pytest.mark.needs("git")
+@README.followed(CLUSTER)
+def test_two_hosts_follow_git_and_a_push_replaces_the_replicas_without_a_failed_request(tmp_path):
+    with reader_of(tmp_path, 2, managers=0, environment={}) as user:
+        first, second = user.cluster.nodes
+        first.host_of.run("ip", "route", "add", "default", "via", second.host_of.address)  # `init` takes its address from it
+        clone(user)
+        user.write("ops/hello.yaml", README["stackd"])
+        push(user)
+
+        token = re.search(r"STKN-1-\S+", user.follow(README[CLUSTER], 0))[0]
+        user.follow(README[CLUSTER], 1, words={"STKN-1-...": token, "203.0.113.7": first.host_of.address}, on=second)
+        new_image = README.quoted("nginx:")
+        user.image("nginx:1.27", serving("old", 80))
+        user.image(new_image, serving("new", 80))
+        user.manager.converged("hello_web")
+        for node in (first, second):
+            type_until(user, f"curl -sm 5 {node.host_of.address}:8080", "old")
+
+        with running(user, f"while sleep 0.2; do curl -sSm 10 {second.host_of.address}:8080; done") as responses:
+            user.write("ops/hello.yaml", README["stackd"], {"nginx:1.27": new_image})
+            user.follow(README[CLUSTER, 1], 0)
+            user.until(lambda: user.images("hello_web") == [new_image] * 3, "the push alone replaces all replicas")
+            user.manager.converged("hello_web")
+            assert set(responses().splitlines()) == {"old", "new"}
+        assert user.type("git rev-parse --short HEAD").strip() in user.follow(README[CLUSTER, 1], 1)
+
+
+@README.followed("Deploy without git")
+def test_the_stack_file_is_applied_without_git(tmp_path):
+    with reader_of(tmp_path) as user:
+        user.image("nginx:1.27", serving("welcome", 80))
+        user.write("hello.yaml", README["stackd"])
+        user.follow(README["Deploy without git"])
+        assert user.images("hello_web") == ["nginx:1.27"] * 3
+        assert user.get(f"{user.manager.host_of.address}:8080") == "welcome"
