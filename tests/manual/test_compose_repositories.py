@@ -8,11 +8,11 @@ from tests.manual.machines import operator_of
 from tests.manual.pages import Page
 from tests.support.builders.sources import Repository
 
-PAGE = Page("guides/compose-repositories.md")
+PAGE = Page("guides/launch.md")
 
 
 @pytest.mark.needs("git", "docker")
-@PAGE.followed()
+@PAGE.followed("Inspect the repository", "Copy existing data", "Deploy the repository")
 def test_a_compose_repository_is_imported_completed_and_deployed_with_its_data(tmp_path):
     ghost = {"image": "web:1", "env_file": "secrets.env", "networks": ["proxy"], "volumes": [PAGE.quoted("./content:")]}
     ghost["restart"] = "always"
@@ -31,7 +31,7 @@ def test_a_compose_repository_is_imported_completed_and_deployed_with_its_data(t
         printed = user.follow(PAGE["Inspect the repository"])
         user.type(printed[printed.index("# Create") : printed.index("# To bring existing data")])
         user.follow(PAGE["Copy existing data"])
-        user.follow(PAGE["Deploy"], words={"https://git.example.org": tmp_path})
+        user.follow(PAGE["Deploy the repository"], words={"https://git.example.org": tmp_path})
         user.manager.converged("blog_ghost", "whoami_web")
         assert user.type("stackd exec blog_ghost cat /var/lib/ghost/content/posts") == "first post\n"
         assert "PASSWORD=swordfish" in user.type("stackd exec blog_ghost env")

@@ -7,10 +7,10 @@ from tests.manual.pages import Page, shows
 from tests.manual.reader import IDLE, reader_of
 from tests.manual.surroundings import running, service
 
-PAGE = Page("guides/logs-and-stats.md")
+PAGE = Page("guides/everyday-commands.md")
 
 
-@PAGE.followed()
+@PAGE.followed("Read logs", "How long logs are kept", "Ship logs elsewhere", "See what uses CPU and memory")
 @pytest.mark.needs("docker")
 def test_logs_are_searched_shipped_and_kept_and_usage_is_shown(tmp_path):
     def is_shipped(pattern):
@@ -25,9 +25,10 @@ def test_logs_are_searched_shipped_and_kept_and_usage_is_shown(tmp_path):
     ):
         syslog.bind(("127.0.0.1", 514))
         syslog.settimeout(2)
-        user.words["logs.example.com"] = "127.0.0.1"
+        user.words["logs.example.org"] = "127.0.0.1"
         user.image("nginx:1.27", f"echo request timed out; for n in $(seq 30); do echo line $n.; done; {IDLE}")
         stack = PAGE["Ship logs elsewhere"].yaml
+        stack["services"]["web"]["image"] = "nginx:1.27"
         stack["services"]["db"] = service("nginx:1.27", deploy={"resources": {"limits": {"memory": "1g"}}})
         user.write("shop.yaml", stack)
         user.type("stackd apply -f shop.yaml")

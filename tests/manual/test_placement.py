@@ -1,10 +1,10 @@
 from tests.manual.pages import Page, shows
 from tests.manual.reader import reader_of
 
-PAGE = Page("guides/placement.md")
+PAGE = Page("guides/launch.md")
 
 
-@PAGE.followed()
+@PAGE.followed("Data that stays behind")
 def test_a_compose_stack_stays_together_and_a_drain_names_the_data_that_it_leaves(tmp_path):
     with reader_of(tmp_path, 2, environment={}) as user:
         user.image("app:1")
@@ -18,7 +18,7 @@ def test_a_compose_stack_stays_together_and_a_drain_names_the_data_that_it_leave
         user.type("stackd apply -f shop; rm -r shop/html")
         (node,) = {task.node for task in user.manager.running_tasks()}
 
-        warning = user.reworded(PAGE["Data that stays behind"].text, {"alpha": node, "/srv/db": folder})
+        warning = user.reworded(PAGE["Data that stays behind"].text, {"node1": node, "/srv/db": folder})
         assert shows(warning, user.type(f"stackd node update --availability drain {node}"))
         user.until(lambda: [task.node != node for task in user.manager.running_tasks()] == [True, True], "both have moved")
         assert user.type("stackd exec shop_web cat /html/index.html") == "uploaded"

@@ -1,4 +1,4 @@
-"""Runs `make demo` and the commands of docs/getting-started/concepts.md on a minimal Debian system, as root and as a normal user."""
+"""Runs `make demo` and the commands of docs/getting-started/concepts.md on a minimal Debian system, with and without root."""
 
 from __future__ import annotations
 

@@ -131,7 +131,7 @@ def test_every_module_named_in_the_architecture_and_the_design_notes_exists() ->
 
 
 def test_readme_has_only_commands_that_a_test_runs():
-    """tests/manual/test_readme.py follows three sections. The commands of the other two are compared with those of their tests."""
+    """tests/manual/test_readme.py follows three sections. Other tests run the commands of the remaining two."""
     sections = {step.section: step.commands for step in steps(ROOT / "README.md")}
     launch, *_ = steps(ROOT / "docs/getting-started/quickstart.md")
     assert sections.pop("Deploy your application") == launch.commands
