@@ -21,6 +21,12 @@ def one_service(image, **keys):
     return {"services": {"web": service(image, **keys)}}
 
 
+def with_image(image, overlay):
+    """Return a page's keys for `compose.stackd.yaml` as a whole stack file, whose services all run one image."""
+    services = {name: service(image, **keys) for name, keys in overlay["services"].items()}
+    return overlay | {"services": services}
+
+
 def admin_tools(user):
     """Make `sudo` and `ssh HOST` run their command on the same host, and apt only check that it could install the packages."""
     user.program("sudo", 'exec "$@"')

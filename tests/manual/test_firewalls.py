@@ -18,19 +18,20 @@ table inet filter {{
 TIMED_OUT = 28
 
 
-@PAGE.followed()
+@PAGE.followed("Ports to open", "Restrict published ports", "Find blocked paths")
 def test_a_blocked_path_is_reported_the_rules_open_it_and_a_published_port_is_restricted(tmp_path):
     def load(rules, node):
         user.type(f"nft -f {user.write('firewall.nft', FIREWALL.format(rules=rules))}", on=node)
 
     with operator_of(tmp_path, 2, managers=0) as user:
+        user.words["203.0.113.0/24"] = f"{NET}.0/24"
         first, second = user.cluster.nodes
         load(PAGE["Ports to open", 2].text, first)
         load("", second)
         user.cluster.form(1)
         deploy_shop(user, ports=["5432:8000"], deploy={"placement": {"constraints": ["node.hostname == node1"]}})
         user.problem("network")
-        assert PAGE["Find blocked paths"].shown_in(user.type("stackd status"), "10.0.0.1", "run `", "`;")
+        assert PAGE["Find blocked paths"].shown_in(user.type("stackd status"), "203.0.113.7", "run `", "`;")
         load(PAGE["Ports to open", 2].text, second)
         user.until(lambda: not user.manager.status().problems, "the path is open")
 

@@ -1,4 +1,4 @@
-"""The recipes of docs/guides/maintenance.md keep the rows of the tutorial's shop, and stop when a dump or backup fails."""
+"""The longer recipes of the volume guide keep the rows of the tutorial's shop, and stop when a dump or backup fails."""
 
 from contextlib import ExitStack, contextmanager
 
@@ -13,7 +13,7 @@ from tests.support.images import applications
 
 pytestmark = [pytest.mark.needs(*NEEDS, "restic", "s3"), pytest.mark.timeout(3600)]
 
-PAGE = Page("guides/maintenance.md")
+PAGE = Page("guides/volumes-and-backups.md")
 TUTORIAL = Page("getting-started/tutorial.md")
 UPGRADE = "Upgrade PostgreSQL"
 RETURN = "Return to the old version"

@@ -9,41 +9,44 @@ from tests.manual.reader import reader_of, serving
 from tests.manual.surroundings import (
     admin_tools,
     one_service,
+    with_image,
 )
 
-PAGE = Page("guides/networking.md")
+PAGE = Page("operations/firewalls.md")
 
 
-def load_images(user, *names):
-    for name in names:
-        user.image(name, f"mkdir -p /tmp/www; httpd -p 443 -h /tmp/www; {serving('$(hostname)', 80)}")
+def load_image(user, name):
+    further_ports = "for port in 9000 9001 9002; do httpd -p $port -h /tmp/www; done"
+    user.image(name, f"mkdir -p /tmp/www; {further_ports}; {serving('$(hostname)', 80)}")
 
 
 def reaches(user, client, address):
     return user.attempt(f"stackd exec {client} timeout 3 wget -qO- http://{address}").returncode == 0
 
 
-@PAGE.followed("Overlay networks", "Published ports", "Subnets")
+@PAGE.followed("Published ports", "Subnets")
 def test_services_are_reached_by_name_and_through_published_ports(tmp_path):
     with reader_of(tmp_path, 2, environment={}) as user:
-        load_images(user, "nginx:alpine", "nginx:1.27", "busybox:latest")
+        load_image(user, "app:1")
         user.follow(PAGE["Subnets"])
-        user.write("demo.yaml", PAGE["Overlay networks"])
-        user.follow(PAGE["Overlay networks", 1])
-        assert len(set(user.get(f"'http://{user.manager.host_of.address}:8080/?[1-60]'").split())) == 3
-        subnet = re.search(r"[\d.]+/22", user.type(PAGE.quoted("stackd network inspect").replace("shop", "demo")))[0]
+        services = {"web": {}, "db": {"ports": ["5432:80"], "deploy": {"replicas": 3}}}
+        user.write("shop.yaml", with_image("app:1", {"services": services}))
+        user.type("stackd apply -f shop.yaml")
+        assert reaches(user, "shop_web", "db")
+        assert len(set(user.get(f"'http://{user.manager.host_of.address}:5432/?[1-60]'").split())) == 3
+        subnet = re.search(r"[\d.]+/22", user.type(PAGE.quoted("stackd network inspect")))[0]
         assert ipaddress.ip_network(subnet).subnet_of(ipaddress.ip_network("10.64.0.0/12"))
-        assert user.type(PAGE.quoted("stackd exec demo_client nslookup")).count("Address: 10.") == 3
+        assert user.type(PAGE.quoted("stackd exec shop_web nslookup")).count("Address: 10.") == 3
 
-        user.write("demo.yaml", PAGE["Published ports"])
-        user.type("stackd apply -f demo.yaml --yes")
-        (task,) = user.manager.running_tasks("demo_web")
+        user.write("shop.yaml", with_image("app:1", PAGE["Published ports"].yaml))
+        user.type("stackd apply -f shop.yaml --yes")
+        (task,) = user.manager.running_tasks("shop_web")
         other, own = sorted(user.cluster.nodes, key=lambda node: node.name == task.node)
 
         def open_ports(address, client):
-            return [port for port in (8080, 8081, 8443) if "curl:" not in user.get(f"{address}:{port}", client)]
+            return [port for port in (8080, 8081, 8082) if "curl:" not in user.get(f"{address}:{port}", client)]
 
-        assert open_ports(own.host_of.address, other) == [8080, 8443]
+        assert open_ports(own.host_of.address, other) == [8080, 8082]
         assert open_ports(other.host_of.address, own) == [8080]
         assert 8081 in open_ports("127.0.0.1", own)
 
@@ -53,24 +56,25 @@ def test_services_are_reached_by_name_and_through_published_ports(tmp_path):
 def test_networks_isolate_connect_and_encrypt(tmp_path):
     with reader_of(tmp_path, 2, environment={}) as user:
         admin_tools(user)
-        load_images(user, "nginx:1.27", "postgres:15", "registry.example.com/shop/api:1.4")
-        user.write("stacks/tiers.yaml", PAGE["Isolate services"])
+        load_image(user, "app:1")
+        tiers = PAGE["Isolate services"].yaml
+        tiers["services"]["cache"] = {}
+        user.write("stacks/tiers.yaml", with_image("app:1", tiers))
         user.follow(PAGE["Share a network between stacks"])
         for name in ("shop", "blog"):
-            user.write(f"stacks/{name}.yaml", PAGE["Share a network between stacks", 1])
+            user.write(f"stacks/{name}.yaml", with_image("app:1", PAGE["Share a network between stacks", 1].yaml))
         user.follow(PAGE["Encrypt all traffic"])
-        stack = PAGE["Encrypted networks"].yaml
-        db = stack["services"]["db"]
+        stack = PAGE["Encrypted networks"].yaml | {"services": {}}
         for name, node in (("db", "node1"), ("client", "node2")):
-            stack["services"][name] = db | {"deploy": {"placement": {"constraints": [f"node.hostname == {node}"]}}}
-        user.write("stacks/safe.yaml", stack)
+            stack["services"][name] = {"deploy": {"placement": {"constraints": [f"node.hostname == {node}"]}}}
+        user.write("stacks/safe.yaml", with_image("app:1", stack), {"shop_": "safe_"})
         user.type("stackd apply -f stacks")
 
         address = user.type("stackd exec tiers_db hostname -i").split()[0]
-        assert (reaches(user, "tiers_api", address), reaches(user, "tiers_proxy", address)) == (True, False)
-        assert reaches(user, "tiers_proxy", "api")
+        assert (reaches(user, "tiers_web", address), reaches(user, "tiers_cache", address)) == (True, False)
+        assert reaches(user, "tiers_cache", "web")
         assert "default" not in user.type("stackd exec tiers_db ip route")
-        assert reaches(user, "shop_api", "blog_api")
+        assert reaches(user, "shop_web", "blog_web")
 
         user.type("stackd exec safe_db dd if=/dev/zero of=/tmp/www/big bs=1000 count=1000")
         user.type("stackd exec safe_client wget -qO /dev/null http://db/big")
@@ -87,7 +91,7 @@ def test_networks_isolate_connect_and_encrypt(tmp_path):
 @pytest.mark.needs("docker")
 def test_a_standalone_container_joins_and_leaves_a_network(tmp_path):
     with reader_of(tmp_path, docker=True) as user:
-        load_images(user, "busybox:latest")
+        load_image(user, "busybox:latest")
         user.type(f"export DOCKER_HOST={user.manager.engine.url}")
         user.follow(PAGE["Attach a standalone container"])
         user.write("shop.yaml", one_service("busybox", networks=["tools"]) | {"networks": {"tools": {"external": True}}})

@@ -6,7 +6,7 @@ from tests.manual.machines import operator_of, type_until, web_stack
 from tests.manual.pages import Page
 from tests.manual.reader import serving
 
-PAGE = Page("guides/proxy-labels.md")
+PAGE = Page("reference/proxy-labels.md")
 DYNAMIC = {"http": {"middlewares": {"secure-headers": {"headers": {"frameDeny": True}}}}}
 OUTSIDER = "--connect-to ::127.0.0.1:"
 
@@ -22,27 +22,27 @@ def test_each_set_of_labels_routes_and_protects_the_service(tmp_path):
 
     with operator_of(tmp_path) as user:
         user.words.clear()
-        user.resolve("app.example.com", "shop-web.example.com")
+        user.resolve("shop.example.org", "shop-web.example.org")
         user.image("web:1", f"mkdir -p /tmp/www/api; echo the api >/tmp/www/api/index.html; {serving('the root' * 500)}")
         user.type("stackd node update --entry on self")
 
-        label(PAGE["Traefik and Caddy labels"].yaml)
-        expect("app.example.com/api/", "http/1.1 503")
+        label(PAGE["Traefik routers"].yaml)
+        expect("shop.example.org/api/", "http/1.1 503")
         user.write("dynamic.yml", DYNAMIC)
         user.follow(PAGE["Middlewares"])
-        expect("app.example.com/api/", "the api")
-        expect("app.example.com/api/", "x-frame-options: deny")
-        expect(f"{OUTSIDER} app.example.com/api/", "http/1.1 403")
-        expect("app.example.com/", "http/1.1 404")
+        expect("shop.example.org/api/", "the api")
+        expect("shop.example.org/api/", "x-frame-options: deny")
+        expect(f"{OUTSIDER} shop.example.org/api/", "http/1.1 403")
+        expect("shop.example.org/", "http/1.1 404")
 
         label(PAGE["Traefik 1"].yaml)
-        expect("app.example.com/api/", "the root")
-        expect(f"{OUTSIDER} app.example.com/api/", "http/1.1 403")
+        expect("shop.example.org/api/", "the root")
+        expect(f"{OUTSIDER} shop.example.org/api/", "http/1.1 403")
 
         label(PAGE["caddy-docker-proxy"].yaml)
-        expect(f"{OUTSIDER} app.example.com/", "the root")
-        expect("app.example.com/", "content-encoding: gzip")
+        expect(f"{OUTSIDER} shop.example.org/", "the root")
+        expect("shop.example.org/", "content-encoding: gzip")
 
         user.follow(PAGE["A default rule"])
         label({"traefik.http.services.web.loadbalancer.server.port": "8000"})
-        expect("shop-web.example.com/", "the root")
+        expect("shop-web.example.org/", "the root")

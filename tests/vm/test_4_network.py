@@ -43,7 +43,7 @@ def assert_every_path_works(lab, guests, outside_url):
 def guide_commands(starting):
     """Return a block of the firewall guide, with the guests' subnet and the port that node2's Docker task publishes."""
     commands = commands_in("operations/firewalls.md", "Ports to open", starting=starting)
-    return commands.replace("10.0.0.0", f"{SUBNET}.0").replace("8080", str(PORTS["node2"]))
+    return commands.replace("203.0.113.0", f"{SUBNET}.0").replace("8080", str(PORTS["node2"]))
 
 
 def assert_unpublished_port_is_closed(guest):

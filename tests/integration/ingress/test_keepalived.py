@@ -60,8 +60,8 @@ class Site:
         self.manager = cluster[2]
         self.visitor = cluster.network.add_host(3)
         self._started = started
-        self._subnet = self.visitor.address.rpartition(".")[0]
-        self.floating = f"{self._subnet}.100"
+        subnet = self.visitor.address.rpartition(".")[0]
+        self.floating = f"{subnet}.100"
 
     def start(self):
         self.cluster.form(3)
@@ -77,7 +77,10 @@ class Site:
 
     def _run(self, host, heading, *command):
         config = self.manager.home / f"{host.number}.conf"
-        config.write_text(PAGE[heading].text.replace("192.0.2", self._subnet))
+        text = PAGE[heading].text.replace("203.0.113.100", self.floating)
+        for example, node in zip(("203.0.113.7", "203.0.113.8"), self.entries, strict=True):
+            text = text.replace(example, node.host_of.address)
+        config.write_text(text)
         process = self._started.enter_context(subprocess.Popen([*host.enter, *command, "-f", config]))
         self._started.callback(process.terminate)
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from ruamel.yaml import YAML
 
+from tests.manual.pages import Page
 from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
@@ -30,17 +31,22 @@ _PART = re.compile(
 
 _DATA = "var/lib/postgresql/data"
 _ENTRYPOINT = """
-[ -e $PGDATA/PG_VERSION ] || { initdb -U app --locale C --no-sync && echo 'create database app' | postgres --single postgres; }
+[ -e $PGDATA/PG_VERSION ] || initdb -U postgres --locale C --no-sync
 rm -f $PGDATA/postmaster.pid
 exec postgres -k /tmp -c listen_addresses= -c shared_buffers=16MB
 """
 
 
 def read_pages():
-    """Return the commands and the files of the pages, each by heading."""
+    """Return the commands and the files of the pages, each by heading, without the sections that other tests run."""
+    blocks = [block for page in PAGES for block in Page(page).blocks]
+    own = {block.heading for block in blocks if block.mark.endswith("recovery/manual.py")}
+    run_elsewhere = {block.heading for block in blocks} - own
     commands, files, heading = {}, {}, ""
     for part in (part for page in PAGES for part in _PART.finditer(page.read_text())):
         heading = part["heading"] or heading
+        if heading in run_elsewhere:
+            continue
         if part["language"] == "yaml":
             files[heading] = YAML(typ="safe", pure=True).load(part["text"])
         elif part["language"] == "text":
@@ -74,6 +80,8 @@ class Reader:
             "/var/lib/stackd": self.manager.data,
             "10.0.0.1": self.manager.host_of.address,
             "west": self.manager.name,
+            "node2": self.manager.name,
+            "~/": f"{home}/",
             "force-new": "force-new --yes",
             "cluster restore": f"cluster restore --executor {self.manager.executor}",
         }
@@ -128,9 +136,8 @@ class Reader:
         (self.home / name).write_text(json.dumps(stack))
 
     def prepare(self):
-        """Give the cluster the image and the secret that the pages' stack needs."""
+        """Give the cluster the image that the pages' stack needs."""
         self.type("stackd image push --file postgres.tar")
-        self.type("stackd secret create db_password -")
 
     def deploy(self, stack):
         """Deploy the database, and give it the row 1."""
@@ -140,7 +147,7 @@ class Reader:
         self.add_row(1)
 
     def _query(self, sql):
-        command = f"stackd exec shop_db psql -U app -qAtX -c 'create table if not exists orders (n int unique)' -c '{sql}' app"
+        command = f"stackd exec shop_db psql -U postgres -qAtX -c 'create table if not exists orders (n int unique)' -c '{sql}'"
         self.until(lambda: self.manager.running_tasks("shop_db"), "the database runs")
         return self.until(lambda: (done := self.attempt(command)).returncode == 0 and done, "the database answers").stdout
 

@@ -26,8 +26,9 @@ def executor(request):
 
 
 def shop(heading="Use a volume", **settings):
-    stack = copy.deepcopy(FILES[heading])
-    stack["services"]["db"] |= settings
+    """Return a stack file with the shop's database, and the keys that a section adds to it."""
+    stack = copy.deepcopy(FILES["Use a volume"])
+    stack["services"]["db"] |= FILES[heading]["services"]["db"] | settings
     return stack
 
 
@@ -70,15 +71,16 @@ def test_a_missing_volume_is_restored_and_a_lost_cache_starts_empty(executor, tm
 def test_back_up_restore_inspect_lose_and_delete_a_volume(executor, tmp_path):
     with reader_of(executor, 1, tmp_path) as user:
         user.follow("Add a backup target", 0)
-        user.deploy(shop("On a schedule"))
+        user.deploy(shop("Back up a dump"))
         back_up(user)
         user.add_row(2)
         user.follow("Restore a volume")
+        user.follow("Resume the backups")
         assert user.rows() == [1]
 
         user.manager.load_image(busybox_image(form=docker_archive, name="alpine:latest"))
         user.write("check.yaml", FILES["Test a backup"])
-        assert "app.dump" in user.follow("Test a backup")
+        assert "shop.dump" in user.follow("Test a backup")
 
         for choice, rows in ((1, [1]), (2, [])):
             user.delete_volumes(user.manager)
@@ -107,12 +109,13 @@ def test_back_up_to_sftp_and_s3_and_rename_a_volume(executor, tmp_path):
         (tmp_path / "offsite.env").write_text(
             FILES["Add a backup target"].replace("...", "{}").format(PASSWORD, "some-id", "some-key")
         )
-        user.words["sftp:ann@office.example.com:/backups"] = f"sftp://root@127.0.0.1:{SSH_PORT}/{tmp_path}/sftp"
-        user.words["s3:https://s3.example.com/backups"] = bucket
-        user.follow("Add a backup target", 1, 2)
+        user.words["sftp:ann@office.example.org:/backups"] = f"sftp://root@127.0.0.1:{SSH_PORT}/{tmp_path}/sftp"
+        user.words["s3:https://s3.example.org/backups"] = bucket
+        user.follow("Add a backup target", 1, offsite="office")
+        user.follow("Add a backup target", 2)
         user.deploy(shop())
         for target in ("office", "offsite"):
-            back_up(user, nas=target)
+            back_up(user, offsite=target)
             user.add_row(2)
             user.follow("Restore a volume", 1)
             assert user.rows() == [1]
@@ -120,7 +123,7 @@ def test_back_up_to_sftp_and_s3_and_rename_a_volume(executor, tmp_path):
         user.type("stackd stack rm shop")
         user.write("store.yaml", shop() | FILES["Renaming a stack, a service or a volume"])
         user.type("stackd apply -f store.yaml")
-        assert user.type("stackd exec store_db psql -U app -qAtX -c 'table orders' app").split() == ["1"]
+        assert user.type("stackd exec store_db psql -U postgres -qAtX -c 'table orders'").split() == ["1"]
 
 
 def test_move_a_volume_restore_an_earlier_cluster_state_and_lose_nodes(executor, tmp_path):
@@ -130,7 +133,7 @@ def test_move_a_volume_restore_an_earlier_cluster_state_and_lose_nodes(executor,
         first = user.database_node()
         (second,) = (node for node in user.cluster.nodes[1:] if node is not first)
         user.follow("Backup", 0)
-        user.follow("Move a volume", west=second.name)
+        user.follow("Move a volume", node2=second.name)
         user.add_row(2)
 
         user.words |= {"OLD-NODE": user.manager.id, "cluster/state.backup": "shop.backup"}
@@ -141,17 +144,17 @@ def test_move_a_volume_restore_an_earlier_cluster_state_and_lose_nodes(executor,
         user.follow("Restore", 4, 5)
         assert re.search(f"{second.name} has generation \\d, written \\S+ ago and still in use", user.problem("volume").why)
         user.type("stackd image push --file postgres.tar")
-        user.follow("When a disk disagrees with the cluster", 0, west=second.name)
+        user.follow("When a disk disagrees with the cluster", 0, node2=second.name)
         assert user.rows() == [1, 2]
 
         back_up(user)
         user.add_row(3)
         user.switch_off(second)
-        user.follow("When the node is down", 0, west=first.name)
+        user.follow("When the node is down", 0, node2=first.name)
         assert user.rows() == [1, 2]
         second.start()
         user.switch_off(first)
-        user.follow("When the node is down", 1, west=second.name)
+        user.follow("When the node is down", 1, node2=second.name)
         user.until(lambda: user.database_node() is second, "the database has moved")
         assert user.rows() == [1, 2, 3]
         first.start()
@@ -214,7 +217,7 @@ def test_rebuild_a_cluster_from_git_with_and_without_its_data(executor, tmp_path
         assert "won't start before you choose" in user.attempt("stackd plan -f shop.yaml").stdout
         assert "won't start before you choose" in user.type("stackd apply -f shop.yaml --detach")
         assert "stackd volume release shop_data" in user.type("stackd status")
-        user.follow("Histories")
+        user.follow("Backups of an earlier cluster")
         assert user.rows() == []
 
 

@@ -80,7 +80,7 @@ class Servers:
     def _start_keepalived(self, node):
         (recipe,) = (block.text for block in Page("guides/ingress-and-https.md").blocks if "vrrp_instance" in block.source)
         settings = node.home / "keepalived.conf"
-        settings.write_text(recipe.replace("192.0.2.100", FLOATING_ADDRESS))
+        settings.write_text(recipe.replace("203.0.113.100", FLOATING_ADDRESS))
         files = (f"--use-file={settings}", f"--pid={node.home}/keepalived.pid", f"--vrrp_pid={node.home}/vrrp.pid")
         command = [*node.where, "keepalived", "--vrrp", "--dont-fork", "--log-console", *files]
         with (node.home / "keepalived.log").open("w") as log:
