@@ -51,7 +51,7 @@ class Paths(Check):
             self.require(not self._is_known_to_be_cut_off(), "a release that no entry node reaches converges", command)
         if command.exit_code and UNREACHABLE in command.output:
             has_just_opened = self.world.now() < self.world.opened_at + 2 * ROUND_SECONDS + 1
-            is_unnoticed = self.exempt(has_just_opened, "It is open again with the next probe", "specification/networks.md")
+            is_unnoticed = self.exempt(has_just_opened, "reopens when the next probe arrives", "specification/networks.md")
             self.require(self.world.blocked or is_unnoticed, "a release fails as unreachable on an open path", command)
 
     def _is_known_to_be_cut_off(self):
@@ -64,7 +64,7 @@ class Paths(Check):
     def _has_node_returned(self):
         return self.exempt(
             self.run.has_done("restart-daemon", "return-node", "partition", "partitions", until=SETTLED),
-            "while both nodes are ready and send them",
+            "while both nodes are ready and send probes",
             "specification/networks.md",
         )
 
