@@ -23,30 +23,30 @@ SCENARIOS = (
 _SCHEDULING = ("_poll_lock", "_requested_polls", "_woken")
 
 
-def replace_poller(runner):
-    """Give a runner the fields and caches of a new one, except for those that schedule its polls."""
-    old = runner._deployer
+def replace_poller(watcher):
+    """Give a watcher the fields and caches of a new one, except for those that schedule its polls."""
+    old = watcher._deployer
     deployer = SourceDeployer(old.writer, old.sealer, tags=old._tags, off_loop=at_once)
-    new = SourceWatcher(runner.name, runner._provider, deployer, runner._clock)
-    runner.__dict__ = vars(new) | {name: getattr(runner, name) for name in _SCHEDULING}
+    new = SourceWatcher(watcher.name, watcher._provider, deployer, watcher._clock)
+    watcher.__dict__ = vars(new) | {name: getattr(watcher, name) for name in _SCHEDULING}
 
 
 def blank(**fields):
-    def forget(runner):
-        statuses = runner._writer.view.source_statuses
-        if runner.name in statuses:
-            statuses[runner.name] = replace(statuses[runner.name], **fields)
+    def forget(watcher):
+        statuses = watcher._writer.view.source_statuses
+        if watcher.name in statuses:
+            statuses[watcher.name] = replace(statuses[watcher.name], **fields)
 
     return forget
 
 
-def history(scenario, forget=lambda _runner: None):
+def history(scenario, forget=lambda _watcher: None):
     """Return the releases and results of a scenario in which each poll begins with `forget`."""
     read = SourceWatcher._read
 
-    async def forget_and_read(runner, options):
-        forget(runner)
-        return await read(runner, options)
+    async def forget_and_read(watcher, options):
+        forget(watcher)
+        return await read(watcher, options)
 
     shape, steps = parse_scenario(scenario)
     with pytest.MonkeyPatch.context() as patch:

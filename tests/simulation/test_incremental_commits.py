@@ -53,7 +53,7 @@ class Repository:
         self._reader = StackReader({})
         tags = TagResolver(lambda: manager.view, manager._ask)
         deployer = SourceDeployer(manager.writer, manager.key, tags=tags, off_loop=at_once)
-        self.runner = SourceWatcher("main", self, deployer, VirtualClock())
+        self.watcher = SourceWatcher("main", self, deployer, VirtualClock())
 
     async def snapshot(self):
         label = hashlib.sha256(json.dumps(self.files).encode()).hexdigest()
@@ -116,7 +116,7 @@ class History:
     async def sync(self) -> bool:
         self.repository.files = {f"{name}/stack.yaml": json.dumps(one) for name, one in self.stacks.items()} | self.others
         try:
-            await self.repository.runner.sync_now(SyncOptions(force=self.random.random() < 0.3))
+            await self.repository.watcher.sync_now(SyncOptions(force=self.random.random() < 0.3))
         except StackdError as error:
             self.seen.append((error.code, error.message))
             return False
@@ -244,7 +244,7 @@ def calls_of_a_commit(stacks: int, *, with_objects: bool = False) -> Counter[str
         for version in range(4):
             repository.files = repository.files | {"s0/stack.yaml": text(version).replace("HOST", "s0"), "token": "1"}
             with cProfile.Profile() if version == 3 else nullcontext() as profile:
-                await repository.runner.sync_now(POLL)
+                await repository.watcher.sync_now(POLL)
                 await manager.until(lambda: all(row.finished_at for row in manager.view.revisions.values()))
                 assert (await manager.calls.call(STATUS, Empty(), ANN)).converged
         return _named_calls(profile)
@@ -288,7 +288,7 @@ def test_a_task_report_does_not_scan_other_stacks_that_roll_out_from_an_earlier_
             repository, manager.node_works = Repository(manager), False
             for name, number in (("a", replicas), ("b", replicas), ("c", 0)):
                 repository.files |= {f"{name}.yaml": text(number)}
-                await repository.runner.sync_now()
+                await repository.watcher.sync_now()
             with cProfile.Profile() as profile:
                 for task in (manager.tasks(f"{name}_web")[slot] for slot in range(2) for name in "ab"):
                     status = replace(manager.view.status_of(task.id), state=TaskState.RUNNING)

@@ -143,10 +143,10 @@ def test_requested_sync_removes_a_missing_stack_at_once_and_for_good(root):
         origin = DirectorySource(watch(root), grace_seconds=3600)
         stacks = []
         async with synced_cluster(origin) as cluster:
-            await cluster.runner.sync_now()
+            await cluster.watcher.sync_now()
             (root / "other.yaml").unlink()
             for force in (False, True, False):
-                await cluster.runner.sync_now(SyncOptions(force=force))
+                await cluster.watcher.sync_now(SyncOptions(force=force))
                 stacks.append(cluster.stacks)
         await origin.close()
         assert stacks == [{"shop", "other"}, {"shop"}, {"shop"}]

@@ -48,10 +48,10 @@ def synced(source: GitSource, *steps: Callable[[], object], approve_prune: bool 
 
     async def main() -> SyncedCluster:
         async with synced_cluster(source) as cluster:
-            await cluster.runner.sync_now()
+            await cluster.watcher.sync_now()
             for step in steps:
                 step()
-                await cluster.runner.sync_now(SyncOptions(approve_prune=approve_prune))
+                await cluster.watcher.sync_now(SyncOptions(approve_prune=approve_prune))
         return cluster
 
     return asyncio.run(main())

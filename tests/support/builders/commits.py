@@ -27,7 +27,7 @@ from tests.support.simulator.stacks import a_service, a_stack
 
 
 class Repository:
-    """A fake git source whose commits have chosen labels. `poll` syncs it with a fresh sync runner, as a new leader would."""
+    """A fake git source whose commits have chosen labels. `poll` syncs it with a fresh watcher, as a new leader would."""
 
     def __init__(self, manager: LiveManager) -> None:
         self.manager = manager
@@ -64,9 +64,9 @@ class Repository:
         return all(row.finished_at for row in self.manager.view.revisions.values())
 
     async def poll(self) -> None:
-        await self.runner().sync_now()
+        await self.watcher().sync_now()
 
-    def runner(self) -> SourceWatcher:
+    def watcher(self) -> SourceWatcher:
         deployer = SourceDeployer(self.manager.writer, self.manager.key, _on_the_only_manager, off_loop=at_once)
         return SourceWatcher("main", self, deployer, VirtualClock())
 

@@ -36,7 +36,7 @@ class GatedSource(PlannedSource):
         return {wait.stack: wait.reason for wait in self.status.waits}
 
     def restart(self) -> None:
-        self.poller = self.runner()
+        self.poller = self.watcher()
 
     async def snapshot(self, commit=""):
         if not self.is_reachable:

@@ -74,12 +74,12 @@ class PlannedSource:
         return self._snapshot_of(self.branches[ref]).label
 
     async def sync(self, **options) -> None:
-        await self.runner().sync_now(SyncOptions(**options))
+        await self.watcher().sync_now(SyncOptions(**options))
 
     def deployer(self) -> SourceDeployer:
         return SourceDeployer(self.manager.writer, self.manager.key, self._replicate, self._tags, at_once)
 
-    def runner(self) -> SourceWatcher:
+    def watcher(self) -> SourceWatcher:
         follows = self.manager.view.sources.get(self.name).after
         provider = PromotedCommits(self.name, self, self.manager.writer, 30 * SECOND) if follows else self
         return SourceWatcher(self.name, provider, self.deployer(), VirtualClock())

@@ -23,7 +23,7 @@ class SyncedCluster(SourceDeployer):
     def __init__(self, manager: LiveManager, provider) -> None:
         super().__init__(manager.writer, manager.key, off_loop=at_once)
         self.manager = manager
-        self.runner = SourceWatcher("infra", provider, self, manager.clock)
+        self.watcher = SourceWatcher("infra", provider, self, manager.clock)
         self.deployed = []
         self.pruned = []
         self.reports = []
@@ -59,7 +59,7 @@ async def synced_cluster(provider):
 async def polling_cluster(provider):
     """Provide a cluster whose sync loop runs, after its first poll."""
     async with synced_cluster(provider) as cluster:
-        loop = asyncio.create_task(cluster.runner.run())
+        loop = asyncio.create_task(cluster.watcher.run())
         try:
             await until(lambda: bool(cluster.reports))
             yield cluster

@@ -27,10 +27,10 @@ class Team:
     async def start(self, manager, settings, options):
         self.manager, self.source = manager, await PlannedSource(manager).add(**options)
         deployer = SourceDeployer(manager.writer, manager.key, off_loop=at_once)
-        runner = SourceWatcher("main", self.source, deployer, VirtualClock())
+        watcher = SourceWatcher("main", self.source, deployer, VirtualClock())
 
         def sync_now(_name, insist, **_):
-            return runner.sync_now(SyncOptions(force=insist))
+            return watcher.sync_now(SyncOptions(force=insist))
 
         manager.sources.sync_now = sync_now
         handlers = {**manager.handlers, **handlers_of(CommitHandlers(manager.writer, self.source.planner))}

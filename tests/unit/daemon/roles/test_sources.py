@@ -85,9 +85,9 @@ def test_directory_of_another_node_is_never_read_from_the_same_path_here(tmp_pat
         other = Source(name=MAIN, kind=SourceKind.DIRECTORY, location=str(tmp_path), node=NodeId("another"))
         controller = SourceController(options(tmp_path), ME, manager.key, SystemClock())
         controller.attach(manager.writer)
-        runner = controller.create_watcher(other)
+        watcher = controller.create_watcher(other)
         with pytest.raises(StackdError) as refused:
-            await runner.sync_now()
+            await watcher.sync_now()
         assert refused.value.code == "source.directory.unavailable"
 
     play(story)

@@ -60,7 +60,7 @@ class Leader:
         async def fail():
             raise StackdError("source.git.failed", "git ls-remote: no route to host")
 
-        poller = self.sources[name].runner()
+        poller = self.sources[name].watcher()
         poller._provider = SimpleNamespace(snapshot=fail)
         with pytest.raises(StackdError):
             await poller.sync_now()

@@ -40,8 +40,8 @@ def a_stack(name="shop", service="db", volume="data", target="/data", image="pos
 async def push(manager, *stacks, settings=NO_SETTINGS, **options):
     repository = Repository(manager)
     repository.commit = SourceSnapshot(label=f"commit{manager.view.version}", stacks=stacks, settings=settings)
-    runner = SourceWatcher("main", repository, SourceDeployer(manager.writer, manager.key), VirtualClock())
-    await runner.sync_now(SyncOptions(**options))
+    watcher = SourceWatcher("main", repository, SourceDeployer(manager.writer, manager.key), VirtualClock())
+    await watcher.sync_now(SyncOptions(**options))
     await manager.settle()
 
 

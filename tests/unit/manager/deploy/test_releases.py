@@ -156,13 +156,13 @@ def test_limited_user_rolls_back_and_sees_only_its_own_stack():
 def test_poller_leaves_a_commit_with_a_held_new_stack_alone_and_keeps_its_configuration():
     async def story(manager):
         repository = await three_commits(manager)
-        added, polled, runner = manager.view.sources.get("main"), active_sources(manager.view), repository.runner()
+        added, polled, watcher = manager.view.sources.get("main"), active_sources(manager.view), repository.watcher()
         await repository.push("dddd4444", shop="v2", blog="b2", wiki="w1")
         await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
         await repository.push("readme11", shop="v2", blog="b2", wiki="w1")
-        await runner.sync_now()
+        await watcher.sync_now()
         await manager.submit(ScaleService(name="shop_web", replicas=7, principal=SYSTEM, override=True))
-        await runner.sync_now(POLL)
+        await watcher.sync_now(POLL)
         assert (manager.view.service_named("shop_web").override, active_sources(manager.view)) == (True, polled)
         await manager.submit(SuspendSource(name="main", principal=SYSTEM, resume=True))
         assert active_sources(manager.view) == polled

@@ -271,7 +271,7 @@ def test_a_commit_of_a_pull_request_that_is_closed_meanwhile_is_not_deployed(for
 
         setattr(branch, moment, close_after_step)
         with pytest.raises(StackdError):
-            await branch.runner().sync_now(SyncOptions())
+            await branch.watcher().sync_now(SyncOptions())
         assert (repository.stacks, "main-pr-1" in manager.view.source_statuses) == (["shop"], False)
 
     play(story)

@@ -40,12 +40,12 @@ class Managers:
         self.leader = SourceController(UpOptions(data_dir=home / "leader"), "leader", manager.key, manager.clock)
         self.leader.attach(manager.writer)
         self.leader.connect(self.follower)
-        self.runner = self.leader.create_watcher(self.source)
+        self.watcher = self.leader.create_watcher(self.source)
 
     async def poll(self, options=POLL):
         """Return the poll's error code, and the stacks after it."""
         try:
-            await self.runner.sync_now(options)
+            await self.watcher.sync_now(options)
         except StackdError as error:
             return error.code, set(self.manager.view.stacks)
         return "", set(self.manager.view.stacks)
@@ -124,7 +124,7 @@ def test_only_changed_files_are_sent_and_in_parts(play, monkeypatch):
         write(managers.root, {"shop.yaml": app("app:2")})
         await managers.poll()
         assert b"app:1" not in b"".join(managers.follower.sent)
-        assert {stack.spec.services[0].task.container.image for stack in managers.runner.snapshot.stacks} == {"app:1", "app:2"}
+        assert {stack.spec.services[0].task.container.image for stack in managers.watcher.snapshot.stacks} == {"app:1", "app:2"}
         monkeypatch.setattr("stackd.gitops.sources.copied_readings.MAX_COPY_BYTES", 100)
         assert await managers.poll() == ("source.too_large", BOTH)
 
@@ -212,7 +212,7 @@ def test_directory_that_an_earlier_release_did_not_read_is_dormant(play, ended_b
         else:
             moved = replace(managers.source, location=str(managers.root.rename(managers.root.with_name("new"))))
             await submit(PutSource(source=moved, principal=SYSTEM))
-            managers.runner = managers.leader.create_watcher(moved)
+            managers.watcher = managers.leader.create_watcher(moved)
         assert await managers.poll() == ("", BOTH)
 
     play(story)

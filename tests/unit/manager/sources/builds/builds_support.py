@@ -59,7 +59,7 @@ class Project:
     def __init__(self, manager):
         self.manager = manager
         self.sources = {}
-        self._runners = {}
+        self._watchers = {}
         manager.sources.sync_now = self._sync_now
 
     async def start(self, files=None, **options):
@@ -73,7 +73,7 @@ class Project:
         source = PlannedSource(self.manager, name)
         source.commits = next((other.commits for other in self.sources.values()), source.commits)
         self.sources[name] = await source.add(**options)
-        builds = BuildHandlers(self.manager.writer, self._record, lambda source: self._runners[source].snapshot)
+        builds = BuildHandlers(self.manager.writer, self._record, lambda source: self._watchers[source].snapshot)
         self.handlers = {**self.manager.handlers, **handlers_of(CommitHandlers(self.manager.writer, source.planner), builds)}
         self.calls = RpcRouter(self.handlers, access=Authorizer(lambda: self.view))
         for user in (CI, DEPLOYER):
@@ -87,9 +87,9 @@ class Project:
         await self.manager.writer.execute(command)
 
     async def _sync_now(self, name, insist=False, **_):
-        """Poll with a new runner, as a new leader would."""
-        self._runners[name] = self.sources[name].runner()
-        await self._runners[name].sync_now(SyncOptions(force=insist))
+        """Poll with a new watcher, as a new leader would."""
+        self._watchers[name] = self.sources[name].watcher()
+        await self._watchers[name].sync_now(SyncOptions(force=insist))
 
     async def poll(self, seconds=60):
         for name in self.sources:

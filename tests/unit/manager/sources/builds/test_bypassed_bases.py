@@ -205,7 +205,7 @@ def test_a_source_that_is_added_again_knows_what_was_built():
         await project.execute(RemoveSource(name="main", principal=SYSTEM))
         await project.add("main", builder=NODE)
         project.sources["main"].commit(PAIR)
-        await project.sources["main"].runner().sync_now(SyncOptions(force=True, adopt=True))
+        await project.sources["main"].watcher().sync_now(SyncOptions(force=True, adopt=True))
         await fail(project, BASE)
         assert failures(project)
 

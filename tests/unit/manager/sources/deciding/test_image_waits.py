@@ -1,4 +1,4 @@
-"""A commit waits for an image that its registry doesn't have yet. Each `sync` uses a new runner, as a new leader would."""
+"""A commit waits for an image that its registry doesn't have yet. Each `sync` uses a new watcher, as a new leader would."""
 
 from __future__ import annotations
 

@@ -96,11 +96,11 @@ def test_skipped_stack_is_deployed_at_the_next_poll_once_its_network_exists(tmp_
         files = {**SKIP, "a.yaml": stack("a:1") + EXTERNAL, "b.yaml": stack("b:1")}
         with pytest.raises(StackdError):
             await push(repository, tmp_path, "one", files)
-        runner = repository.runner()
+        watcher = repository.watcher()
         with pytest.raises(StackdError, match="proxy"):
-            await runner.sync_now(POLL)
+            await watcher.sync_now(POLL)
         await manager.submit(CreateNetwork(spec=NetworkSpec(name="proxy"), principal=SYSTEM))
-        await runner.sync_now(POLL)
+        await watcher.sync_now(POLL)
         assert repository.images() == {"a_app": "a:1", "b_app": "b:1"}
 
     play(story)

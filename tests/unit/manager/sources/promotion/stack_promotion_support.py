@@ -63,7 +63,7 @@ def with_teams(story, settings=BY_STACK):
         await teams.production.add(environment="production", after="staging", after_time_ns=2 * MINUTE)
         await teams.push({".stackd.yaml": settings}, blog="v1", mail="v1", shop="v1")
         teams.production.commit(teams.staging.files)
-        polling = asyncio.create_task(teams.production.runner().run())
+        polling = asyncio.create_task(teams.production.watcher().run())
         await asyncio.sleep(PASSED)
         assert len(teams.production.images()) == 3
         await story(teams)

@@ -70,12 +70,12 @@ def test_warning_is_planned_outlives_a_new_leader_and_ends_with_the_next_commit(
         planned = [warning.message for warning in (await source.plan()).warnings]
         await source.push({})
         assert manager.view.service_named("shop_cache")
-        runner = source.runner()
-        await runner.sync_now()
+        watcher = source.watcher()
+        await watcher.sync_now()
         assert "port 6379" in source.said()
         assert source.said() in planned
         source.commit({"app.py": "2"})
-        await runner.sync_now()
+        await watcher.sync_now()
         assert (source.said(), source.reviews) == ("", 1)
 
     play(story)

@@ -53,12 +53,12 @@ Scenario = Callable[[ScriptedProvider, SyncedCluster, SourceWatcher], Awaitable[
 
 
 def run_scenario(content: SourceSnapshot | Exception, scenario: Scenario) -> tuple[ScriptedProvider, SyncedCluster]:
-    """Run the scenario in virtual time while a runner syncs `content`."""
+    """Run the scenario in virtual time while a watcher syncs `content`."""
 
     async def main() -> tuple[ScriptedProvider, SyncedCluster]:
         provider = ScriptedProvider(content)
         async with polling_cluster(provider) as cluster:
-            await scenario(provider, cluster, cluster.runner)
+            await scenario(provider, cluster, cluster.watcher)
         assert provider.closed
         return provider, cluster
 
@@ -84,7 +84,7 @@ def broken() -> SourceSnapshot:
 
 
 def test_sync_loop_deploys_a_gitops_source_and_reports_its_status() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         assert [snapshot.label for snapshot in cluster.deployed] == ["one"]
         report = cluster.reports[-1]
         assert (report.name, report.seen, report.error) == ("infra", "one", "")
@@ -95,7 +95,7 @@ def test_sync_loop_deploys_a_gitops_source_and_reports_its_status() -> None:
 
 
 def test_gitops_sync_reports_a_warning_and_still_deploys() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         assert len(cluster.deployed) == 1
         assert (cluster.reports[-1].error, cluster.reports[-1].warnings) == ("", ("no effect (join them)",))
         await poll_again(provider, a_snapshot("a"))
@@ -106,7 +106,7 @@ def test_gitops_sync_reports_a_warning_and_still_deploys() -> None:
 
 
 def test_gitops_sync_does_not_redeploy_or_report_if_nothing_changed() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await poll_again(provider)
         await poll_again(provider, a_snapshot("a"))
         assert (len(cluster.deployed), len(cluster.reports)) == (1, 1)
@@ -115,7 +115,7 @@ def test_gitops_sync_does_not_redeploy_or_report_if_nothing_changed() -> None:
 
 
 def test_git_sync_error_includes_the_commit_id() -> None:
-    async def scenario(_origin: ScriptedProvider, cluster: SyncedCluster, _runner: SourceWatcher) -> None:
+    async def scenario(_origin: ScriptedProvider, cluster: SyncedCluster, _watcher: SourceWatcher) -> None:
         assert cluster.reports[0].error.endswith("(commit 1234567890ab)")
 
     run_scenario(dataclasses.replace(broken(), label="1234567890abcdef", author="Ann <ann@example.com>"), scenario)
@@ -156,7 +156,7 @@ def test_git_sync_reports_skipped_rejected_and_deferred_commits() -> None:
     def commit(content: SourceSnapshot, label: str) -> SourceSnapshot:
         return dataclasses.replace(content, label=label, author="Ann", subject=f"make {label}", commits_since=overtaken)
 
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, _runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, _watcher: SourceWatcher) -> None:
         assert (cluster.reports[0].passed, asked) == ((), [])
         await poll_again(provider, commit(broken(), "three"))
         assert asked == ["one"]
@@ -178,17 +178,17 @@ def test_git_sync_reports_skipped_rejected_and_deferred_commits() -> None:
 
 
 def test_gitops_sync_updates_the_poll_time_even_if_nothing_changed() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
-        first = runner.polled_at
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
+        first = watcher.polled_at
         await poll_again(provider)
-        assert runner.polled_at > first > 0
+        assert watcher.polled_at > first > 0
         assert len(cluster.reports) == 1
 
     run_scenario(a_snapshot("a"), scenario)
 
 
 def test_gitops_sync_deploys_nothing_on_error_and_reports_error_and_recovery_once() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await poll_again(provider, broken())
         await poll_again(provider, broken())
         assert len(cluster.reports) == 2
@@ -203,7 +203,7 @@ def test_gitops_sync_deploys_nothing_on_error_and_reports_error_and_recovery_onc
 
 
 def test_gitops_sync_prunes_nothing_when_the_source_is_unreadable() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await poll_again(provider, StackdError("source.git.failed", "git fetch: no route to host"))
         assert cluster.stacks == {"a", "b"}
         assert cluster.pruned == [()]
@@ -213,7 +213,7 @@ def test_gitops_sync_prunes_nothing_when_the_source_is_unreadable() -> None:
 
 
 def test_gitops_sync_prunes_a_stack_removed_from_the_source() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await poll_again(provider, a_snapshot("a", label="two"))
         assert cluster.stacks == {"a"}
         assert cluster.pruned == [(), ("b",)]
@@ -222,13 +222,13 @@ def test_gitops_sync_prunes_a_stack_removed_from_the_source() -> None:
 
 
 def test_gitops_sync_reports_a_prune_that_needs_approval_and_applies_it_once_approved() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await poll_again(provider, a_snapshot(label="two"))
         assert cluster.stacks == {"a", "b"}
         assert cluster.reports[-1].held_prune == ("a", "b")
-        await runner.sync_now()
+        await watcher.sync_now()
         assert cluster.stacks == {"a", "b"}
-        await runner.sync_now(SyncOptions(approve_prune=True))
+        await watcher.sync_now(SyncOptions(approve_prune=True))
         assert cluster.stacks == set()
         assert cluster.reports[-1].held_prune == ()
 
@@ -236,7 +236,7 @@ def test_gitops_sync_reports_a_prune_that_needs_approval_and_applies_it_once_app
 
 
 def test_gitops_sync_redeploys_a_manually_removed_stack() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await cluster.writer.execute(RemoveStack(name="a", principal=SYSTEM, override=True))
         await poll_again(provider)
         assert cluster.stacks == {"a", "b"}
@@ -245,12 +245,12 @@ def test_gitops_sync_redeploys_a_manually_removed_stack() -> None:
 
 
 def test_gitops_sync_reports_a_rejected_deploy_and_retries_it() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await cluster.manager.apply(a_loaded_stack("b").spec)
         await poll_again(provider, a_snapshot("a", "b", label="two"))
         assert cluster.reports[-1].error_code == "deploy.owner"
         with pytest.raises(Refused):
-            await runner.sync_now()
+            await watcher.sync_now()
         await cluster.writer.execute(RemoveStack(name="b", principal=SYSTEM))
         await poll_again(provider)
         assert (cluster.reports[-1].error, cluster.stacks) == ("", {"a", "b"})
@@ -259,28 +259,28 @@ def test_gitops_sync_reports_a_rejected_deploy_and_retries_it() -> None:
 
 
 def test_gitops_sync_reports_a_policy_violation_with_its_file_position() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await cluster.writer.execute(UpdateCluster(principal=SYSTEM, disallow=("host",)))
         files = text_tree({"a.yaml": a_stack_file(extra="    volumes: [/srv/a:/a]\n")})
         await poll_again(provider, StackReader({}).read(files, "ops").snapshot("two"))
         assert cluster.reports[-1].error_code == "policy.path"
         assert cluster.reports[-1].error.startswith("a.yaml:4:")
         with pytest.raises(Refused):
-            await runner.sync_now()
+            await watcher.sync_now()
 
     run_scenario(a_snapshot("a"), scenario)
 
 
 def test_manual_sync_redeploys_even_if_the_stack_files_are_unchanged() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
-        await runner.sync_now()
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
+        await watcher.sync_now()
         assert [snapshot.label for snapshot in cluster.deployed] == ["one", "one"]
 
     run_scenario(a_snapshot("a"), scenario)
 
 
 def test_gitops_sync_loop_survives_an_unexpected_exception_while_reading() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         assert cluster.reports[-1].error_code == "source.failed"
         await poll_again(provider, a_snapshot("a"))
         assert cluster.stacks == {"a"}
@@ -289,7 +289,7 @@ def test_gitops_sync_loop_survives_an_unexpected_exception_while_reading() -> No
 
 
 def test_gitops_sync_polls_once_when_a_deploy_window_opens() -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await cluster.manager.apply(a_loaded_stack("b").spec)
         settings = read_settings(window_setting(VirtualClock().now()).encode())
         await poll_again(provider, dataclasses.replace(a_snapshot("a", "b", label="two"), settings=settings))
@@ -307,7 +307,7 @@ def test_gitops_sync_polls_once_when_a_deploy_window_opens() -> None:
 
 
 def test_log_has_an_error_once_and_then_its_end(caplog) -> None:
-    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, runner: SourceWatcher) -> None:
+    async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await poll_again(provider, broken())
         assert "recovered" not in caplog.text
         await poll_again(provider, a_snapshot("a"))
