@@ -47,7 +47,7 @@ class ApplyOptions:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Deployment:
+class ApplyWorkflow:
     """One deployment. With `find_takeover`, it takes over the containers that this function finds for the plan.
 
     `variables` is the environment of the local `docker`, and `is_local` is True if the cluster is reached on this host.

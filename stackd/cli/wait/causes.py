@@ -11,7 +11,7 @@ from stackd.base.formatting import format_binary_size, without_numbers
 from stackd.cli.core.errors import RolloutError
 from stackd.cli.core.width import wrap
 from stackd.cli.render.problems import evidence_lines, sentence
-from stackd.cli.wait.verdict import FAILURES, RolloutResult, Verdict
+from stackd.cli.wait.verdict import FAILURES, RolloutResult, ServiceVerdict
 
 REPORTS_PER_CAUSE = 3
 """Number of times that one cause is printed with new log lines. More would be a copy of the log."""
@@ -24,7 +24,7 @@ class CauseReporter:
         self._reports: Counter[tuple[object, ...]] = Counter()
         self._lines: defaultdict[str, set[str]] = defaultdict(set)
 
-    def news(self, verdicts: Iterable[Verdict]) -> Iterator[str]:
+    def news(self, verdicts: Iterable[ServiceVerdict]) -> Iterator[str]:
         """Yield a block of text for each service whose problem has a new cause or new evidence."""
         for verdict in verdicts:
             problem, seen = verdict.problem, self._lines[verdict.name]
@@ -46,7 +46,7 @@ class CauseReporter:
                 (wrap(sentence(problem)) if is_new else f"{problem.task or verdict.name}:", *evidence_lines(lines), *hint)
             )
 
-    def withheld(self, verdicts: Iterable[Verdict]) -> Iterator[str]:
+    def withheld(self, verdicts: Iterable[ServiceVerdict]) -> Iterator[str]:
         """Yield the causes of the services that are still starting, for a command that waits no longer."""
         return self.news(replace(verdict, is_starting=False) for verdict in verdicts if verdict.is_starting)
 
@@ -60,10 +60,10 @@ class CauseReporter:
                 yield "\n".join((f"{task}:", *evidence_lines(lines)))
 
 
-def without_causes(verdicts: Iterable[Verdict]) -> list[Verdict]:
+def without_causes(verdicts: Iterable[ServiceVerdict]) -> list[ServiceVerdict]:
     """Shorten the reasons that `CauseReporter` or the command's error prints, so that progress lines don't repeat them."""
 
-    def reason(one: Verdict) -> str:
+    def reason(one: ServiceVerdict) -> str:
         if one.result in FAILURES:
             return ""
         if one.problem and one.is_starting and one.problem.kind == "ready":
@@ -75,7 +75,7 @@ def without_causes(verdicts: Iterable[Verdict]) -> list[Verdict]:
     return [replace(one, reason=reason(one)) for one in verdicts]
 
 
-def restart_phases(verdicts: Iterable[Verdict]) -> dict[str, str]:
+def restart_phases(verdicts: Iterable[ServiceVerdict]) -> dict[str, str]:
     """Return a phase for each service in a restart loop, whose progress line changes all the time without any news."""
     return {one.name: "restarting" for one in verdicts if one.problem and _is_explained(one) and one.problem.kind == "failing"}
 
@@ -108,7 +108,7 @@ def describe_exit(problem: ProblemView | None) -> str:
     return f" ({'; '.join(parts)})" if parts else ""
 
 
-def _is_explained(verdict: Verdict) -> bool:
+def _is_explained(verdict: ServiceVerdict) -> bool:
     """Return True if a service is still awaited, and one of its tasks shows why."""
     problem = verdict.problem
     if verdict.result is not RolloutResult.WAITING or problem is None or not problem.task or problem.kind == "rolled-back":

@@ -10,7 +10,14 @@ from stackd.api.views import OutcomeView, ServiceView
 from stackd.cli.core.errors import RolledBack, RolloutError, RolloutFailed, Superseded
 from stackd.cli.wait.older_managers import infer_verdict, with_failed_dependents
 from stackd.cli.wait.service_results import is_changing
-from stackd.cli.wait.verdict import FAILURES, RolloutExpectation, RolloutResult, Verdict, converged_verdict, waiting_verdict
+from stackd.cli.wait.verdict import (
+    FAILURES,
+    RolloutExpectation,
+    RolloutResult,
+    ServiceVerdict,
+    converged_verdict,
+    waiting_verdict,
+)
 
 FAIL_FAST_CRASHES = 3
 
@@ -41,14 +48,14 @@ def command_result(snapshot: Services, expectation: RolloutExpectation) -> Rollo
     return RolloutResult.FAILED if result is RolloutResult.WAITING and gives_up else result
 
 
-def known_failure(snapshot: Services, evaluated: Iterable[Verdict]) -> RolloutResult | None:
+def known_failure(snapshot: Services, evaluated: Iterable[ServiceVerdict]) -> RolloutResult | None:
     """Return the result of the services that have failed in a release whose other services have no result yet, or None."""
     failing = {result.service for result in snapshot.service_results}
     results = [verdict.result for verdict in evaluated if verdict.name in failing and verdict.result in FAILURES]
     return _worst(results) if results else None
 
 
-def awaits_updates(snapshot: Services, expectation: RolloutExpectation, evaluated: Iterable[Verdict]) -> bool:
+def awaits_updates(snapshot: Services, expectation: RolloutExpectation, evaluated: Iterable[ServiceVerdict]) -> bool:
     """Return True if a failed release still changes services. A revert is followed separately."""
     if any(_keeps_crashing(service, expectation) for service in _awaited(snapshot, expectation)):
         return False
@@ -57,7 +64,7 @@ def awaits_updates(snapshot: Services, expectation: RolloutExpectation, evaluate
     return is_changing([result for result in snapshot.service_results if result.stack not in taken_over])
 
 
-def is_only_held_up(snapshot: Services, evaluated: Iterable[Verdict]) -> bool:
+def is_only_held_up(snapshot: Services, evaluated: Iterable[ServiceVerdict]) -> bool:
     """Return True if each service without a result waits for a person, a member or a node."""
     retried = {service.name for service in snapshot.items if service.outcome and service.outcome.state == "failed"}
     held = {result.service for result in snapshot.service_results if result.update == "waits"} - retried
@@ -85,7 +92,7 @@ def _awaited(snapshot: Services, expectation: RolloutExpectation) -> list[Servic
     return [one for one in snapshot.items if one.name in names]
 
 
-def outcome(evaluated: Iterable[Verdict]) -> RolloutResult:
+def outcome(evaluated: Iterable[ServiceVerdict]) -> RolloutResult:
     """Combine the services' results into one: WAITING while any service is waiting, otherwise the worst result."""
     return _worst(verdict.result for verdict in evaluated)
 
@@ -96,7 +103,7 @@ def _worst(results: Iterable[RolloutResult]) -> RolloutResult:
     return next((result for result in order if result in found), RolloutResult.CONVERGED)
 
 
-def verdicts(services: Iterable[ServiceView], expectation: RolloutExpectation) -> tuple[Verdict, ...]:
+def verdicts(services: Iterable[ServiceView], expectation: RolloutExpectation) -> tuple[ServiceVerdict, ...]:
     """Return the current result of each service that the command waits for, in the order of `expectation`."""
     present = {service.name: service for service in services}
     waited = [
@@ -107,38 +114,38 @@ def verdicts(services: Iterable[ServiceView], expectation: RolloutExpectation) -
     return (*with_failed_dependents(waited, present), *leaving)
 
 
-def _with_problem(verdict: Verdict, service: ServiceView | None) -> Verdict:
+def _with_problem(verdict: ServiceVerdict, service: ServiceView | None) -> ServiceVerdict:
     return replace(verdict, problem=service.problem if service else None)
 
 
-def _evaluate_removal(name: str, service: ServiceView | None) -> Verdict:
+def _evaluate_removal(name: str, service: ServiceView | None) -> ServiceVerdict:
     if service is None:
-        return Verdict(name, RolloutResult.CONVERGED, "removed")
-    return Verdict(name, RolloutResult.WAITING, "being removed")
+        return ServiceVerdict(name, RolloutResult.CONVERGED, "removed")
+    return ServiceVerdict(name, RolloutResult.WAITING, "being removed")
 
 
-def _evaluate_service(name: str, service: ServiceView | None, expectation: RolloutExpectation) -> Verdict:
+def _evaluate_service(name: str, service: ServiceView | None, expectation: RolloutExpectation) -> ServiceVerdict:
     submission = expectation.submissions.get(name)
     if service is None and submission is None:
-        return Verdict(name, RolloutResult.WAITING, "not created yet")
+        return ServiceVerdict(name, RolloutResult.WAITING, "not created yet")
     if service is None or (service.removing and submission is not None):
-        return Verdict(name, RolloutResult.SUPERSEDED, "removed during the rollout")
+        return ServiceVerdict(name, RolloutResult.SUPERSEDED, "removed during the rollout")
     if submission is not None and service.spec_version > submission:
-        return Verdict(name, RolloutResult.SUPERSEDED, "changed again before it converged")
+        return ServiceVerdict(name, RolloutResult.SUPERSEDED, "changed again before it converged")
     if _keeps_crashing(service, expectation):
-        return Verdict(name, RolloutResult.FAILED, service.message)
+        return ServiceVerdict(name, RolloutResult.FAILED, service.message)
     if service.outcome is None:
         return infer_verdict(service, expectation)
     return _read_outcome(service, service.outcome, expectation)
 
 
-def _read_outcome(service: ServiceView, stored: OutcomeView, expectation: RolloutExpectation) -> Verdict:
+def _read_outcome(service: ServiceView, stored: OutcomeView, expectation: RolloutExpectation) -> ServiceVerdict:
     if stored.rollback and service.spec_version != expectation.submissions.get(service.name):
-        return Verdict(service.name, RolloutResult.ROLLED_BACK, stored.rollback)
+        return ServiceVerdict(service.name, RolloutResult.ROLLED_BACK, stored.rollback)
     if stored.state == "converged":
         return converged_verdict(service, expectation)
     if stored.state == "paused" or (stored.state == "failed" and not _is_being_retried(service, stored, expectation)):
-        return Verdict(service.name, RolloutResult.FAILED, stored.message or service.message)
+        return ServiceVerdict(service.name, RolloutResult.FAILED, stored.message or service.message)
     return waiting_verdict(service)
 
 

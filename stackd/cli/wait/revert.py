@@ -15,7 +15,7 @@ from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until, polls
 from stackd.cli.wait.results import verdicts
 from stackd.cli.wait.service_results import add_service_results
-from stackd.cli.wait.verdict import RolloutExpectation, Verdict
+from stackd.cli.wait.verdict import RolloutExpectation, ServiceVerdict
 from stackd.cli.wait.waiter import Report
 
 REVERT_SECONDS = 3.0
@@ -70,7 +70,7 @@ def find_failure(daemon: Daemon, deployment: OwnRevision | None) -> FailedDeploy
 
 
 def revert_reports(
-    daemon: Daemon, records: FailedDeployment, timeout: Duration, earlier: Sequence[Verdict] = ()
+    daemon: Daemon, records: FailedDeployment, timeout: Duration, earlier: Sequence[ServiceVerdict] = ()
 ) -> Generator[Report, None, FailedDeployment]:
     """Report the progress of a revert until it ends, stalls or the time is up, and return the latest records. The services
     that it doesn't change keep their `earlier` verdicts.
@@ -141,7 +141,7 @@ def _will_end(service: ServiceView) -> bool:
 
 
 def _progress(
-    services: Sequence[ServiceView], reverted: frozenset[str], others: Sequence[Verdict], failed: RevisionView
+    services: Sequence[ServiceView], reverted: frozenset[str], others: Sequence[ServiceVerdict], failed: RevisionView
 ) -> Report:
     versions = {service.name: service.spec_version for service in services if service.name in reverted}
     staying = {name for remains in failed.remains for name in remains.services}

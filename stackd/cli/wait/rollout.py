@@ -32,7 +32,7 @@ from stackd.cli.wait.verdict import (
     FAILURES,
     RolloutExpectation,
     RolloutResult,
-    Verdict,
+    ServiceVerdict,
     latest_change,
 )
 from stackd.cli.wait.waiter import Report, follow
@@ -94,7 +94,7 @@ def _reports_until_result(
     client: Daemon, request: ListRequest, expectation: RolloutExpectation, limit: TimeLimit
 ) -> Generator[Report, None, tuple[Services, RolloutResult]]:
     """Return the last snapshot with the command's result. A known failure is the result even if the wait is cut short."""
-    evaluated: tuple[Verdict, ...] = ()
+    evaluated: tuple[ServiceVerdict, ...] = ()
     failure = None
     try:
         with closing(watch_services(client, request, limit)) as snapshots:
@@ -125,7 +125,7 @@ def _reports_until_result(
 
 
 def _error_of(
-    client: Daemon, expectation: RolloutExpectation, result: RolloutResult, evaluated: tuple[Verdict, ...]
+    client: Daemon, expectation: RolloutExpectation, result: RolloutResult, evaluated: tuple[ServiceVerdict, ...]
 ) -> RolloutError:
     """Describe a result other than convergence by the services that have it, or from the history if they have moved on."""
     ended = sorted((one for one in evaluated if one.result is result), key=lambda one: one.problem is None)
@@ -147,18 +147,18 @@ def _error_of(
     return error
 
 
-def _describe_superseding_changes(client: Daemon, superseded: list[Verdict]) -> str:
+def _describe_superseding_changes(client: Daemon, superseded: list[ServiceVerdict]) -> str:
     events = tuple(client.stream(EVENTS, EventsRequest(limit=AUDIT_EVENT_LIMIT, audit=True)))
     return "; ".join(f"{_format_reason(one)} {latest_change(one.name, events)}".rstrip() for one in superseded)
 
 
-def _format_reason(verdict: Verdict) -> str:
+def _format_reason(verdict: ServiceVerdict) -> str:
     """Return the text that explains a service's rollout result, prefixed with the service name. The prefix is omitted if the
     text already starts with a task name such as `shop_web.1`.
     """
     return verdict.reason if verdict.reason.startswith(f"{verdict.name}.") else f"{verdict.name}: {verdict.reason}".rstrip(": ")
 
 
-def _next_step(verdict: Verdict) -> str:
+def _next_step(verdict: ServiceVerdict) -> str:
     shown = f"run `stackd service ps {verdict.name}` to see the tasks and their errors"
     return verdict.problem.next if verdict.problem and verdict.problem.next else shown

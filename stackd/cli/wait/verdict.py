@@ -57,7 +57,7 @@ class RolloutExpectation:
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class ServiceVerdict:
     """The rollout result of one service, with its reason. `problem` is the manager's diagnosis, if any. A service that
     `is_undone` has converged, but not on the version that its source has. One that `is_starting` needs no advice yet.
     """
@@ -92,21 +92,21 @@ def latest_change(name: str, events: Iterable[EventView]) -> str:
     return f"by {describe_principal(ours[-1].principal)}: {ours[-1].message}" if ours else ""
 
 
-def converged_verdict(service: ServiceView, expectation: RolloutExpectation) -> Verdict:
+def converged_verdict(service: ServiceView, expectation: RolloutExpectation) -> ServiceVerdict:
     """Describe a converged service, with the result of its canary if the awaited update had one."""
     if service.name in expectation.undone:
-        return Verdict(service.name, RolloutResult.CONVERGED, is_undone=True)
+        return ServiceVerdict(service.name, RolloutResult.CONVERGED, is_undone=True)
     rollout = service.rollout
     if rollout is None or rollout.canary is None or expectation.earlier_rollouts.get(service.name) == rollout.started_at:
-        return Verdict(service.name, RolloutResult.CONVERGED)
-    return Verdict(service.name, RolloutResult.CONVERGED, rollout.canary.result)
+        return ServiceVerdict(service.name, RolloutResult.CONVERGED)
+    return ServiceVerdict(service.name, RolloutResult.CONVERGED, rollout.canary.result)
 
 
-def waiting_verdict(service: ServiceView) -> Verdict:
+def waiting_verdict(service: ServiceView) -> ServiceVerdict:
     """Describe a service that has no result yet, with instructions if its canary waits for a decision."""
     if (problem := service.problem) is not None and problem.kind == "canary":
-        return Verdict(service.name, RolloutResult.WAITING, f"{service.message}\n  {problem.why}\n  {problem.next}")
-    return Verdict(service.name, RolloutResult.WAITING, service.message, is_starting=service.is_starting)
+        return ServiceVerdict(service.name, RolloutResult.WAITING, f"{service.message}\n  {problem.why}\n  {problem.next}")
+    return ServiceVerdict(service.name, RolloutResult.WAITING, service.message, is_starting=service.is_starting)
 
 
 def watch_phases(services: Iterable[ServiceView]) -> dict[str, str]:
@@ -125,7 +125,7 @@ def _canary_phase(service: ServiceView) -> str:
     return canary.phase if canary is not None and canary.phase in ("observing", "waiting") else ""
 
 
-def progress_lines(evaluated: Iterable[Verdict], services: Iterable[ServiceView]) -> dict[str, str]:
+def progress_lines(evaluated: Iterable[ServiceVerdict], services: Iterable[ServiceView]) -> dict[str, str]:
     """Return an aligned progress line for each service, with its name, progress bar, counts and state."""
     listed = tuple(evaluated)
     present = {service.name: service for service in services}
@@ -133,7 +133,7 @@ def progress_lines(evaluated: Iterable[Verdict], services: Iterable[ServiceView]
     return {verdict.name: f"{verdict.name.ljust(width)}  {_progress(verdict, present.get(verdict.name))}" for verdict in listed}
 
 
-def _progress(verdict: Verdict, service: ServiceView | None) -> str:
+def _progress(verdict: ServiceVerdict, service: ServiceView | None) -> str:
     if service is not None and service.stopped and verdict.result is RolloutResult.FAILED:
         return service.message
     if service is None or service.stopped:
@@ -158,7 +158,7 @@ def _bar(service: ServiceView) -> str:
     return f"[{'#' * filled}{'-' * (_BAR_WIDTH - filled)}]"
 
 
-def _state_text(verdict: Verdict, service: ServiceView) -> str:
+def _state_text(verdict: ServiceVerdict, service: ServiceView) -> str:
     if verdict.result is RolloutResult.WAITING:
         state = service.rollout.state.replace("_", " ") if service.rollout and not service.rollout.completed_at else ""
         if _canary_phase(service):

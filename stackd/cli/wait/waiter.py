@@ -15,7 +15,7 @@ from stackd.api.views import ServiceView
 from stackd.cli.core.errors import RolloutError, RolloutTimedOut
 from stackd.cli.wait.causes import CauseReporter, quote_log, restart_phases, startup_phases, without_causes
 from stackd.cli.wait.progress import NullProgress, ProgressDisplay
-from stackd.cli.wait.verdict import Verdict, canary_phases, progress_lines, watch_phases
+from stackd.cli.wait.verdict import ServiceVerdict, canary_phases, progress_lines, watch_phases
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,12 +27,12 @@ class Report:
 
     lines: Mapping[str, str]
     phases: Mapping[str, str] = field(default_factory=dict)
-    verdicts: Sequence[Verdict] = ()
+    verdicts: Sequence[ServiceVerdict] = ()
     notes: Sequence[str] = ()
     services: Sequence[ServiceView] = ()
 
     @classmethod
-    def of_services(cls, services: Sequence[ServiceView], verdicts: Sequence[Verdict]) -> Report:
+    def of_services(cls, services: Sequence[ServiceView], verdicts: Sequence[ServiceVerdict]) -> Report:
         phases = canary_phases(services) | startup_phases(services) | watch_phases(services) | restart_phases(verdicts)
         return cls(progress_lines(without_causes(verdicts), services), phases, verdicts, services=services)
 

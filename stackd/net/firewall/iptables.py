@@ -11,12 +11,17 @@ from dataclasses import replace
 from pathlib import Path
 
 from stackd.net.firewall.accept_rules import COMMENT_PREFIX, AcceptRule, is_in_place, rules_for
-from stackd.net.firewall.rules import BaseChain, Hook, Rule, Verdict
+from stackd.net.firewall.rules import BaseChain, Hook, PacketVerdict, Rule
 from stackd.net.kernel.programs import find_program, run_program
 
 _PROGRAMS = {4: "iptables", 6: "ip6tables"}
 _LEGACY_TABLE_NAMES = {4: "/proc/thread-self/net/ip_tables_names", 6: "/proc/thread-self/net/ip6_tables_names"}
-_VERDICTS = {"ACCEPT": Verdict.ACCEPT, "DROP": Verdict.DROP, "REJECT": Verdict.DROP, "RETURN": Verdict.RETURN}
+_VERDICTS = {
+    "ACCEPT": PacketVerdict.ACCEPT,
+    "DROP": PacketVerdict.DROP,
+    "REJECT": PacketVerdict.DROP,
+    "RETURN": PacketVerdict.RETURN,
+}
 _MAY_ACCEPT = ("NFQUEUE", "QUEUE")
 
 _OLD_RULE = re.compile(r"-[io] (stackd\d+|stackd-mesh) -j ACCEPT")
@@ -83,13 +88,13 @@ def legacy_versions() -> list[int]:
 
 def parse_rule(line: str) -> Rule | None:
     """Parse a rule as `iptables -S` prints it after the chain's name. Return None if it has no target."""
-    rule = Rule(Verdict.JUMP)
+    rule = Rule(PacketVerdict.JUMP)
     for option, value in _options(line):
         match option:
             case "-j" | "-g" if value in _MAY_ACCEPT:
-                return replace(rule, verdict=Verdict.ACCEPT, is_conditional=True)
+                return replace(rule, verdict=PacketVerdict.ACCEPT, is_conditional=True)
             case "-j" | "-g":  # other targets, such as LOG, behave like a jump to an empty chain
-                return replace(rule, verdict=_VERDICTS.get(value, Verdict.JUMP), target=value)
+                return replace(rule, verdict=_VERDICTS.get(value, PacketVerdict.JUMP), target=value)
             case "-i":
                 rule = replace(rule, in_interfaces=(value.replace("+", "*"),))
             case "-o":

@@ -9,12 +9,17 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from stackd.net.firewall.accept_rules import COMMENT_PREFIX, AcceptRule, Traffic, is_in_place, rules_for
-from stackd.net.firewall.rules import BaseChain, Hook, Rule, Verdict
+from stackd.net.firewall.rules import BaseChain, Hook, PacketVerdict, Rule
 
 Json = Mapping[str, Any]
 
 _VERSIONS = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
-_VERDICTS = {"accept": Verdict.ACCEPT, "drop": Verdict.DROP, "reject": Verdict.DROP, "return": Verdict.RETURN}
+_VERDICTS = {
+    "accept": PacketVerdict.ACCEPT,
+    "drop": PacketVerdict.DROP,
+    "reject": PacketVerdict.DROP,
+    "return": PacketVerdict.RETURN,
+}
 _NOT_CONDITIONS = frozenset({"counter", "log", "mangle"})
 _ICMP = frozenset({"icmp", "icmpv6", "ipv6-icmp"})
 _IPTABLES_TABLES = ("filter", "mangle", "raw", "security")
@@ -58,7 +63,7 @@ class NftablesTable:
             parsed
             for rule in others
             for parsed in parse_rule(rule["expr"])
-            if parsed.verdict is Verdict.ACCEPT and all(states & {"new", "dnat"} for states in parsed.states)
+            if parsed.verdict is PacketVerdict.ACCEPT and all(states & {"new", "dnat"} for states in parsed.states)
         ]
         self.base_chains = tuple(
             BaseChain(self.name, one["name"], Hook(one["hook"]), _VERSIONS[one["family"]], one.get("policy") == "drop", chains)
@@ -103,13 +108,13 @@ def parse_rule(statements: Sequence[Json], rule: Rule | None = None) -> Iterator
     """Yield the rules that the statements of one nftables rule amount to: none without a verdict, and one for each element of a
     verdict map. `rule` has the conditions of the statements before them.
     """
-    rule = rule or Rule(Verdict.ACCEPT)
+    rule = rule or Rule(PacketVerdict.ACCEPT)
     # Old versions of nftables list a statement that they can't convert as plain text.
     for kind, body in (item for one in statements for item in (one.items() if isinstance(one, dict) else [("text", one)])):
         if kind in _VERDICTS:
             yield replace(rule, verdict=_VERDICTS[kind])
         elif kind in ("jump", "goto"):
-            yield replace(rule, verdict=Verdict.JUMP, target=body["target"])
+            yield replace(rule, verdict=PacketVerdict.JUMP, target=body["target"])
         elif kind == "vmap" and isinstance(body["data"], dict):
             for key, verdict in body["data"]["set"]:
                 yield from parse_rule([{"match": {"op": "==", "left": body["key"], "right": key}}, verdict], rule)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
 
-class Verdict(enum.Enum):
+class PacketVerdict(enum.Enum):
     ACCEPT = enum.auto()
     DROP = enum.auto()
     JUMP = enum.auto()
@@ -42,7 +42,7 @@ class Rule:
     "new" or "dnat". `is_conditional` is True if the rule has further conditions.
     """
 
-    verdict: Verdict
+    verdict: PacketVerdict
     target: str = ""
     in_interfaces: tuple[str, ...] = ("*",)
     out_interfaces: tuple[str, ...] = ("*",)
@@ -81,17 +81,17 @@ class BaseChain:
     def drops(self, packet: Packet) -> bool:
         """Return True if this chain drops the packet, whatever its addresses and ports are."""
         verdicts = _possible_verdicts(self.chains, self.name, packet, {})
-        return Verdict.ACCEPT not in verdicts and (self.drops_by_default or Verdict.RETURN not in verdicts)
+        return PacketVerdict.ACCEPT not in verdicts and (self.drops_by_default or PacketVerdict.RETURN not in verdicts)
 
     @property
     def is_filtering(self) -> bool:
         """Return True if this chain drops any packets, by its policy or by one of its own rules."""
-        return self.drops_by_default or any(rule.verdict is Verdict.DROP for rule in self.chains[self.name])
+        return self.drops_by_default or any(rule.verdict is PacketVerdict.DROP for rule in self.chains[self.name])
 
 
 def _possible_verdicts(
-    chains: Mapping[str, Sequence[Rule]], name: str, packet: Packet, known: dict[str, set[Verdict]]
-) -> set[Verdict]:
+    chains: Mapping[str, Sequence[Rule]], name: str, packet: Packet, known: dict[str, set[PacketVerdict]]
+) -> set[PacketVerdict]:
     """Return the ways in which a packet may leave the chain `name`. `known` caches the result for each chain."""
     if name in known:
         return known[name]
@@ -100,13 +100,13 @@ def _possible_verdicts(
         if not rule.may_match(packet):
             continue
         is_final = not rule.is_conditional
-        if rule.verdict is Verdict.JUMP:
+        if rule.verdict is PacketVerdict.JUMP:
             inner = _possible_verdicts(chains, rule.target, packet, known)
-            verdicts |= inner - {Verdict.RETURN}
-            is_final = is_final and Verdict.RETURN not in inner
+            verdicts |= inner - {PacketVerdict.RETURN}
+            is_final = is_final and PacketVerdict.RETURN not in inner
         else:
             verdicts.add(rule.verdict)
         if is_final:
             return verdicts
-    verdicts.add(Verdict.RETURN)
+    verdicts.add(PacketVerdict.RETURN)
     return verdicts

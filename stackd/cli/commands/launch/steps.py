@@ -61,7 +61,7 @@ def access_step(session: Session, source: str, access: Access) -> Step:
 
 
 @dataclass(frozen=True, slots=True)
-class Deployment:
+class DeploymentSteps:
     """The steps from a reachable cluster to a source that follows the repository."""
 
     session: Session

@@ -24,7 +24,7 @@ from stackd.cli.commands.launch.release import Release, check_plan, load_release
 from stackd.cli.commands.launch.server import MANAGER, Server
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.site import print_site_warnings, request_sites
-from stackd.cli.commands.launch.steps import Deployment, Step, access_step, server_steps
+from stackd.cli.commands.launch.steps import DeploymentSteps, Step, access_step, server_steps
 from stackd.cli.commands.launch.surroundings import ACME_EMAIL, check_server, oldest_version, review_server, review_surroundings
 from stackd.cli.commands.launch.target import Target
 from stackd.cli.commands.launch.typed_values import forget_typed, keep_typed, read_typed
@@ -90,7 +90,7 @@ def _launch(session: Session, base: Repository, report: dict[str, object]) -> No
         _show_commit(session, draft)
         click.echo("\nNo cluster was asked, so the server, DNS and the remote are unchecked. Nothing was changed.")
         return
-    deployment = Deployment(session, draft, release, Keys(session, release), access)
+    deployment = DeploymentSteps(session, draft, release, Keys(session, release), access)
     source = deployment.source_name
     if not draft.is_finished:
         report["steps"] = _deploy(deployment)
@@ -145,7 +145,7 @@ def _check_domain(session: Session, draft: Draft, release: Release) -> None:
         raise Refused("launch.conflict", message, hint="change the route, or the variable in its label, or omit --domain")
 
 
-def _deploy(deployment: Deployment) -> list[str]:
+def _deploy(deployment: DeploymentSteps) -> list[str]:
     """Check the surroundings, show all changes, and make them if the user agrees. Return their titles."""
     session = deployment.session
     target = session.target
@@ -175,7 +175,7 @@ def _deploy(deployment: Deployment) -> list[str]:
     return titles
 
 
-def _has_moved(deployment: Deployment) -> bool:
+def _has_moved(deployment: DeploymentSteps) -> bool:
     session = deployment.session
     if session.source or (session.target.is_connected and session.checkout.launched_cluster() == session.target.facts.id):
         return False
@@ -231,7 +231,7 @@ def _follow(session: Session, draft: Draft, source: str) -> None:
     session.target.refresh()
 
 
-def _print_next_steps(deployment: Deployment, source: str) -> None:
+def _print_next_steps(deployment: DeploymentSteps, source: str) -> None:
     session = deployment.session
     facts = session.target.facts
     release = deployment.release

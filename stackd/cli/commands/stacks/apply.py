@@ -20,7 +20,7 @@ from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.base.waiting import LOSS_APPROVAL
 from stackd.cli.apply.preparation import prepare
-from stackd.cli.apply.workflow import ApplyOptions, Deployment
+from stackd.cli.apply.workflow import ApplyOptions, ApplyWorkflow
 from stackd.cli.ci_job import ci_job
 from stackd.cli.commands.stacks.plan import plan as plan_command
 from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of
@@ -142,7 +142,7 @@ def apply(
     prepared = prepare(selection, invocation.environment, terminal, builds=build)
     started, stacks = time.monotonic(), {file.spec.name for file in prepared.files}
     with invocation.daemon() as daemon:
-        response = Deployment(
+        response = ApplyWorkflow(
             cluster=daemon,
             user=terminal,
             follow=partial(_follow, invocation, daemon, timeout),

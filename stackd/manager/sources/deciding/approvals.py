@@ -21,7 +21,7 @@ from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Wait
 from stackd.engine.state.view import View
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.manager.sources.deciding.gates import Gates, Verdict
+from stackd.manager.sources.deciding.gates import Gates, GateVerdict
 
 
 class DeployablePart(NamedTuple):
@@ -36,13 +36,13 @@ class DeployablePart(NamedTuple):
 
 def deployable_part(
     view: Tables, whole: DeployCommit, prepared: PreparedStacks, gates: Gates
-) -> tuple[DeployablePart | None, Verdict]:
+) -> tuple[DeployablePart | None, GateVerdict]:
     """Return the part of the commit `whole` that may be deployed now, if any, and what the rest waits for.
     A stack waits if deploying it would change it, whether or not its file has changed.
     """
     source, label, wanted = whole.source, whole.label, DeployablePart(whole.stacks, whole.prune)
     if not gates.may_defer:
-        return wanted, Verdict()
+        return wanted, GateVerdict()
 
     def new_content() -> StageContent:
         specs = tuple(row for row in prepared.specs if row.digest not in view.specs)

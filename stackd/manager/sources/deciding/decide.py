@@ -37,7 +37,7 @@ from stackd.manager.sources.builds.matching import build_waits
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.approvals import DeployablePart, deployable_part, deployed_manifests, differing_stacks
 from stackd.manager.sources.deciding.consents import abandoned_volumes, new_consents, with_adoption
-from stackd.manager.sources.deciding.decision import Decision, Deployment, deferral
+from stackd.manager.sources.deciding.decision import Decision, PreparedDeployment, deferral
 from stackd.manager.sources.deciding.facts import (
     Drafted,
     DraftStacks,
@@ -50,7 +50,7 @@ from stackd.manager.sources.deciding.facts import (
     Question,
     TryAdmission,
 )
-from stackd.manager.sources.deciding.gates import NO_WAITS, Gates, Moment, Verdict
+from stackd.manager.sources.deciding.gates import NO_WAITS, Gates, GateVerdict, Moment
 from stackd.manager.sources.deciding.global_losses import global_losses
 from stackd.manager.sources.deciding.image_waits import image_waits
 from stackd.manager.sources.deciding.pending_changes import CommitChanges
@@ -67,7 +67,7 @@ REVERTS_LEVEL = 4
 CONCERNS_LEVEL = 9
 """Minimum feature level for judging a commit by the stacks that it changes in other environments."""
 
-_COMMIT_AWAITS_APPROVAL = Verdict((Wait(stack=WHOLE_COMMIT, reason=WaitReason.APPROVAL),))
+_COMMIT_AWAITS_APPROVAL = GateVerdict((Wait(stack=WHOLE_COMMIT, reason=WaitReason.APPROVAL),))
 
 
 def decide(view: Tables, commit: SourceCommit, facts: Facts, options: SyncOptions, now: Moment) -> Decision | Question:
@@ -160,12 +160,12 @@ class _DraftedCommit:
                 return replace(decision, outcome=deferral(WAITING), verdict=verdict._replace(waits=(*awaited, *verdict.waits)))
         return replace(decision, outcome=deployment)
 
-    def _refused(self, refusal: Rejected, verdict: Verdict) -> Decision:
-        return replace(self._decision, outcome=refusal, verdict=Verdict(report=verdict.report))
+    def _refused(self, refusal: Rejected, verdict: GateVerdict) -> Decision:
+        return replace(self._decision, outcome=refusal, verdict=GateVerdict(report=verdict.report))
 
     # Gates
 
-    def _pass_gates(self) -> tuple[DeployablePart | None, Verdict]:
+    def _pass_gates(self) -> tuple[DeployablePart | None, GateVerdict]:
         """Return the part to deploy now, if any, and what the rest waits for. A plan has the waits, but deploys all."""
         everything = DeployablePart(self._whole.stacks, self._whole.prune)
         if self._options.is_hotfix:
@@ -180,7 +180,7 @@ class _DraftedCommit:
             return everything, verdict
         return part, verdict
 
-    def _images_awaited_by_all(self, deployment: Deployment) -> tuple[Wait, ...]:
+    def _images_awaited_by_all(self, deployment: PreparedDeployment) -> tuple[Wait, ...]:
         if self._snapshot.settings.skips_errors:
             return ()
         return image_waits(self._view, self._source, deployment.prepared, deployment.changed, self._now.wall)
@@ -226,7 +226,7 @@ class _DraftedCommit:
             return contest_refusal(old, new, self._source)
         return None
 
-    def _unaccepted_losses(self, deployment: Deployment, facts: Facts) -> tuple[str, ...]:
+    def _unaccepted_losses(self, deployment: PreparedDeployment, facts: Facts) -> tuple[str, ...]:
         """Return what the constraints and the cluster file would take away without a stored consent."""
         deployed = {WHOLE_COMMIT, *(stack.name for stack in deployment.changed)}
         return tuple(
@@ -256,7 +256,7 @@ class _DraftedCommit:
 
     # The command
 
-    def _command(self, part: DeployablePart, verdict: Verdict) -> DeployCommit:
+    def _command(self, part: DeployablePart, verdict: GateVerdict) -> DeployCommit:
         view = self._view
         snapshot = self._snapshot
         waiting = {wait.stack for wait in part.waits}
@@ -289,13 +289,13 @@ class _DraftedCommit:
         groups = self._changes.groups_with((*differing_stacks(self._view, command, self._drafted.changed), *command.prune))
         return tuple((stack, groups[stack]) for stack in self._changes.unchanged if stack in groups)
 
-    def _deployment(self, command: DeployCommit, waiting: Set[str]) -> Deployment:
+    def _deployment(self, command: DeployCommit, waiting: Set[str]) -> PreparedDeployment:
         _, prepared, changed, cluster = self._drafted
         if cluster is not None:
             command = structs.replace(command, cluster=cluster.changes)
             prepared = structs.replace(prepared, blobs=(*prepared.blobs, *cluster.blobs))
         deployed = tuple(stack for stack in changed.manifests if stack.name not in waiting)
-        return Deployment(prepared, command, deployed, self._whole, cluster)
+        return PreparedDeployment(prepared, command, deployed, self._whole, cluster)
 
     @cached_property
     def _new_definitions(self) -> set[str]:

@@ -13,12 +13,12 @@ from stackd.engine.state.values.pending_changes import Consent, SyncProgress
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.sources.cluster_file.draft import ClusterDraft
-from stackd.manager.sources.deciding.gates import NO_WAITS, Verdict
+from stackd.manager.sources.deciding.gates import NO_WAITS, GateVerdict
 from stackd.manager.sources.deciding.pending_changes import CommitChanges
 from stackd.manager.sources.deciding.selection import Selection
 
 
-class Deployment(NamedTuple):
+class PreparedDeployment(NamedTuple):
     """The command that deploys a commit, with the contents that it refers to.
 
     `changed` has the stacks of the command whose definitions may be new, and `whole` is the command as if nothing had to wait.
@@ -46,9 +46,9 @@ class Decision:
     selection: Selection
     changes: CommitChanges
     basis: str
-    outcome: Deployment | Rejected | None = None
+    outcome: PreparedDeployment | Rejected | None = None
     is_carried_out: bool = False
-    verdict: Verdict = NO_WAITS
+    verdict: GateVerdict = NO_WAITS
     consents: Mapping[str, Consent] = field(default_factory=dict)
     losses: tuple[str, ...] = ()
     path_losses: tuple[OrphanedVolume, ...] = ()

@@ -19,7 +19,7 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.staging import PreparedStacks, deploy
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.decide import decide
-from stackd.manager.sources.deciding.decision import Decision, Deployment, deferral
+from stackd.manager.sources.deciding.decision import Decision, PreparedDeployment, deferral
 from stackd.manager.sources.deciding.drift_correction import repair_command
 from stackd.manager.sources.deciding.facts import Facts
 from stackd.manager.sources.deciding.gates import Moment
@@ -82,7 +82,7 @@ class SourceDeployer:
         if decision.verdict.report is not None:
             await self.writer.submit(decision.verdict.report)
         reply: Reply | None
-        if isinstance(decision.outcome, Deployment):
+        if isinstance(decision.outcome, PreparedDeployment):
             awaited = {wait.image for wait in decision.verdict.waits if wait.image}
             reply = await self.submit(decision.outcome, options.precondition, awaited)
         else:
@@ -93,7 +93,9 @@ class SourceDeployer:
                 await ConditionalWriter(self.writer, options.precondition).execute(repair)
         return reply
 
-    async def submit(self, deployment: Deployment, precondition: Precondition | None, awaited: Collection[str] = ()) -> Reply:
+    async def submit(
+        self, deployment: PreparedDeployment, precondition: Precondition | None, awaited: Collection[str] = ()
+    ) -> Reply:
         """Store the contents of a deployment, and submit its command. Other stacks wait for the `awaited` images."""
         prepared = deployment.prepared
         await self._replicate(self._new_contents(prepared))

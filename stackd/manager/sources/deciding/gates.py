@@ -34,7 +34,7 @@ class Moment(NamedTuple):
     cluster: Instant
 
 
-class Verdict(NamedTuple):
+class GateVerdict(NamedTuple):
     """The waits of a commit's changes, and the stacks that are past their approval.
 
     With `promote: stack`, the `promoted` stacks go now, and `report` must precede them.
@@ -46,7 +46,7 @@ class Verdict(NamedTuple):
     report: ReportDefinitions | None = None
 
 
-NO_WAITS = Verdict()
+NO_WAITS = GateVerdict()
 
 
 class Gates:
@@ -77,7 +77,7 @@ class Gates:
         """Return True if a change to a stack may have to wait."""
         return self._offer is not None or bool(self._own_waits(stack))
 
-    def judge(self, changed: Set[str]) -> Verdict:
+    def judge(self, changed: Set[str]) -> GateVerdict:
         """Return what the `changed` stacks wait for."""
         if self._source is None or self._offer is None:
             return self._verdict([wait for stack in sorted(changed) for wait in self._own_waits(stack)])
@@ -91,10 +91,10 @@ class Gates:
         promoted = map(gate.base_name, sorted(changed - {one.stack for one in waits}))
         return self._verdict(waits)._replace(promoted=tuple(promoted), report=gate.report)
 
-    def _verdict(self, waits: list[Wait]) -> Verdict:
+    def _verdict(self, waits: list[Wait]) -> GateVerdict:
         at_later_gates = (wait.stack for wait in waits if self._follows_approval(wait))
         approved = frozenset(stack for stack in at_later_gates if self._rules_for(stack).needs_approval)
-        return Verdict(tuple(replace(wait, definition=self._definition(wait)) for wait in waits), approved)
+        return GateVerdict(tuple(replace(wait, definition=self._definition(wait)) for wait in waits), approved)
 
     def _follows_approval(self, wait: Wait) -> bool:
         if wait.reason is WaitReason.BUILD:

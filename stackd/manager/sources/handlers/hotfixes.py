@@ -22,7 +22,7 @@ from stackd.manager.core.planned_writes import Write, write_as_planned
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.builds.matching import match_builds
-from stackd.manager.sources.deciding.decision import Deployment
+from stackd.manager.sources.deciding.decision import PreparedDeployment
 from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.deciding.image_waits import image_waits
 from stackd.manager.sources.options import SyncOptions
@@ -59,7 +59,7 @@ class HotfixHandlers:
         drafted = (await self._deployer.decide(commit, _HOTFIX, view.now)).outcome
         if isinstance(drafted, Rejected):
             accepted(drafted)
-        assert isinstance(drafted, Deployment), "a hotfix has a stack"
+        assert isinstance(drafted, PreparedDeployment), "a hotfix has a stack"
         if missing := tuple(build for build in commit.builds if build.is_missing):
             await self._writer.execute(
                 RequestHotfixBuilds(

@@ -55,7 +55,7 @@ from stackd.manager.deploy.plan import PlanOptions, make_plan, refused_plan
 from stackd.manager.deploy.removals import Removals
 from stackd.manager.sources.builds.matching import build_waits, match_builds
 from stackd.manager.sources.deciding.approvals import deployed_manifests
-from stackd.manager.sources.deciding.decision import Decision, Deployment
+from stackd.manager.sources.deciding.decision import Decision, PreparedDeployment
 from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.dry_run import approved_copy
 from stackd.manager.sources.options import SyncOptions
@@ -404,7 +404,7 @@ def _hold_warnings(view: View, source: Source, commit: DeployCommit) -> Iterator
             yield WarningView(message=f"the stack {hold.stack} would stay rolled back", hint=hint)
 
 
-def _deferrals(source: Source, decision: Decision, deployment: Deployment) -> Iterator[str]:
+def _deferrals(source: Source, decision: Decision, deployment: PreparedDeployment) -> Iterator[str]:
     """Yield what the deployment of a commit has to wait for."""
     if source.suspension is not None:
         yield RESUMPTION.describe("the commit", source.name)

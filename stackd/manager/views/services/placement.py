@@ -49,7 +49,7 @@ class Reason(NamedTuple):
     change: str = ""
 
 
-class Verdict(NamedTuple):
+class PlacementVerdict(NamedTuple):
     """The reasons why one node cannot run a task. A node without reasons can run it."""
 
     node: str
@@ -72,23 +72,25 @@ class Verdict(NamedTuple):
         return " and ".join(filter(None, (command, *others)))
 
 
-def verdicts_on(view: View, service: Service, task: Task | None = None) -> tuple[Verdict, ...]:
+def verdicts_on(view: View, service: Service, task: Task | None = None) -> tuple[PlacementVerdict, ...]:
     """Return, for each node, the reasons why the scheduler cannot place the service's task there. The node that is easiest to
     make eligible comes first.
     """
     comparison = build_filter_report(view, service, task)
     found = [
-        Verdict(node_name(view, each.info.id), tuple(_reasons(view, comparison, each.info, [one.code for one in each.filters])))
+        PlacementVerdict(
+            node_name(view, each.info.id), tuple(_reasons(view, comparison, each.info, [one.code for one in each.filters]))
+        )
         for each in comparison.nodes
     ]
     return tuple(sorted(found, key=lambda verdict: (verdict.effort, verdict.node)))
 
 
-def verdict_view(verdict: Verdict) -> NodeVerdictView:
+def verdict_view(verdict: PlacementVerdict) -> NodeVerdictView:
     return NodeVerdictView(node=verdict.node, reasons=tuple(reason.why for reason in verdict.reasons), change=verdict.change)
 
 
-def easiest_fix(verdicts: Iterable[Verdict]) -> str:
+def easiest_fix(verdicts: Iterable[PlacementVerdict]) -> str:
     """Return the instructions that make the first node in `verdicts`, which are sorted by effort, eligible for a pending task.
     Return "" if no fix is possible or needed.
     """

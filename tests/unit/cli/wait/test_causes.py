@@ -5,12 +5,14 @@ from __future__ import annotations
 from stackd.api.views import ProblemView
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.wait.causes import REPORTS_PER_CAUSE, CauseReporter, quote_log, without_causes
-from stackd.cli.wait.verdict import RolloutResult, Verdict
+from stackd.cli.wait.verdict import RolloutResult, ServiceVerdict
 
 
 def verdict(*evidence, result=RolloutResult.WAITING, **fields):
     fields = {"kind": "failing", "what": "web.1 failed", "why": "exit 1", "next": "fix it", "task": "web.1"} | fields
-    return Verdict("web", result, "web.1 failed: exit 1", ProblemView(level="know", subject="web", evidence=evidence, **fields))
+    return ServiceVerdict(
+        "web", result, "web.1 failed: exit 1", ProblemView(level="know", subject="web", evidence=evidence, **fields)
+    )
 
 
 def printed(*verdicts):
