@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from stackd.gitops.builds.contexts import definition_files, inputs_among
 from stackd.gitops.git.mirror import SUBMODULE, TreeEntry
-from stackd.gitops.trees.git_tree import GitTree
+from stackd.gitops.trees.git_tree import GitTree, changed_paths
 from stackd.spec.load import LoadedStack
 
 CONTEXT_LINES = 3
@@ -27,7 +27,7 @@ def keeps_change(tree: GitTree, root: str, stack: LoadedStack, before: Entries, 
 
     Documents and stack files count only if nothing else has changed, because an edit of theirs corrects no code.
     """
-    changed = {path for path in before.keys() | after.keys() if before.get(path) != after.get(path)}
+    changed = changed_paths(before, after)
     definitions = changed.intersection(definition_files(root, [stack]))
     folder = posixpath.join(root, posixpath.dirname(stack.file))
     inputs = {path for build in stack.builds.values() for path in inputs_among(changed, tree, folder, build)}

@@ -116,10 +116,7 @@ class GitTree:
 
     def paths_changed_since(self, earlier: Mapping[str, TreeEntry]) -> set[str]:
         """Return the paths that were added, edited or deleted since the commit with the `earlier` entries."""
-        # Successive commits share their unchanged entries, and identity is much cheaper to test than equality.
-        others = (path for path, entry in self.entries.items() if earlier.get(path) is not entry)
-        written = {path for path in others if earlier.get(path) != self.entries[path]}
-        return written | (earlier.keys() - self.entries.keys())
+        return changed_paths(earlier, self.entries)
 
     def edits_since(self, earlier: SourceTree) -> set[str] | None:
         if not isinstance(earlier, GitTree) or earlier._root != self._root or earlier._sorted != self._sorted:
@@ -322,3 +319,11 @@ def _escapes(path: str) -> StackdError:
         f'"{path}" is outside the repository',
         hint="commit the file and use a relative path",
     )
+
+
+def changed_paths(earlier: Mapping[str, TreeEntry], later: Mapping[str, TreeEntry]) -> set[str]:
+    """Return the paths that were added, edited or deleted between two commits."""
+    # Successive commits share their unchanged entries, and identity is much cheaper to test than equality.
+    others = (path for path, entry in later.items() if earlier.get(path) is not entry)
+    written = {path for path in others if earlier.get(path) != later[path]}
+    return written | (earlier.keys() - later.keys())
