@@ -7,13 +7,14 @@ requests (`docker/`).
 
 from __future__ import annotations
 
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, TypeVar
 
 import msgspec
 from msgspec import field
 
 from stackd.base.time import Duration
 from stackd.spec.nodes import Node
+from stackd.spec.port_range import ServicePorts
 from stackd.spec.ready import ReadyDocument
 from stackd.spec.stack import BackupSettings, Route
 from stackd.spec.stack.block_io import BlockIo
@@ -41,30 +42,6 @@ class PortDocument(msgspec.Struct, frozen=True, kw_only=True):
     published: int = 0
     protocol: str = ""
     host_ip: str = ""
-
-
-class PortRange(NamedTuple):
-    """Consecutive ports in a container."""
-
-    first: int
-    last: int
-    protocol: str
-
-    def has(self, protocol: str, number: int) -> bool:
-        return protocol == self.protocol and self.first <= number <= self.last
-
-    def __str__(self) -> str:
-        numbers = str(self.first)
-        if self.last != self.first:
-            numbers += f"-{self.last}"
-        return f"{numbers}/{self.protocol}".removesuffix("/tcp")
-
-
-class ServicePorts(NamedTuple):
-    """An entry of `x-stackd.public_ports`."""
-
-    service: str
-    ports: PortRange
 
 
 class BindDocument(msgspec.Struct, frozen=True, kw_only=True):

@@ -10,7 +10,7 @@ from msgspec.structs import asdict, replace
 
 from stackd.base.errors import StackdError
 from stackd.base.time import Duration
-from stackd.spec.document import CanaryDocument, Extension, Located, OmitDocument, ServiceDocument, ServicePorts
+from stackd.spec.document import CanaryDocument, Extension, Located, OmitDocument, ServiceDocument
 from stackd.spec.env.build_env import env_file_path
 from stackd.spec.extension.backup import read_backup
 from stackd.spec.extension.canary import read_canary
@@ -22,6 +22,7 @@ from stackd.spec.extension.routes import read_routes
 from stackd.spec.extension.run import read_run
 from stackd.spec.load_context import COMPOSE_FORMAT, DIALECTS, DOCKER_FORMAT
 from stackd.spec.nodes import Scalar, shortened
+from stackd.spec.port_range import ServicePorts
 from stackd.spec.ready import ReadyDocument, ready_path
 from stackd.spec.stack import BackupSettings, Route, UpdateOrder
 from stackd.spec.stack.canary import CanarySettings

@@ -6,8 +6,9 @@ import re
 from collections.abc import Iterable, Iterator
 
 from stackd.base.errors import StackdError
-from stackd.spec.document import PortDocument, PortRange, ServicePorts
+from stackd.spec.document import PortDocument
 from stackd.spec.nodes import shortened
+from stackd.spec.port_range import PortRange, ServicePorts
 from stackd.spec.syntax.ports import LARGEST_PORT, PROTOCOLS
 
 _RANGE = re.compile(rf"([0-9]{{1,5}})(?:-([0-9]{{1,5}}))?(?:/({'|'.join(PROTOCOLS)}))?")
