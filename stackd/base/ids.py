@@ -16,6 +16,9 @@ RevisionId = NewType("RevisionId", str)
 NetworkId = NewType("NetworkId", str)
 ManifestDigest = NewType("ManifestDigest", str)
 
+COMMIT_DIGITS = 12
+"""Length of an abbreviated git commit ID. `AppliedCommit` stores IDs of this length, so it is part of a stored format."""
+
 _ALPHABET = "0123456789abcdefghijklmnopqrstuvwxyz"
 _PAIRS = [first + second for first in _ALPHABET for second in _ALPHABET]
 _LOWER = len(_PAIRS) ** 6

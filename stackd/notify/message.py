@@ -6,9 +6,8 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.notify.plain_text import plain_line, plain_text
-
-COMMIT_DIGITS = 12
 
 MAX_PARAGRAPHS = 10
 """Maximum number of problems that a message's text describes, because chat services refuse long messages."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from stackd.base.ids import BlobDigest
+from stackd.base.ids import COMMIT_DIGITS, BlobDigest
 from stackd.base.masking import Mask, is_ordinary_word
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes.lookups import routes_of
@@ -15,8 +15,6 @@ from stackd.spec.stack.redact import HIDDEN
 
 MAX_SECRET_BYTES = 16 * 1024
 """Number of bytes of each secret that are searched for. A private key is smaller."""
-
-_COMMIT_DIGITS = 12
 
 
 def mask_of_stacks(view: View, stacks: Iterable[str], open_blob: Callable[[bytes, BlobDigest], bytes]) -> Mask:
@@ -46,13 +44,13 @@ def mask_of_stacks(view: View, stacks: Iterable[str], open_blob: Callable[[bytes
 def _names_of_stack(view: View, stack: str) -> Iterator[str]:
     """Yield the names that messages and their commands use for a stack, its source and its commits."""
     yield stack
-    yield from (release.label[:_COMMIT_DIGITS] for release in view.stored_releases(stack))
+    yield from (release.label[:COMMIT_DIGITS] for release in view.stored_releases(stack))
     if (row := view.stacks.get(stack)) is not None:
         yield row.owner.file
     if (source := view.sources.get(source_of(view, stack))) is not None:
         yield from (source.name, source.environment, source.after)
         if (status := view.source_statuses.get(source.name)) is not None:
-            yield status.seen[:_COMMIT_DIGITS]
+            yield status.seen[:COMMIT_DIGITS]
 
 
 def _specs_of(view: View, service: Service) -> list[TaskSpec]:

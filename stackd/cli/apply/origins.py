@@ -8,10 +8,11 @@ from functools import cache
 from pathlib import Path
 
 from stackd.api.control.service import StackOrigin
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import SECOND, Instant
 from stackd.cli.local_repository import git_lines, remotes_of, repository_root
 from stackd.cli.stack_loading import StackFile
-from stackd.engine.state.values.notices import ANCESTORS_KEPT, COMMIT_DIGITS, AppliedCommit
+from stackd.engine.state.values.notices import ANCESTORS_KEPT, AppliedCommit
 
 _COMMIT = re.compile(rf"^commit ([0-9a-f]{{{COMMIT_DIGITS}}})", re.MULTILINE)
 _PARENT = re.compile(rf"^parent ([0-9a-f]{{{COMMIT_DIGITS}}})", re.MULTILINE)

@@ -15,6 +15,7 @@ from stackd.api.views import ChangeView, PlanStepView, PlanView, ServicePlanView
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Forbidden, Position, Problem, Refused
 from stackd.base.formatting import format_short_duration
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import warning_lines
 from stackd.cli.render.humanize import count, format_times
@@ -32,7 +33,6 @@ wide` shows all steps.
 """
 
 _VALUE_WIDTH = 60
-_COMMIT_DIGITS = 12
 
 
 def annotate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
@@ -112,9 +112,9 @@ def _commit_lines(plan: PlanView) -> list[str]:
     if commit is None:
         return []
     subject = f' "{escape_line(commit.subject)}"' if commit.subject else ""
-    merge = f", merged into {commit.merged_into[:_COMMIT_DIGITS]}" if commit.merged_into else ""
+    merge = f", merged into {commit.merged_into[:COMMIT_DIGITS]}" if commit.merged_into else ""
     return [
-        f"Source {commit.source}: {commit.id[:_COMMIT_DIGITS]}{subject}{merge}",
+        f"Source {commit.source}: {commit.id[:COMMIT_DIGITS]}{subject}{merge}",
         *(f"- remove stack {name}" for name in plan.prune),
     ]
 

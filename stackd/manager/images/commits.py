@@ -9,7 +9,7 @@ from stackd.engine.state.releases.history import releases_of
 from stackd.engine.state.view import View
 from stackd.spec.builds.recipe import BUILT_IMAGES, is_built_name
 
-_COMMIT_DIGITS = 7
+_DIGITS_IN_IMAGE_NAME = 7
 _REBUILD_DIGITS = 4
 
 
@@ -32,7 +32,7 @@ def image_labels(view: View) -> dict[str, dict[str, str]]:
     def label(image: str, commit: str) -> str:
         name, _, content = image.removeprefix(BUILT_IMAGES).partition(":")
         suffix = f"+{content[:_REBUILD_DIGITS]}" if image in rebuilt else ""
-        return f"{name}@{commit[:_COMMIT_DIGITS]}{suffix}"
+        return f"{name}@{commit[:_DIGITS_IN_IMAGE_NAME]}{suffix}"
 
     return {
         stack: {image: label(image, commit) for image, commit in commits.items()}

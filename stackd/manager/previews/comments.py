@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from stackd.api.control.previews import PullRequestPreview
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.manager.notify.plan_report import MAX_LINE_LENGTH, without_hostnames
-from stackd.notify.message import COMMIT_DIGITS
 from stackd.redaction.render import code_block
 
 MAX_PROBLEMS = 5

@@ -5,7 +5,6 @@ from __future__ import annotations
 from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
 
-COMMIT_DIGITS = 12
 ANCESTORS_KEPT = 50
 
 
@@ -31,7 +30,7 @@ class ReturnedCode(Record):
 
 
 class AppliedCommit(Record):
-    """The commit that a user had checked out for `apply`. All IDs have COMMIT_DIGITS digits.
+    """The commit that a user had checked out for `apply`. All IDs have `ids.COMMIT_DIGITS` digits.
 
     - `ancestors`: its nearest ones. They are stored because the checkout of an older commit may not know the newer.
     - `known_since`: the time before which `ancestors` is incomplete, as in a shallow clone, or 0.

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from stackd.base.errors import Problem, Refused, SpecErrors, StackdError
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.engine.admit.commands.sources.lifecycle import DEFERRAL_CODES, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource
 from stackd.engine.state.status import SourceStatus
@@ -28,7 +29,6 @@ from stackd.manager.sources.reports import (
     refusal_error,
     skipped_files,
 )
-from stackd.notify.message import COMMIT_DIGITS
 
 _NON_COMMIT_ERRORS = ("source.suspended", "source.not_found", "source.changing")
 """Codes of the refusals that are due to the source, and don't count against its commit."""

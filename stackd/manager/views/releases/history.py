@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from stackd.api.control.releases import StackReleaseView
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.formatting import describe_principal
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import SECOND
 from stackd.base.waiting import AFTER_STACK_ROLLBACK
 from stackd.engine.state.model import Source
@@ -23,7 +24,6 @@ from stackd.manager.views.releases.drift import rollback_cause
 from stackd.manager.views.releases.restores import saved_view
 from stackd.manager.views.releases.revisions import revision_view
 from stackd.manager.views.releases.stack_results import rollback_of
-from stackd.notify.message import COMMIT_DIGITS
 
 
 def release_views(view: View, stack: str) -> tuple[StackReleaseView, ...]:

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from stackd.api.views import ACT, ProblemView, describe_updates, describe_versions
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.waiting import NEW_COMMIT
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.revisions import latest_revision
@@ -29,7 +30,6 @@ from stackd.manager.views.releases.service_results import releases_in_effect, se
 from stackd.manager.views.routes.traffic import SERVER_ERRORS
 from stackd.manager.views.services.health import failure_cause
 from stackd.manager.views.services.ports import UNSERVED_PORT
-from stackd.notify.message import COMMIT_DIGITS
 
 _HOLDS = ("held", "stack-held")
 SERVICE_FAILURES = frozenset({*ConditionKind, "rolled-back", "unavailable"})

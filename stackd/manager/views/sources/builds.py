@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from stackd.api.control.commits import CommitState
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
-from stackd.base.ids import NodeId
+from stackd.base.ids import COMMIT_DIGITS, NodeId
 from stackd.base.waiting import build_log_command
 from stackd.engine.state.images.build_retries import will_retry
 from stackd.engine.state.model import Source
@@ -19,7 +19,6 @@ from stackd.manager.images.builder_choice import choose_builder
 from stackd.manager.views.hints import correction_step
 from stackd.manager.views.releases.commit_builds import build_hint, build_view, describe_failure
 from stackd.manager.views.releases.stack_results import Finding
-from stackd.notify.message import COMMIT_DIGITS
 
 
 def build_finding(view: View, source: Source, waits: Iterable[Wait]) -> Finding | None:

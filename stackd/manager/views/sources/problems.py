@@ -8,6 +8,7 @@ import msgspec
 
 from stackd.api.views import ACT, KNOW, ProblemView, SourceView, WaitView
 from stackd.base.formatting import describe_principal
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.state.sources.directories import DORMANT
 from stackd.engine.state.values import TrialState, WaitReason
@@ -17,7 +18,6 @@ from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.hints import (
     steps_after_rollback,
 )
-from stackd.notify.message import COMMIT_DIGITS
 
 _EXPECTED = ("suspended", "held", "window", "promotion", "image")
 """Kinds of warnings about a git source that only reflect an operator's decision."""

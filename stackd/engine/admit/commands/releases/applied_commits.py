@@ -7,12 +7,13 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.engine.admit.inputs import ApplyStacks
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Stack
 from stackd.engine.state.releases.records import content_of
-from stackd.engine.state.values.notices import ANCESTORS_KEPT, COMMIT_DIGITS, AppliedCommit
+from stackd.engine.state.values.notices import ANCESTORS_KEPT, AppliedCommit
 
 _ID = re.compile(f"[0-9a-f]{{{COMMIT_DIGITS}}}")
 
