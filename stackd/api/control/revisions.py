@@ -69,9 +69,14 @@ class RemainsView(View, frozen=True, kw_only=True):
     has_newer_data: bool
     advice: tuple[str, ...]
 
-    def rollback_step(self) -> str:
-        condition = ", if it can read the newer data" if self.has_newer_data else ""
-        return f"run `{self.rollback}` to return all services to the previous version{condition}"
+
+def rollback_step(command: str, *, all_services: bool = False, has_newer_data: bool = False) -> str:
+    """Return the hint that suggests a rollback command, for the manager's problems and the CLI's errors."""
+    action = "return all services" if all_services else "return"
+    step = f"run `{command}` to {action} to the previous version"
+    if has_newer_data:
+        step += ", if it can read the newer data"
+    return step
 
 
 class CommitBuildView(View, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
 
-from stackd.api.control.revisions import RemainsView
+from stackd.api.control.revisions import RemainsView, rollback_step
 from stackd.api.views import ServiceResultView, describe_services, describe_updates
 from stackd.base.errors import StackdError
 from stackd.base.time import Duration
@@ -48,6 +48,6 @@ def add_service_results(error: RolloutError, results: Sequence[ServiceResultView
     error.services = tuple(results)
     for part in remains:
         if part.rollback and f"`{part.rollback}`" not in error.full_hint():
-            error.add_note(part.rollback_step())
+            error.add_note(rollback_step(part.rollback, all_services=True, has_newer_data=part.has_newer_data))
         for advice in part.advice:
             error.add_note(advice)

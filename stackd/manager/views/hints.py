@@ -177,10 +177,6 @@ def rollback_command(view: View, service: Service) -> str:
     return "stackd rollback" + (f" --source {source}" if len(view.sources) > 1 else "")
 
 
-def rollback_step(command: str) -> str:
-    return f"run `{command}` to return to the previous version"
-
-
 def rolls_back_stack(view: View, service: Service) -> bool:
     """Return True if the rollback of its stack is the way to undo a service's last change."""
     history = view.stored_releases(service.stack)

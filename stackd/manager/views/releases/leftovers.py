@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.api.control.revisions import RemainsView
+from stackd.api.control.revisions import RemainsView, rollback_step
 from stackd.api.views import ACT, KNOW, ProblemView, ServiceResultView, describe_updates, describe_versions, rfc3339
 from stackd.base.ids import SpecDigest
 from stackd.engine.outcome.service_outcomes import outcome_of
@@ -30,7 +30,7 @@ from stackd.engine.state.releases.history import (
 )
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
-from stackd.manager.views.hints import fix_step, rollback_step
+from stackd.manager.views.hints import fix_step
 from stackd.manager.views.releases.failure_advice import advise_on_failure
 from stackd.manager.views.releases.service_results import releases_in_effect, service_results
 from stackd.manager.views.releases.stack_results import release_evidence
@@ -155,7 +155,7 @@ def with_remains(problem: ProblemView, remains: RemainsView) -> ProblemView:
             has_known_cure = bool(problem.memory_limit_bytes)
             remedies.insert(1 if has_known_cure else 0, rollback)
         if remains.has_newer_data:
-            remedies[remedies.index(rollback)] += ", if it can read the newer data"
+            remedies[remedies.index(rollback)] = rollback_step(remains.rollback, has_newer_data=True)
     problem = problem.with_remedies(*remedies, *remains.advice)
     return replace(problem, effect="; ".join(filter(None, (problem.effect, remains.message))))
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
+from stackd.api.control.revisions import rollback_step
 from stackd.api.views import ProblemView, rfc3339
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.model.releases import Release
@@ -14,7 +15,6 @@ from stackd.engine.state.view import View
 from stackd.ingress.traffic import STATUS_CLASSES, Counts
 from stackd.manager.core.ingress_activity import HISTORY_NS, IngressActivity, Sample, Series, total_of
 from stackd.manager.ingress.resolved_route import ResolvedRoute
-from stackd.manager.views.hints import rollback_step
 from stackd.manager.views.routes.recovery import STREAK, has_recovered
 
 RELEASE_ERRORS = "release-errors"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from stackd.api.control.revisions import rollback_step
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.api.views.problems import Remedies
 from stackd.base.ids import ServiceId
@@ -35,7 +36,6 @@ from stackd.manager.views.hints import (
     retry_command,
     retry_step,
     rollback_command,
-    rollback_step,
     rolls_back_stack,
     undo_drift_step,
 )
