@@ -7,10 +7,10 @@ from tests.manual.reader import reader_of
 from tests.manual.surroundings import one_service, push
 from tests.support.servers.gitea import ADDRESS, REPOSITORY, gitea_server
 
-PAGE = Page("guides/plans.md")
+PAGE = Page("guides/updates-and-rollbacks.md")
 
 
-@PAGE.followed()
+@PAGE.followed("If the release crashes", "Pull requests", "Approving a plan")
 @pytest.mark.needs("git", "gitea")
 def test_a_pull_request_gets_a_plan_whose_digest_approves_its_merge(tmp_path):
     def change(value):
@@ -27,23 +27,23 @@ def test_a_pull_request_gets_a_plan_whose_digest_approves_its_merge(tmp_path):
         user.write("token", gitea.token)
         user.write(".netrc", f"machine 127.0.0.1 login example password {gitea.token}")
         user.type(f"export GIT_SSL_CAINFO={gitea.certificate}; git clone -q {url} ops; cd ops")
-        user.write("ops/.stackd.yaml", PAGE["Pull requests"])
+        user.write("ops/.stackd.yaml", {"defaults": "1.3"} | PAGE["Pull requests"].yaml)
         change("first")
-        user.type(f"stackd source add ops --git {url} --token-file ~/token --ca {gitea.certificate} --interval 5s")
-        user.type("stackd sync ops --wait; stackd source update ops --approval manual; git switch -c new-search")
+        user.type(f"stackd source add shop --git {url} --token-file ~/token --ca {gitea.certificate} --interval 5s")
+        user.type("stackd sync shop --wait; stackd source update shop --approval manual; git switch -c new-search")
         commit = change("fuzzy")
         gitea.api(f"repos/{REPOSITORY}/pulls", {"title": "search", "head": "new-search", "base": "main"})
-        plan = user.type(PAGE.quoted("stackd plan --source ops --ref"))
+        plan = user.type(PAGE.quoted("stackd plan --source shop --ref"))
         assert PAGE["If the release crashes"].shown_in(plan)
         assert "fuzzy" in user.type(PAGE.quoted("stackd plan -f ."))
         (comment,) = user.until(lambda: gitea.api(f"repos/{REPOSITORY}/issues/1/comments"), "the plan is posted")
         assert ("SEARCH" in comment["body"], "fuzzy" in comment["body"]) == (True, False)
-        user.until(lambda: gitea.statuses(commit, "stackd/ops/plan")[-1]["status"] == "success", "the status is posted")
+        user.until(lambda: gitea.statuses(commit, "stackd/shop/plan")[-1]["status"] == "success", "the status is posted")
 
-        user.type("git switch main; git merge --no-ff -m merge new-search; git push -q; stackd sync ops")
+        user.type("git switch main; git merge --no-ff -m merge new-search; git push -q; stackd sync shop")
         assert digest(user.follow(PAGE["Approving a plan"], 0)) == digest(plan)
         user.follow(PAGE["Approving a plan"], 1, words=digest(plan))
         change("exact")
-        user.type("stackd sync ops")
+        user.type("stackd sync shop")
         user.follow(PAGE["Approving a plan"], 1, words=digest(plan), code=3)
         assert "SEARCH=fuzzy" in user.type("stackd exec shop_web env")

@@ -38,7 +38,7 @@ class Restores(Check):
     def _check_own_start(self, process):
         world, number = self.world, process.build.number
         if number not in self._builds and not self.exempt(
-            self.run.has_done("skip-backup", until=RECOVERED), "stackd backup skip", "guides/migrations-and-drills.md"
+            self.run.has_done("skip-backup", until=RECOVERED), "stackd backup skip", "guides/jobs.md"
         ):
             saved = (_migrations(one.rows) for one in world.target.stored.values() if BEFORE_UPDATE_TAG in one.snapshot.tags)
             self.require(_migrations(world.written) in saved, "a new build starts without a snapshot", process)
