@@ -55,14 +55,14 @@ class Check:
         is_unproven = self.shape.has_staging and not is_good
         return self.exempt(
             is_unproven or (self.shape.gate and self.run.admitted != self.run.newest_commit),
-            "It waits for its approval or window",
+            "waits for its approval or window",
         )
 
     def is_interrupted(self):
         """Return True if a person has paused an update, or a restart may have failed halfway. Every version is right then."""
         has_failed = self.exempt(
             self.run.journal.has_overlapped(("restart", "restart-members"), ("outage", "kill-task"), until=CORRECTED),
-            "It can still fail if one of its new tasks is killed",
+            "can still fail if one of its new tasks is killed",
         )
         return has_failed or self.exempt(
             self.run.is_paused, "A paused update stops no more tasks", "specification/semantics.md"
@@ -86,7 +86,7 @@ class Check:
         release = self.run.release
         return self.exempt(
             self.has_members(release) and (self.run.awaits_data() or self.run.placeable(release.replicas) < release.replicas),
-            "A release of members waits for a missing one",
+            "database waits for a missing member",
         )
 
     def meets_blocked_path(self):

@@ -52,7 +52,7 @@ class Corrections(Check):
 
     def committed(self, release):
         self._recent.append(release)
-        is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "It waits for its approval or window")
+        is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "waits for its approval or window")
         stacks = self.run.pushes[self.run.newest_commit].stacks
         if is_gated:
             self._due = None
