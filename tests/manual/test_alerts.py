@@ -7,11 +7,11 @@ from tests.manual.machines import operator_of, web_stack
 from tests.manual.pages import Page
 from tests.support.servers.recording_http import recording_server
 
-PAGE = Page("operations/alerts.md")
+PAGE = Page("operations/monitoring.md")
 REFERENCE = Page("specification/problems.md")
 
 
-@PAGE.followed()
+@PAGE.followed("Set up notifications")
 def test_a_webhook_receives_the_test_message_and_a_problem_with_the_documented_fields(tmp_path):
     with operator_of(tmp_path) as user, ExitStack() as stack:
         chat = user.manager.host_of.call(lambda: stack.enter_context(recording_server()))

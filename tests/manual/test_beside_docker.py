@@ -8,7 +8,7 @@ from tests.manual.machines import deploy_shop, operator_of, start_daemon, type_u
 from tests.manual.pages import Page
 from tests.manual.reader import serving, stand_in
 
-PAGE = Page("guides/beside-docker.md")
+PAGE = Page("guides/migrate.md")
 
 
 @pytest.mark.needs("docker")

@@ -8,11 +8,11 @@ from tests.manual.machines import operator_of, type_until, web_stack
 from tests.manual.pages import Page
 from tests.manual.reader import stand_in
 
-PAGE = Page("operations/disks.md")
+PAGE = Page("operations/nodes.md")
 
 
 @pytest.mark.needs("docker")
-@PAGE.followed()
+@PAGE.followed("Disk space", "Logs", "Images on nodes", "Pushed images")
 def test_disks_are_shown_logs_are_limited_and_unused_images_are_removed(tmp_path):
     def push(name):
         (tmp_path / "image.tar").write_bytes(stand_in(name, Env=[f"NAME={name}"]))
@@ -20,11 +20,13 @@ def test_disks_are_shown_logs_are_limited_and_unused_images_are_removed(tmp_path
 
     with operator_of(tmp_path, docker=True) as user:
         engine = user.manager.engine
-        assert re.search(r"DISK.*\d+%", user.follow(PAGE["Check disk usage"], 0), re.DOTALL)
-        assert "free" in user.follow(PAGE["Check disk usage"], 1)
+        assert re.search(r"DISK.*\d+%", user.follow(PAGE["Disk space"], 0), re.DOTALL)
+        assert "free" in user.follow(PAGE["Disk space"], 1)
 
         push("nginx:1.27")
-        user.type(f"stackd apply -f {user.write('shop.yaml', PAGE['Logs'])}")
+        stack = PAGE["Logs"].yaml
+        stack["services"]["web"]["image"] = "nginx:1.27"
+        user.type(f"stackd apply -f {user.write('shop.yaml', stack)}")
         (container,) = user.manager.containers()
         assert engine.inspect(container)["HostConfig"]["LogConfig"]["Config"] == {"max-size": "50m", "max-file": "5"}
 

@@ -14,7 +14,7 @@ from tests.support.servers.git import SSH_PORT, ssh_server
 
 pytestmark = pytest.mark.needs("docker")
 
-PAGE = Page("guides/docker-api.md")
+PAGE = Page("guides/migrate.md")
 START = "Use the Docker CLI and API"
 
 
@@ -79,7 +79,6 @@ def test_docker_forms_a_cluster_and_reaches_it_over_ssh_and_tls(tmp_path):
         user.type("docker service create --detach --no-resolve-image --replicas 0 --name hello alpine; unset DOCKER_HOST")
 
         user.resolve("node1")
-        user.words["manager"] = "node1"
         known = f"-o UserKnownHostsFile=$HOME/known_hosts -o HostName={user.manager.host_of.address}"
         user.program("ssh", f'exec {shutil.which("ssh")} -F none -p {SSH_PORT} -i ~/deploy {known} "$@"')
         user.follow(PAGE["From another machine"], on=other)

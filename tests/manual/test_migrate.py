@@ -19,7 +19,7 @@ CONFIRMED = {"stackd apply": "stackd apply --yes"}
 IN_DATABASE = "docker exec $(docker ps -q --filter volume=shop_data)"
 
 
-@PAGE.followed("Generate stack files", "Move from Swarm")
+@PAGE.followed("Move from Swarm")
 def test_a_stack_moves_from_swarm_and_back_and_then_outlives_the_swarm(tmp_path):
     with operator_of(tmp_path, managers=0, docker=True) as user:
         user.image("web:1")
@@ -30,15 +30,15 @@ def test_a_stack_moves_from_swarm_and_back_and_then_outlives_the_swarm(tmp_path)
         type_until(user, "docker service ls | grep -c 1/1", "2")
         user.type(f"{IN_DATABASE} touch /data/rows")
 
-        user.follow(PAGE["Move from Swarm"])
-        user.follow(PAGE["Generate stack files"])
-        assert PAGE["Move from Swarm", 2].shown_in(user.follow(PAGE["Move from Swarm", 1]), "x3k9", "p2v7", "w1", "w2")
-        user.follow(PAGE["Move from Swarm", 3], words=CONFIRMED)
+        user.follow(PAGE["Move from Swarm"], words={"203.0.113.7": user.manager.host_of.address})
+        user.follow(PAGE["Move from Swarm", 1])
+        assert PAGE["Move from Swarm", 3].shown_in(user.follow(PAGE["Move from Swarm", 2]), "x3k9", "p2v7", "node2")
+        user.follow(PAGE["Move from Swarm", 4], words=CONFIRMED)
         user.type(PAGE.quoted("stackd release shop"))
         type_until(user, "docker service ls | grep -c 1/1", "2")
         user.type(f"{IN_DATABASE} cat /data/rows")
 
-        user.follow(PAGE["Move from Swarm", 3], words=CONFIRMED)
+        user.follow(PAGE["Move from Swarm", 4], words=CONFIRMED)
         tasks = task_ids(user, "")
         user.type(PAGE.quoted("docker stack rm"))
         user.type(PAGE.quoted("docker swarm leave"))
@@ -65,7 +65,7 @@ def test_the_containers_of_compose_keep_running_through_the_move_the_way_back_an
 
         user.follow(PAGE["Move from Compose"], 2)
         user.type("git init ops; cp -r stacks ops; cd ops; git add .; git commit -m shop")
-        user.follow(PAGE["Continue with git"], words={"https://git.example.org/ops.git": tmp_path / "ops"})
-        user.type("stackd sync ops --wait")
-        assert re.search("shop .*ops", user.type("stackd stack ls"))
+        user.follow(PAGE["Continue with git"], words={"https://git.example.org/you/shop.git": tmp_path / "ops"})
+        user.type("stackd sync shop --wait")
+        assert re.search("shop .*shop", user.type("stackd stack ls"))
         assert processes() == before

@@ -23,9 +23,9 @@ def first_line_with(user, command, text):
 def test_status_and_events_follow_the_cluster(tmp_path):
     with operator_of(tmp_path) as user:
         deploy_shop(user)
-        assert "shop_web.1" in user.follow(PAGE["Check the status"], 0, 1)
-        first_line_with(user, PAGE["Check the status"].command(2), "http://")
-        user.follow(PAGE["Check the status", 1])
+        assert "shop_web.1" in user.type("stackd stats shop_web")
+        first_line_with(user, "stackd ui", "http://")
+        user.follow(PAGE["Check the status"])
 
         events = PAGE["Follow events"]
         assert "shop_web" in user.follow(events, 0)
@@ -33,8 +33,8 @@ def test_status_and_events_follow_the_cluster(tmp_path):
         assert json.loads(first_line_with(user, events.command(2), "shop_web"))["seq"] > 0
 
         user.type(f"stackd apply -f {user.write('blog.yaml', web_stack(command=['false']))} --detach")
-        type_until(user, PAGE["Check the status", 1].command(), "false")
-        user.follow(PAGE["Check the status"], 0)
+        type_until(user, PAGE["Check the status"].command(), "false")
+        user.type(PAGE.quoted("stackd status"))
 
 
 @pytest.mark.needs("prometheus")
@@ -60,7 +60,7 @@ def test_prometheus_raises_each_alert_when_its_cause_appears(tmp_path):
         with subprocess.Popen([*user.manager.where, "prometheus", *options], cwd=tmp_path) as prometheus:
             try:
                 user.until(lambda: query("sum(up) == 3") and not query("ALERTS"), "all nodes are scraped, and all is well")
-                node_down, *others = re.findall(r"^\| `(.*?)` \|", PAGE.text, re.MULTILINE)
+                node_down, *others = re.findall(r"^\| `(.*?)` \|", PAGE.text.partition("# Alert on metrics")[2], re.MULTILINE)
                 assert not any(map(query, (node_down, *others)))
                 user.cluster[2].kill()
                 until_alert("StackdDaemonDown")

@@ -11,7 +11,7 @@ PAGE = Page("operations/nodes.md")
 
 
 @PAGE.followed(
-    "Form a cluster",
+    "List the nodes",
     "Drain a node for maintenance",
     "Label a node",
     "Promote or demote a node",
@@ -23,7 +23,7 @@ def test_tasks_follow_each_change_of_a_node(tmp_path):
         user.until(lambda: {task.node for task in user.manager.running_tasks()} == set(names), f"tasks run on {names}")
 
     with operator_of(tmp_path, 3, managers=3) as user:
-        listing = PAGE["Form a cluster"]
+        listing = PAGE["List the nodes"]
         user.follow(listing, varying=re.findall(r"\b\w{12}\b|\d+\.\d+\.\d+|Leader|Reachable", listing.source))
         deploy_shop(user, deploy={"replicas": 3})
         user.follow(PAGE["Drain a node for maintenance"])

@@ -14,7 +14,7 @@ from tests.manual.pages import ROOT, Page
 from tests.manual.reader import reader_of, serving
 from tests.support.images.applications import patroni_image
 
-PAGE = Page("guides/replicated-databases.md")
+PAGE = Page("operations/high-availability.md")
 
 
 def count_etcd_processes():
@@ -109,27 +109,27 @@ class Database:
 def release(user, database):
     before = database.tasks("etcd", "db")
     database.edit("    environment:\n", "    environment:\n      RELEASE: one\n")
-    assert user.follow(PAGE["Release"], 0).count("never below 2 of 3") == 2
-    user.follow(PAGE["Release"], 1)
+    assert user.follow(PAGE["Update the members"], 0).count("never below 2 of 3") == 2
+    user.follow(PAGE["Update the members"], 1)
     assert before.keys().isdisjoint(database.tasks("etcd", "db"))
 
 
 def bad_release(user, database):
     before = database.tasks("etcd")
     database.edit('TIMEOUT: "2500"', 'TIMEOUT: "typo"')
-    assert "update paused" in user.follow(PAGE["Release"], 1, code=5)
+    assert "update paused" in user.follow(PAGE["Update the members"], 1, code=5)
     assert len(before.keys() & database.tasks("etcd").keys()) == 2
     database.edit('TIMEOUT: "typo"', 'TIMEOUT: "2500"')
-    user.follow(PAGE["Release"], 1)
+    user.follow(PAGE["Update the members"], 1)
 
 
 def patch_day(user, database):
     for node in user.cluster.nodes[:3]:
-        user.follow(PAGE["Patch day"], 0, words={"node1": node.name})
+        user.follow(PAGE["Patch the servers"], 0, words={"drain": "drain --yes", "node1": node.name})
         node.stop()
         node.start()
         user.until(lambda node=node: not node.waiting_for, "the node is back")
-        user.follow(PAGE["Patch day"], 1, words={"node1": node.name})
+        user.follow(PAGE["Patch the servers"], 1, words={"node1": node.name})
     user.type("stackd wait patroni")
 
 
@@ -143,8 +143,8 @@ def release_without_a_host_and_replace_it(user, database):
     database.until_writable()
 
     database.edit("RELEASE: one", "RELEASE: two")
-    assert re.search(r"waiting until patroni_etcd\.\d is back", user.attempt(PAGE["Release"].command(0)).stdout)
-    assert "waiting until patroni_etcd" in user.attempt(f"{PAGE['Release'].command(1)} --timeout 20s").stdout
+    assert re.search(r"waiting until patroni_etcd\.\d is back", user.attempt(PAGE["Update the members"].command(0)).stdout)
+    assert "waiting until patroni_etcd" in user.attempt(f"{PAGE['Update the members'].command(1)} --timeout 20s").stdout
     assert len([one for one in database.tasks("etcd", "db").values() if one.id in before and one.node != lost.name]) == 4
 
     spare.join(user.cluster.token(Role.WORKER, user.manager), user.manager.join_address)
@@ -159,7 +159,7 @@ def release_without_a_host_and_replace_it(user, database):
 
 @pytest.mark.needs("postgres", "patroni")
 @pytest.mark.timeout(1800)
-@PAGE.followed("First start", "Release", "Patch day", "Replace a host")
+@PAGE.followed("First start", "Update the members", "Patch the servers", "Replace a host")
 def test_etcd_keeps_its_quorum_and_postgres_its_rows(tmp_path, monkeypatch):
     monkeypatch.setattr("tests.manual.reader.PATIENCE_SECONDS", 420)  # one release replaces six members in turn
     with reader_of(tmp_path, 4, managers=0) as user:

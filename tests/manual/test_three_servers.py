@@ -1,4 +1,4 @@
-"""Follows docs/guides/three-servers.md, and then lets each server fail.
+"""Follows docs/operations/high-availability.md, and then lets each server fail.
 
 A visitor on another host judges the result. The times are printed, and compared with their limits only at the end, so that a
 busy machine hides no later step. The limits hold on an idle one.
@@ -15,13 +15,21 @@ from tests.manual.pages import Page
 from tests.manual.three_servers.servers import FLOATING_ADDRESS, LOST_AFTER_SECONDS
 from tests.manual.three_servers.shop import BUCKET_PROGRAM, REQUEST_SECONDS, unlaunched_shop
 
-PAGE = Page("guides/three-servers.md")
+PAGE = Page("operations/high-availability.md")
 PAGES_SECONDS = 15
 PUSH_SECONDS = 120
 WITHOUT_DATABASE = ("/", "/uploads")
 
 
-@PAGE.followed()
+@PAGE.followed(
+    "Add two servers",
+    "Move the uploads to object storage",
+    "Let the database return by itself",
+    "Give visitors one address",
+    "See what is left",
+    "Patch the servers",
+    "When a server dies",
+)
 @pytest.mark.needs("docker", "busybox", "git", "gitea", "sshd", "haproxy", "keepalived", "restic", "s3")
 @pytest.mark.needs("applications", "postgres")
 @pytest.mark.timeout(2400)
@@ -87,7 +95,7 @@ def lose_server(shop, node, failure):
 def lose_database_server(shop, node):
     """Kill the server that the shop began on. It also has the builder's cache."""
     assert shop.servers.replicas("shop_db") == [1, 0, 0]
-    shop.laptop.run("stackd volume backup shop_db")
+    shop.laptop.run("stackd volume backup shop_data")
     assert shop.visitor.is_working("after the last backup")
     with surviving(shop, node, shop.servers.killed, WITHOUT_DATABASE) as failed_at:
         shop.visitor.timeout_seconds = 30  # requests that are given up would queue in the program
@@ -101,7 +109,7 @@ def lose_database_server(shop, node):
 def cut_off_database_server(shop):
     """Cut off a server that has all that the shop needs. It stops its database, so it must give up the address too."""
     node = shop.servers.nodes[shop.servers.replicas("shop_db").index(1)]
-    shop.laptop.run(f"stackd volume backup shop_db --node {node.name}")  # on a slow machine, the cut lasts until a restore
+    shop.laptop.run(f"stackd volume backup shop_data --node {node.name}")  # on a slow machine, the cut lasts until a restore
     with surviving(shop, node, shop.servers.cut_off, WITHOUT_DATABASE):
         assert node not in shop.servers.holders()
 

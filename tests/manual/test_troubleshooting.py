@@ -49,7 +49,7 @@ def test_the_commands_show_the_cause_of_each_symptom(tmp_path):
 
         repository = Repository(tmp_path / "ops")
         repository.commit({"blog.yaml": json.dumps(web_stack())})
-        user.type(f"stackd source add main --git {repository.path}")
+        user.type(f"stackd source add shop --git {repository.path}")
         commit = repository.commit({"blog.yaml": json.dumps(web_stack(deploy={"replcas": 2}))})
         assert "blog.yaml:1" in user.follow(PAGE["A commit isn't deployed"], 0, code=1)
         assert str(repository.path) in user.follow(PAGE["A commit isn't deployed"], 1)

@@ -190,7 +190,7 @@ EXTENSION_KEYS = (
         "update.group",
         kinds.TEXT,
         "A name. The replicas of the stack's services with the same group are"
-        " [members](../guides/replicated-databases.md#numbered-services) of one replicated system, and are stopped in turn."
+        " [members](../operations/high-availability.md#numbered-services) of one replicated system, and are stopped in turn."
         ' `""` is no group.',
         Stored("update_group"),
     ),

@@ -20,7 +20,7 @@ from tests.support.hosts.cluster import cluster_of
 from tests.support.servers import docker_registry
 
 needs_shop = pytest.mark.needs("haproxy", "restic", "postgres", "applications", "registry")
-PAGE = Page("operations/rebuild.md")
+PAGE = Page("operations/recovery.md")
 SECONDS = 400.0
 BACKED_UP = "version 1: 5 orders, 5 shipped"
 
@@ -35,8 +35,8 @@ class Site:
     def arguments(self, block, number=0):
         """Return the arguments of a command of the page, with this site's paths. Tests choose the node themselves."""
         path = self.repository.path
-        words = {"https://git.example.com/ops.git": path, "cluster/": path / "cluster", "recovery.txt": self.key}
-        return [words.get(word, word) for word in block.command(number).removesuffix(" --node east").split()[1:]]
+        words = {"https://git.example.org/you/shop.git": path, "cluster/": path / "cluster", "shop-recovery.txt": self.key}
+        return [words.get(word, word) for word in block.command(number).removesuffix(" --node node1").split()[1:]]
 
     @contextmanager
     def new_hosts(self, number, program=None):

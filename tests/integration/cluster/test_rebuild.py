@@ -110,7 +110,7 @@ def test_a_single_host_comes_back_with_one_command(shop):
         open_shop(shop)
         shop.repository.commit({f"cluster/{CLUSTER_FILE}": shop.export().replace("    labels:\n      disk: ssd\n", "")})
         block = PAGE["Find out what would be lost"]
-        assert shows(block.commands()[0][1], shop.run(*shop.arguments(block)).out, "west", "shop_data")
+        assert shows(block.commands()[0][1], shop.run(*shop.arguments(block)).out, "node1", "shop_data")
         shop.commit_export()
         shop.run("volume", "backup", "shop_pgdata")
         shop.run("plan", "--rebuild", "--exit-code")

@@ -76,10 +76,10 @@ class Reader:
         self.cluster, self.manager, self.home = cluster, cluster[0], home
         self.words = {
             "/mnt/nas/backups": home / "nas",
+            "s3:https://s3.example.org/backups": home / "nas",
             "/backup/": f"{home}/",
             "/var/lib/stackd": self.manager.data,
-            "10.0.0.1": self.manager.host_of.address,
-            "west": self.manager.name,
+            "203.0.113.7": self.manager.host_of.address,
             "node2": self.manager.name,
             "~/": f"{home}/",
             "force-new": "force-new --yes",

@@ -199,16 +199,17 @@ def test_rebuild_a_cluster_from_git_with_and_without_its_data(executor, tmp_path
         user.follow("Add a backup target", 0)
         user.deploy(shop("On a schedule"))
         back_up(user)
-        (tmp_path / "keys.txt").write_text(key := new_identity())
+        (tmp_path / "offsite.env").write_text(f"RESTIC_PASSWORD={PASSWORD}\n")
+        (tmp_path / "shop-recovery.txt").write_text(key := new_identity())
         user.write("ops/shop.yaml", shop("On a schedule", secrets=["token"]) | {"secrets": {"token": {"file": "token.enc"}}})
         assert "--for KEY" in user.type("stackd secret keygen")
         user.type(f"stackd secret encrypt - --to ops/token.enc --for {recipient_of(key)}")
         for words in ("init", "add .", "-c user.name=test -c user.email=test@example.com commit -m shop"):
             user.type(f"git -C ops {words}")
-        user.words["https://git.example.com/ops.git"] = tmp_path / "ops"
+        user.words["https://git.example.org/you/shop.git"] = tmp_path / "ops"
 
         start_again()
-        assert "another cluster's backup of shop_data" in user.follow("Rebuild from git")
+        assert "another cluster's backup of shop_data" in user.follow("Without a cluster file")
         assert user.rows() == [1]
         assert PASSWORD in user.type("stackd exec shop_db cat /run/secrets/token")
 

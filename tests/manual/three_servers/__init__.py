@@ -1,1 +1,1 @@
-"""The servers and the application of docs/guides/three-servers.md."""
+"""The servers and the application of docs/operations/high-availability.md."""

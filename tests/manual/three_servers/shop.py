@@ -31,8 +31,8 @@ services:
   db:
     image: postgres:15.1
     environment: {POSTGRES_PASSWORD: shop}
-    volumes: ["db:/var/lib/postgresql/data"]
-volumes: {uploads: {}, db: {}}
+    volumes: ["data:/var/lib/postgresql/data"]
+volumes: {uploads: {}, data: {}}
 """
 _FILES = {
     "compose.yaml": _COMPOSE,
@@ -58,7 +58,7 @@ class Shop:
         self._words = {
             "203.0.113.8": laptop.addresses[1],
             "203.0.113.9": laptop.addresses[2],
-            "https://s3.example.com": storage,
+            "https://s3.example.org": storage,
         }
 
     def follow(self, block, *numbers, **words):
