@@ -22,7 +22,7 @@ class Builders(Check):
 
     def build_began(self, node):
         active = self.world.active_nodes()
-        is_last_resort = self.exempt(not active, "the first builder builds even if drained", "specification/images.md")
+        is_last_resort = self.exempt(not active, "the first builder builds even if drained", "specification/builds.md")
         self.require(node in active or is_last_resort, "a build begins on a drained node", node)
         if node != self._builder:
             self.require(self._may_move, "the builds leave a node that works", self._builder, node)

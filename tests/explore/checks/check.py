@@ -40,7 +40,7 @@ class Check:
         return self.exempt(
             is_announced and command.commit in self.run.commits_during_outage,
             "The first failure is reported at once",
-            "specification/images.md",
+            "specification/builds.md",
         )
 
     def is_stopped(self):

@@ -61,12 +61,12 @@ class Results(Check):
         ):
             return
         if self.exempt(
-            self.has_met_outage(command), "The commit stays failed until a retry succeeds", "specification/images.md"
+            self.has_met_outage(command), "The commit stays failed until a retry succeeds", "specification/builds.md"
         ):
             return
         is_unbuildable = ours.left and command.commit and self.run.commits[command.commit].build.kind == "unbuildable"
         if self.exempt(
-            is_unbuildable and command.exit_code == 5, "the build fails | the commit has failed", "specification/images.md"
+            is_unbuildable and command.exit_code == 5, "The build fails. | The commit has failed", "specification/builds.md"
         ):
             return
         is_carried = ours.result == "superseded" and "--commit" in command.arguments and command.exit_code == 0
