@@ -275,7 +275,7 @@ EXTENSION_KEYS = (
         "build_env_file",
         structured.BUILD_ENV_FILE,
         "A file in the build's context, such as `.env`, that gets [the stack's plain"
-        " variables](../specification/build-inputs.md#an-env-file).",
+        " variables](../specification/builds.md#an-env-file).",
     ),
     ExtensionKey(
         "confirm",

@@ -1,22 +1,24 @@
-"""Two teams follow docs/guides/teams.md, and the hotfix of environments.md, with a real Gitea, registry and manager."""
+"""Two teams share a repository, release from CI and deploy a hotfix, with a real Gitea, registry and manager."""
 
 from __future__ import annotations
 
-import re
 import shutil
 
 import pytest
 
 from tests.integration.ci.runner import REGISTRY, Runner
-from tests.support.pipelines import EXAMPLE
+from tests.manual.pages import Page
 from tests.support.servers.gitea import ADDRESS, REPOSITORY
 
-GUIDES = EXAMPLE.parents[1] / "docs" / "guides"
-TEAMS = (GUIDES / "teams.md").read_text().replace("registry.example.com", REGISTRY)
-HOTFIXES = (GUIDES / "environments.md").read_text().partition("### Hotfixes")[2]
-BLOCK = re.compile(r"```\w*\n(.*?)```", re.DOTALL)
-SETTINGS, SET_UP, RELEASE, ROLL_BACK = BLOCK.findall(TEAMS)
-HOTFIX, END_HOTFIX = BLOCK.findall(HOTFIXES)[:2]
+TEAMS = Page("guides/deploy-from-git.md")
+ENVIRONMENTS = Page("guides/environments.md")
+SETTINGS = 'defaults: "1.3"\n' + ENVIRONMENTS["Add staging"].text
+ROLL_BACK = TEAMS.quoted("stackd rollback shop") + " --yes"
+
+# The source has both teams' stacks, so it is named after its environment here.
+RELEASE = Page("guides/ci.md")["Commit a new image"].text.replace("sync shop", "sync production")
+HOTFIX = ENVIRONMENTS["Hotfixes"].text.replace("approve shop", "approve production")
+END_HOTFIX = ENVIRONMENTS["Hotfixes", 1].text.replace("approve shop", "approve production")
 STACK = """\
 services:
   web:
@@ -40,7 +42,12 @@ def set_up(runner: Runner) -> None:
         echo {runner.gitea.token} > ../token
     """)
     login = f"{ADDRESS}/{REPOSITORY}.git --ca {runner.gitea.certificate} --token-file token"
-    runner.admin("cd ..\n" + SET_UP.replace("https://git.example.org/ops.git", login).replace("-time 2m", "-time 2s"))
+    runner.admin(f"""
+        cd ..
+        stackd source add staging --git {login} --environment staging --suffix -staging
+        stackd source add production --git {login} --environment production --after staging --after-time 2s
+        {TEAMS["Several teams"].text}
+    """)
     assert runner.result("production", runner.head()) == 0
 
 
@@ -55,7 +62,7 @@ def test_each_team_releases_with_its_own_token_while_the_other_fails_and_rolls_b
         return done.stdout + done.stderr
 
     def release(team: str, tag: str, code: int = 0) -> str:
-        return job(team, RELEASE.replace("shop:2", f"shop:{tag}").replace("shop", team), code)
+        return job(team, RELEASE.replace("registry.example.org/shop/web:$TAG", f"{REGISTRY}/{team}:{tag}"), code)
 
     def tags() -> list[str]:
         images = runner.images()
@@ -70,8 +77,8 @@ def test_each_team_releases_with_its_own_token_while_the_other_fails_and_rolls_b
     runner.expect_status(runner.head(), "production", "success")
 
     release("shop", "2")
-    assert "api.access.denied" in job("blog", ROLL_BACK.splitlines()[-1], code=3)
-    job("shop", ROLL_BACK)
+    assert "api.access.denied" in job("blog", ROLL_BACK, code=3)
+    job("shop", f"stackd history shop; {ROLL_BACK}")
     release("blog", "3")
     assert tags() == ["2", "1", "3"]
 

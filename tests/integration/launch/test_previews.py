@@ -1,4 +1,4 @@
-"""The pull requests of a launched application get previews, on a real Gitea. This follows docs/guides/previews.md."""
+"""The pull requests of a launched application get previews, on a real Gitea. See docs/guides/environments.md."""
 
 import pytest
 
@@ -13,7 +13,7 @@ pytestmark = [
     pytest.mark.timeout(1200),
 ]
 
-PAGE = Page("guides/previews.md")
+PAGE = Page("guides/environments.md")
 FILES = {
     "compose.yaml": """
 services:
@@ -54,14 +54,14 @@ def test_two_pull_requests_come_and_go_while_production_serves(tmp_path):
 
 
 def _turn_on(laptop):
-    command = PAGE["Turn them on"].command(0).replace("example.org", "test")
+    command = PAGE["Previews"].command(0).replace("example.org", "test")
     assert "pass --forge" in laptop.run(command, None)
     laptop.environment["EDITOR"] = "sed -i 1aTYPED=yes"
     assert laptop.converse(f"{command} --forge gitea", [("[y/N]", "y\n"), ("Edit the proposed", "\n")])[0] == 0
     assert "Committed" not in laptop.run(command)
-    laptop.run(PAGE["Turn them on"].command(1))
+    laptop.run(PAGE["Previews"].command(1))
     laptop.run("stackd validate -f . --environment preview")
-    (laptop.home / "by-hand.yaml").write_text(PAGE["Without `launch`"].text.replace("8000", "80"))
+    (laptop.home / "by-hand.yaml").write_text(PAGE["Write the overlay yourself"].text.replace("8000", "80"))
 
 
 def _open_and_close(laptop):
