@@ -315,7 +315,7 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "defaults",
         structured.DEFAULTS,
-        '`"1.3"` or `"1.2"` fills in [safe values](defaults.md) for omitted keys.',
+        '`"1.3"` or `"1.2"` fills in [safe values](compatibility.md#the-defaults-line) for omitted keys.',
         scope=Scope.STACK,
     ),
     ExtensionKey(
