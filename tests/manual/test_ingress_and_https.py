@@ -114,7 +114,7 @@ def test_a_dns_provider_obtains_a_wildcard_certificate(user):
         lines = f"'{PAGE.quoted('ddns_server=')}\n{PAGE.quoted('auth_token=')}'"
         lines = user.reworded(lines, {"ADDRESS": SERVER, "KEY_NAME": "acme", "KEY": KEY})
         user.follow(PAGE["Get wildcard certificates"], words={"auth_token=TOKEN": lines, "cloudflare": "ddns"})
-        await_certificate(user, ca, "*.example.org")
+        await_certificate(user, ca, "*.example.com")  # the name server's zone
 
 
 @PAGE.followed("Rules", "Require a password", "Use single sign-on", "Behind a CDN or load balancer")
