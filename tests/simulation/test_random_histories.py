@@ -36,7 +36,7 @@ UNREACHABLE = {
     "branch: turns.give: not (not awaits_old_answers(draft, self._service))": (
         "these programs answer no requests; tests/explore/test_ready.py has those that do"
     ),
-    "branch: updater.update: (last := draft.rollouts.get(service.id)) is not None and last.handovers": (
+    "branch: updater.update: last_rollout is not None and last_rollout.handovers": (
         "these programs have no sockets; tests/explore/test_port_guesses.py has those that do"
     ),
     "filter: schedule.executor_outdated": "all simulated nodes run this release",

@@ -29,7 +29,7 @@ def reconcile(slots: SlotSet) -> None:
         elif not service.iteration or not all(has_completed(draft, task) for task in slot.live):
             empty_slot(slots, slot, "the service was stopped")
     orphan_lost(slots)
-    open_rollout(draft, service, todo=0, moving=0)  # ends the update to a version that has been replaced
+    open_rollout(draft, service, outdated=0, switching=0)  # ends the update to a version that has been replaced
 
 
 def _may_outlast(view: View, task: Task) -> bool:

@@ -1,4 +1,8 @@
-"""A replica's contribution to its service. Updates and scaling down take the replicas that contribute least first."""
+"""Ranks replicas by how much their service would lose if they stopped.
+
+People often release while a service is broken, so not every replica serves. Updates (`turns`) and scaling down
+(`engine.orchestrate.replicated`) take the least fit replicas first, which keeps the working replicas for longest.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +19,16 @@ from stackd.engine.state.task_state import TaskState, is_terminal
 
 
 class Fitness(enum.IntEnum):
+    """The ranks, from least to most fit."""
+
     UNPLACEABLE = enum.auto()
+    """The task has no node."""
     BROKEN = enum.auto()
-    """Not running, and there is no reason to expect that it will."""
+    """The task isn't running, and there is no reason to expect that it will."""
     DOUBTFUL = enum.auto()
-    """Starting and expected to serve, unhealthy, or not stable yet after a failure or with an unproven version."""
+    """The task is starting and expected to serve, or is unhealthy, or is ready but has yet to show that it lasts."""
     SERVING = enum.auto()
+    """The task is ready. After a failure, or with an unproven version, it is also stable."""
 
 
 def fitness_of(slots: SlotSet, slot: Slot, tasks: Iterable[Task]) -> Fitness:
@@ -29,32 +37,37 @@ def fitness_of(slots: SlotSet, slot: Slot, tasks: Iterable[Task]) -> Fitness:
 
 
 def _task_fitness(slots: SlotSet, slot: Slot, task: Task) -> Fitness:
-    draft, service = slots.draft, slots.service
+    draft = slots.draft
+    service = slots.service
     state = draft.status_of(task.id).state
     if is_unplaceable(draft, task):
         return Fitness.UNPLACEABLE
     if is_terminal(state) or slot.is_held(task):
-        return Fitness.BROKEN
-    has_failed = bool(consecutive_failures(draft, slot, task))
-    is_trusted = is_proven(draft, service, task) and not has_failed
-    if not is_running_and_healthy(draft, task):
-        is_first_attempt = state is TaskState.STARTING and not has_failed and _stops_first(slots, task)
-        may_serve = is_trusted or is_first_attempt or state is TaskState.RUNNING or _is_kept_back(slots, task)
-        return Fitness.DOUBTFUL if may_serve else Fitness.BROKEN
-    if is_trusted or is_stable(draft, service, slot, task):
-        return Fitness.SERVING
-    draft.wake(stable_at(draft, service, slot, task), service.id)
-    return Fitness.DOUBTFUL
+        return Fitness.BROKEN  # ended, or only prepared
+    follows_failure = bool(consecutive_failures(draft, slot, task))
+    is_trusted = is_proven(draft, service, task) and not follows_failure
+
+    if is_running_and_healthy(draft, task):
+        if is_trusted or is_stable(draft, service, slot, task):
+            return Fitness.SERVING
+        draft.wake(stable_at(draft, service, slot, task), service.id)
+        return Fitness.DOUBTFUL
+
+    if state is TaskState.RUNNING:
+        return Fitness.DOUBTFUL  # its health check fails
+    if is_trusted or _is_restarted_with_proven_version(slots, task):
+        return Fitness.DOUBTFUL
+    # A first attempt may still succeed. But with start-first, a doubtful task would keep running beside its successor, and
+    # might hold a lock that the successor needs.
+    is_first_attempt = state is TaskState.STARTING and not follows_failure
+    if is_first_attempt and not task_starts_first(task, service, active_rollout(draft, service)):
+        return Fitness.DOUBTFUL
+    return Fitness.BROKEN
 
 
-def _stops_first(slots: SlotSet, task: Task) -> bool:
-    """Return True if a task is replaced stop-first. Otherwise it would run beside its successor, and might hold its lock."""
-    return not task_starts_first(task, slots.service, active_rollout(slots.draft, slots.service))
-
-
-def _is_kept_back(slots: SlotSet, task: Task) -> bool:
-    """Return True if `containment` has restarted a replica with its proven version, because the new one is in doubt."""
-    draft, service = slots.draft, slots.service
-    rollout = active_rollout(draft, service)
-    is_restarted = rollout is not None and task.created_at > rollout.started_at
-    return is_restarted and task.spec != service.spec and is_proven(draft, service, task)
+def _is_restarted_with_proven_version(slots: SlotSet, task: Task) -> bool:
+    """Return True if `containment` has restarted a replica with its old version, because the new version is in doubt."""
+    rollout = active_rollout(slots.draft, slots.service)
+    if rollout is None or task.created_at <= rollout.started_at:
+        return False
+    return task.spec != slots.service.spec and is_proven(slots.draft, slots.service, task)

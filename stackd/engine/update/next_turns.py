@@ -1,6 +1,10 @@
-"""Tells Docker nodes which prepared tasks are about to get their turn, so that they can start the containers (design/062).
+"""Tells Docker nodes which prepared tasks are about to get their turn in an update. `turns` calls this last (design/062).
 
-This is only a hint. No program starts because of it, and a node undoes its work if the turn doesn't come.
+Once a task is prepared, most of its remaining time goes to Docker's start of the container. So the node starts the container
+ahead, and holds back only the program. But Docker runs a health check from the container's start, which would use up the
+`start_period` without the program. A container with a health check is therefore started only shortly before its turn.
+
+`Task.starts_soon` is only a hint. No program starts because of it, and a node undoes its work if the turn doesn't come.
 """
 
 from __future__ import annotations
@@ -24,23 +28,23 @@ NOTICE = Duration(500 * MILLISECOND)
 
 
 def announce_next_turns(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica], waiting: Sequence[Replica]) -> None:
-    """Set `starts_soon` of the tasks that follow the turns which are about to end. `waiting` is in the order of the turns.
-
-    A container without a health check needs no notice, because it can wait for any time. With stop-first, a task also waits
-    for its predecessor's exit, whose time is unknown.
-    """
+    """Set `starts_soon` of one prepared task for each turn that is about to end. `waiting` is in the order of the turns."""
     draft = slots.draft
     config = update_config_of(slots.service, rollout)
-    if config.order is not UpdateOrder.START_FIRST or config.delay_ns:
-        return
+    if config.order is not UpdateOrder.START_FIRST:
+        return  # the task also waits for its predecessor's exit, whose time is unknown
+    if config.delay_ns:
+        return  # the next turn doesn't begin when the present turn ends
     if not draft.supports(field_level(Task, "starts_soon")):
         return
     for end, replica in zip(_expected_ends(slots, rollout, replicas), waiting, strict=False):
         task = replica.prepared
-        if task is None or task.starts_soon or not runs_on_docker(draft, task):
+        if task is None or task.starts_soon:
+            continue
+        if not runs_on_docker(draft, task):
             continue
         if not task_starts_first(task, slots.service, rollout):
-            continue
+            continue  # one task can fall back to stop-first, as when no node has room for both tasks
         if end - NOTICE <= draft.now:
             replica.new = slots.change(task, starts_soon=True)
         else:
@@ -52,9 +56,11 @@ def _expected_ends(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]
     draft = slots.draft
     service = slots.service
     watched = [(replica.slot, replica.new) for replica in replicas if replica.new and replica.phase is Phase.WATCHED]
+    # A container without a health check needs no notice, because it can wait for any time.
     ends = sorted(takes_over_at(draft, service, slot, task) for slot, task in watched if is_checked(draft, task))
     if not ends or has_proof(draft, rollout):
         return ends
+    # No turn ends before the version is proven. That time is known only once the whole first batch is ready.
     if any(replica.phase is Phase.STARTING for replica in replicas):
         return []
     proven_at = max(stable_at(draft, service, slot, task) for slot, task in watched)

@@ -1,4 +1,8 @@
-"""Completes a failed update that has nothing left to do, because every replica runs the new version after all."""
+"""Completes a failed update that has nothing left to do, because every replica runs the new version after all.
+
+This is common with one replica: the new task crashes, the update pauses, and the restarted task works. `updater` calls
+`complete_if_recovered` in each pass of a paused update.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +22,16 @@ RECOVERY_PROOF = Duration(MINUTE)
 
 
 def complete_if_recovered(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]) -> None:
-    """End a paused rollout whose replicas have all recovered, and set timers for those that may have later."""
-    if not rollout.may_recover or not replicas or any(replica.old for replica in replicas):
+    """Complete a paused update or rollback if all its replicas have recovered."""
+    if not rollout.may_recover:
+        return  # a user, or an older version of stackd, has paused the update
+    if not replicas:
+        return
+    if any(replica.old for replica in replicas):
         return
     if rejection_cause(slots.draft, slots.service):
-        return
+        return  # the tasks may run, but the stack's `x-stackd.ready` request still fails
+    # Each replica sets its own timer, so none may be skipped.
     recovered = [_has_recovered(slots, rollout, replica) for replica in replicas]
     if not all(recovered):
         return
@@ -37,6 +46,7 @@ def complete_if_recovered(slots: SlotSet, rollout: Rollout, replicas: Sequence[R
 
 
 def _has_recovered(slots: SlotSet, rollout: Rollout, replica: Replica) -> bool:
+    """Return True if a replica's new task has been ready for long enough. Set a timer for the end of that time."""
     draft = slots.draft
     task = replica.new
     if task is None or not readiness.is_running_and_healthy(draft, task):

@@ -1,6 +1,11 @@
-"""The state of a rolling update: starting it, counting failures, pause and rollback (semantics 8.3, 8.5).
+"""Maintains the `Rollout` record of an update: starts it, counts failures, and pauses or rolls back (semantics 8.3, 8.5).
 
-`updater` replaces the tasks, and this module maintains the Rollout record. Every state change has a message and emits an event.
+    UPDATING --> COMPLETED, PAUSED or ROLLBACK_STARTED
+    ROLLBACK_STARTED --> ROLLBACK_COMPLETED or ROLLBACK_PAUSED
+
+`engine.step` calls `count_failures` before failed tasks are restarted. Missed deadlines, failed canaries and failed release
+checks also end in `act_on_failure`. No task is changed here: a rollback restores the service's previous spec, and `updater`
+then replaces the tasks as in any update. Every change of state has a message, and emits an event.
 """
 
 from __future__ import annotations
@@ -41,7 +46,8 @@ def put_rollout(draft: Draft, rollout: Rollout, **fields: Any) -> Rollout:
 
 def _emit_event(draft: Draft, rollout: Rollout) -> None:
     service = draft.services.get(rollout.service_id)
-    name, stack = (service.name, service.stack) if service else (rollout.service_id, "")
+    name = service.name if service else rollout.service_id
+    stack = service.stack if service else ""
     draft.event(f"rollout.{rollout.state}", name, rollout.message, stack=stack)
 
 
@@ -70,53 +76,72 @@ def start_rollout(
         progress_at=draft.now,
         canary=canary,
     )
-    if previous is not None and previous.target == service.spec:  # it was resumed, or has got other settings
+    if previous is not None and previous.target == service.spec:
+        # The update was resumed, or has got other settings. A failure must still undo its handovers (see `standby`).
         rollout = msgspec.structs.replace(rollout, handovers=previous.handovers)
     draft.put(rollout)
     _emit_event(draft, rollout)
     return rollout
 
 
-def open_rollout(draft: Draft, service: Service, todo: int, moving: int) -> Rollout | None:
-    """Return the record of the rolling update to the service's current spec, starting an update if replicas need one, or None.
+def open_rollout(draft: Draft, service: Service, outdated: int, switching: int) -> Rollout | None:
+    """Return the unfinished rollout of the service's current version, starting one if necessary. Return None if none is needed.
 
-    `todo` is the number of replicas to update, and `moving` the number already being replaced. A paused update stays paused
-    until the service changes again. An unfinished update to an older spec is marked as completed if no replica needs updating.
+    `outdated` counts the replicas that are yet to be replaced. `switching` counts the replicas whose old task is gone, but
+    whose new task hasn't taken over.
     """
     rollout = draft.rollouts.get(service.id)
-    current = rollout is not None and rollout.spec_version == service.spec_version
-    if rollout is not None and current and rollout.state in PAUSED:
-        return rollout
-    if rollout is not None and current and rollout.state in ACTIVE:
-        return put_rollout(draft, rollout, total=rollout.total or todo + moving)
-    awaits_standby = rollout is not None and bool(rollout.handovers) and rollout.target == service.spec
-    if todo or awaits_standby:
-        return start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=todo + moving)
-    if rollout is not None and not current and rollout.completed_at == 0:
+    total = outdated + switching
+    if rollout is not None and rollout.spec_version == service.spec_version:
+        if rollout.state in PAUSED:
+            return rollout
+        if rollout.state in ACTIVE:
+            return put_rollout(draft, rollout, total=rollout.total or total)  # a rollback begins without a count
+    if outdated or _has_pending_handover(service, rollout):
+        return start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=total)
+    if rollout is not None and _is_superseded(service, rollout):
         message = "superseded by a change that replaces no tasks"
         put_rollout(draft, rollout, state=RolloutState.COMPLETED, completed_at=draft.now, message=message)
     return None
 
 
+def _has_pending_handover(service: Service, rollout: Rollout | None) -> bool:
+    """Return True if `standby` has stopped an old task, and the task of the current spec has yet to listen."""
+    if rollout is None:
+        return False
+    return bool(rollout.handovers) and rollout.target == service.spec
+
+
+def _is_superseded(service: Service, rollout: Rollout) -> bool:
+    return rollout.spec_version != service.spec_version and not rollout.completed_at
+
+
 def count_failures(slots: SlotSet) -> None:
     """Count each replica's first failure in the active rollout, and take the failure action if there are too many."""
-    draft, service = slots.draft, slots.service
+    draft = slots.draft
+    service = slots.service
     rollout = active_rollout(draft, service)
     if rollout is None:
         return
-    config = update_config_of(service, rollout)
-    uncounted = (task for slot in slots.in_scope() if slot.key not in rollout.failed_slots for task in slot.live)
-    found = (task for task in uncounted if slots.wanted.is_up_to_date(task) and has_failed(draft, service, rollout, task))
-    failed = list({slot_key(task): task for task in found}.values())
+    failed_by_slot = {}
+    for slot in slots.in_scope():
+        if slot.key in rollout.failed_slots:
+            continue
+        for task in slot.live:
+            if slots.wanted.is_up_to_date(task) and has_failed(draft, service, rollout, task):
+                failed_by_slot[slot_key(task)] = task
+    failed = list(failed_by_slot.values())
     if failed:
         rollout = put_rollout(
             draft,
             rollout,
             failed=(*rollout.failed, *(task.id for task in failed)),
-            failed_slots=(*rollout.failed_slots, *map(slot_key, failed)),
+            failed_slots=(*rollout.failed_slots, *failed_by_slot),
         )
+    config = update_config_of(service, rollout)
     # Divide rather than multiply to avoid a rounding error: 0.58 * 50 is less than 29 in floating point.
-    if failed and len(rollout.failed) / max(1, rollout.total) > config.max_failure_ratio:
+    failure_ratio = len(rollout.failed) / max(1, rollout.total)
+    if failed and failure_ratio > config.max_failure_ratio:
         act_on_failure(draft, service, rollout, config.failure_action, describe_failure(draft, service, failed[0]))
 
 
@@ -125,15 +150,19 @@ def describe_blocking_task(view: View, service: Service) -> str:
     slots = slots_of(view, service).values()
     tasks = [task for slot in slots for task in slot.tasks if is_live(task) and task.spec == service.spec]
     for task in tasks:
-        if (task.replaces or task.gate or task.is_canary) and is_unplaceable(view, task):
+        is_awaited = task.replaces or task.gate or task.is_canary  # a replacement, a delayed start or a canary
+        if is_awaited and is_unplaceable(view, task):
             return f"a node for {task_name(service, task)}: {view.status_of(task.id).error}"
-    for task in sorted(tasks, key=lambda task: task.desired is TaskState.READY and task.gate is None):  # prepared ones last
+    # A prepared task isn't ready either, but usually just waits for its turn.
+    prepared_last = sorted(tasks, key=lambda task: task.desired is TaskState.READY and task.gate is None)
+    for task in prepared_last:
         if not is_running_and_healthy(view, task):
             return f"{task_name(service, task)}: {explain_task(view, task)}"
     return "cause unknown"
 
 
 def describe_failure(view: View, service: Service, task: Task) -> str:
+    """Describe why a task counts as failed, beginning with the task's name."""
     status = view.status_of(task.id)
     if status.state is TaskState.RUNNING:
         return f"{task_name(service, task)} is unhealthy: its health check fails"
@@ -141,7 +170,7 @@ def describe_failure(view: View, service: Service, task: Task) -> str:
 
 
 def after_failed_update(rollback: Rollout | None, cause: str) -> str:
-    """Put the failure that has started a rollback before the `cause` for which the previous version fails."""
+    """Describe both failures if a rollback fails too: first the failure of the update, and then `cause`."""
     if rollback is None or not rollback.cause:
         return cause
     return f"{rollback.cause}; the previous version fails too: {cause}"
@@ -149,6 +178,7 @@ def after_failed_update(rollback: Rollout | None, cause: str) -> str:
 
 def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: FailureAction, cause: str) -> None:
     """Pause or roll back a rollout that has failed, as `action` says."""
+    # With `unless_data`, an update pauses instead if the new version may have migrated a volume.
     action = FailureAction.PAUSE if failure_action_yields(draft, service) else action
     if action is FailureAction.CONTINUE:
         return
@@ -174,14 +204,17 @@ def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: Fai
 def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, keep_present: bool = False) -> None:
     """Restore a service's previous spec and settings. Raises LookupError if there is no previous spec.
 
-    With `keep_present` (a manual rollback), the current spec becomes the previous one, so that the rollback can be undone,
-    unless its update has failed. For an automatic rollback, `cause` describes the failure.
+    A manual rollback sets `keep_present`: the current version becomes the previous version, so that the rollback can be undone.
+    A version whose update has failed is never kept. For an automatic rollback, `cause` describes the failure.
     """
     previous = service.previous
     if previous is None:
         raise LookupError(f"{service.name} has no previous spec")
-    present, rollout = present_version(draft, service), current_rollout(draft, service)
-    is_rejected = present.is_unproven and rollout is not None and bool(rollout.cause or rollout.failed)
+    present = present_version(draft, service)
+    rollout = current_rollout(draft, service)
+    has_update_failed = rollout is not None and bool(rollout.cause or rollout.failed)
+    is_rejected = present.is_unproven and has_update_failed
+    can_be_undone = keep_present and not is_rejected
     restored = msgspec.structs.replace(
         before_rollback(draft, service, previous.spec),
         iteration=next_iteration(service, previous.spec, previous.settings),
@@ -190,7 +223,7 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
         spec_version=previous.spec_version,
         allowed=previous.allowed,
         docker_spelling=previous.docker_spelling,
-        previous=present if keep_present and not is_rejected else None,
+        previous=present if can_be_undone else None,
         version=draft.next_version,
         updated_at=draft.now,
         frozen="",
@@ -198,13 +231,16 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
     restored = with_history(draft, service, present, restored)
     draft.put(restored, message)
     if not keep_present:
-        hold_after_failure_action(draft, restored, draft.now)
-    if not restored.iteration:
+        hold_after_failure_action(draft, restored, draft.now)  # so that the next sync doesn't deploy the failed release again
+    if not restored.iteration:  # a job has no rolling update
         start_rollout(draft, restored, RolloutState.ROLLBACK_STARTED, message, total=0, cause=cause)
 
 
 def next_iteration(service: Service, spec: SpecDigest, settings: ServiceSettings) -> int:
-    """Return a job's iteration number after a change to `spec`, or 0 for other services. A new spec increments it (semantics
-    7), unless the job runs on a schedule or by hand.
-    """
-    return service.iteration + (spec != service.spec and settings.run is None) if service.iteration else 0
+    """Return a job's iteration number after a change to `spec`, or 0 if the service isn't a job (semantics 7)."""
+    if not service.iteration:
+        return 0
+    runs_when_changed = settings.run is None  # and not on a schedule or by hand
+    if runs_when_changed and spec != service.spec:
+        return service.iteration + 1
+    return service.iteration

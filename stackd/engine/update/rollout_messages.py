@@ -1,4 +1,8 @@
-"""The status message of a rolling update: its progress, what it waits for, and how it ended."""
+"""Writes the status message of a rolling update, such as "update in progress; continuing at 12:00:10 UTC (delay)".
+
+`engine.step` calls `update_rollout_message` after the scheduler, so that the message can name a task that has found no node.
+`updater` takes the final message from `describe_completion`.
+"""
 
 from __future__ import annotations
 
@@ -26,51 +30,76 @@ _CANARY_MESSAGES = {
 
 
 def update_rollout_message(draft: Draft, service: Service) -> None:
-    """Update the rollout's message with its progress or the reason why it is blocked. This runs after scheduling."""
+    """Store the message of an active rollout: its progress, or the reason why it is blocked."""
     rollout = draft.rollouts.get(service.id)
     if rollout is None or rollout.state not in ACTIVE:
         return
-    what = "rollback" if rollout.state is RolloutState.ROLLBACK_STARTED else "update"
-    going = f"{what} in progress: {rollout.cause}" if rollout.cause else f"{what} in progress"
     if rollout.canary is not None and rollout.canary.has_tasks:
-        what, going = "canary", _CANARY_MESSAGES[rollout.canary.phase]
+        subject = "canary"
+        message = _CANARY_MESSAGES[rollout.canary.phase]
     else:
-        going += _canary_note(rollout)
-    stuck = any(is_live(task) and is_unplaceable(draft, task) for task in draft.transitioning_tasks(service.id))
-    if delays := _describe_wait(draft, service, rollout):
-        going = f"{going}; {delays}"
-    put_rollout(draft, rollout, message=f"{what} waits for {describe_blocking_task(draft, service)}" if stuck else going)
+        subject = _subject(rollout)
+        message = f"{subject} in progress"
+        if rollout.cause:
+            message += f": {rollout.cause}"
+        message += _canary_note(rollout)
+    if wait := _describe_wait(draft, service, rollout):
+        message += f"; {wait}"
+    if any(is_live(task) and is_unplaceable(draft, task) for task in draft.transitioning_tasks(service.id)):
+        message = f"{subject} waits for {describe_blocking_task(draft, service)}"
+    put_rollout(draft, rollout, message=message)
+
+
+def _subject(rollout: Rollout) -> str:
+    return "rollback" if rollout.state is RolloutState.ROLLBACK_STARTED else "update"
 
 
 def _describe_wait(view: View, service: Service, rollout: Rollout) -> str:
     """Describe the dependents, the monitor period or the delay that a rollout is waiting for, or return ""."""
-    if is_ready_to_stop(view, service) and (dependents := awaited_dependents(view, service)):
-        return f"waiting for {', '.join(sorted(dependents))} to stop first"
-    config, left = update_config_of(service, rollout), rollout.total - rollout.done
+    if is_ready_to_stop(view, service) and awaited_dependents(view, service):
+        names = ", ".join(sorted(awaited_dependents(view, service)))
+        return f"waiting for {names} to stop first"
+
+    replicas_left = rollout.total - rollout.done
+    first_batch_ends = _monitor_ends_of_first_batch(view, service, rollout)
+    until = rollout.monitor_until or max(first_batch_ends, default=Instant(0))
+    if until > view.now:
+        has_more_batches = replicas_left > len(first_batch_ends)
+        tasks = "first batch" if has_more_batches else "new tasks"
+        return f"monitoring the {tasks} until {_format_time(until)} (monitor)"
+
+    config = update_config_of(service, rollout)
+    if not config.delay_ns or replicas_left <= 0:
+        return ""
+    delay_ends = [at for at in rollout.not_before if at > view.now]
+    batch = config.parallelism or replicas_left
+    if len(delay_ends) < batch:
+        return ""  # other replicas can be updated meanwhile
+    return f"continuing at {_format_time(min(delay_ends))} (delay)"
+
+
+def _monitor_ends_of_first_batch(view: View, service: Service, rollout: Rollout) -> list[Instant]:
+    """Return the end of each ready new task's monitor period, or an empty list once a replica is done."""
+    if rollout.done:
+        return []
     new = (task for task in view.transitioning_tasks(service.id) if task.rollout == rollout.generation and task.replaces)
-    first = [
-        monitor_end(view, service, ready_at(view, task))
-        for task in new
-        if is_running_and_healthy(view, task) and not rollout.done
-    ]
-    if (until := rollout.monitor_until or max(first, default=Instant(0))) > view.now:
-        return f"monitoring the {'first batch' if left > len(first) else 'new tasks'} until {_format_time(until)} (monitor)"
-    delays = [at for at in rollout.not_before if at > view.now]
-    is_delayed = config.delay_ns and left > 0 and len(delays) >= (config.parallelism or left)
-    return f"continuing at {_format_time(min(delays))} (delay)" if is_delayed else ""
+    return [monitor_end(view, service, ready_at(view, task)) for task in new if is_running_and_healthy(view, task)]
 
 
 def _format_time(at: Instant) -> str:
     """Format a time of day in UTC, rounded up to the second."""
-    return f"{datetime.fromtimestamp(-(-at // SECOND), UTC):%H:%M:%S} UTC"
+    seconds = (at + SECOND - 1) // SECOND
+    return f"{datetime.fromtimestamp(seconds, UTC):%H:%M:%S} UTC"
 
 
 def describe_completion(rollout: Rollout) -> str:
     """Return the final message of an active rolling update or rollback that has replaced all tasks."""
-    what = "rollback" if rollout.state is RolloutState.ROLLBACK_STARTED else "update"
-    failures = f" with {len(rollout.failed)} failed tasks" if rollout.failed else ""
-    detail = f"; caused by: {rollout.cause}" if rollout.cause else failures
-    return f"{what} completed{detail}{_canary_note(rollout)}"
+    message = f"{_subject(rollout)} completed"
+    if rollout.cause:
+        message += f"; caused by: {rollout.cause}"
+    elif rollout.failed:
+        message += f" with {len(rollout.failed)} failed tasks"
+    return message + _canary_note(rollout)
 
 
 def _canary_note(rollout: Rollout) -> str:

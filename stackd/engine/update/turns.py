@@ -1,6 +1,11 @@
-"""Spends an update's allowance: starts the turns of outdated replicas, and prepares tasks for the next ones (design/062).
+"""Starts the turns of outdated replicas, and prepares the new tasks of the replicas that come next (design/062).
 
-Replicas that contribute least go first (semantics 8.1), so a second broken release lands on those that the first has cost.
+A turn is a replica's permission to be updated now. `updater` calls `Turns.give` at the end of a pass, with the number of turns
+and stops that `rule` allows. The least fit replicas go first, so a second broken release lands on the replicas that the first
+has already broken.
+
+A new task is prepared while the old task still serves: its node pulls the image and creates the container. SwarmKit stops the
+old task at once, so there the pull is downtime, and a missing image costs a working task.
 """
 
 from __future__ import annotations
@@ -27,10 +32,11 @@ from stackd.engine.update.replicas import PREEMPTION_DELAY_NS, Phase, Replica
 from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import Allowance, is_missing
 
-LOOKAHEAD, LOOKAHEAD_MAX = 4, 8
-"""Tasks that are prepared ahead of their turn: enough to hide an image pull, and so few that a bad image costs little. A larger
-batch gets up to the maximum once a new task has started.
-"""
+LOOKAHEAD = 4
+"""Tasks that are prepared ahead of their turn: enough to hide an image pull, and so few that a bad image costs little."""
+
+LOOKAHEAD_MAX = 8
+"""The limit for a larger batch, once a new task has started. Each is an idle container that a pause would have to discard."""
 
 
 class Turns:
@@ -45,101 +51,168 @@ class Turns:
         self._allowance = allowance
 
     def give(self, replicas: Sequence[Replica]) -> None:
+        """Start the turns that are allowed, and prepare tasks for the following turns."""
         draft = self._draft
-        outdated = [one for one in replicas if one.phase is Phase.OUTDATED]
+        outdated = [replica for replica in replicas if replica.phase is Phase.OUTDATED]
         self._adopt_prepared(outdated)
-        outdated.sort(key=lambda one: (one.fitness, one.fitness is Fitness.SERVING or not is_missing(draft, one)))
+        outdated.sort(key=self._turn_order)
+        # With `x-stackd.ready`, the old version must answer that request before any of its tasks is replaced.
         if not awaits_old_answers(draft, self._service):
             self._start_turns(outdated)
-        waiting = [one for one in outdated if one.phase is Phase.OUTDATED]
-        down = (one.new for one in replicas if one.new and one.is_switching and not one.is_up)
-        if unaccepted := [task for task in down if draft.status_of(task.id).state <= TaskState.ASSIGNED]:
-            self._preempt_prepared([task for task in unaccepted if not task.node_id], waiting)
-            return  # further tasks could take the ports or memory that these need
-        started = [one.new for one in replicas if one.new and draft.status_of(one.new.id).started_at]
-        ahead = min(self._config.parallelism, LOOKAHEAD_MAX if started else LOOKAHEAD)
-        if any(is_running_and_healthy(draft, task) and is_checked(draft, task) for task in started):
-            ahead = max(ahead, LOOKAHEAD)
-        wanted = max(self._allowance.turns, 0) + ahead - sum(one.prepared is not None for one in waiting)
-        for one in draft.budgeted(self._service.id, [one for one in waiting if not one.new and one.is_up][: max(wanted, 0)]):
-            self._prepare(one)
+        waiting = [replica for replica in outdated if replica.phase is Phase.OUTDATED]
+
+        if urgent := self._urgent_tasks(replicas):
+            self._preempt_prepared([task for task in urgent if not task.node_id], waiting)
+            return  # further prepared tasks could take the ports or memory that the urgent tasks need
+        self._prepare_ahead(replicas, waiting)
         announce_next_turns(self._slots, self._rollout, replicas, waiting)
 
+    def _turn_order(self, replica: Replica) -> tuple[Fitness, bool]:
+        """Return a sort key that puts the least fit replicas first, and among equals the missing replicas."""
+        is_present = replica.fitness is Fitness.SERVING or not is_missing(self._draft, replica)
+        return replica.fitness, is_present
+
+    def _urgent_tasks(self, replicas: Sequence[Replica]) -> list[Task]:
+        """Return the new tasks that no node has accepted yet, although their replica has its turn and is down."""
+        down = (replica for replica in replicas if replica.is_switching and not replica.is_up)
+        tasks = (replica.new for replica in down if replica.new)
+        return [task for task in tasks if self._draft.status_of(task.id).state <= TaskState.ASSIGNED]
+
+    def _prepare_ahead(self, replicas: Sequence[Replica], waiting: Sequence[Replica]) -> None:
+        """Prepare a task for each unused turn, and for a few turns more."""
+        wanted = max(self._allowance.turns, 0) + self._lookahead(replicas)
+        existing = sum(replica.prepared is not None for replica in waiting)
+        lacking = max(wanted - existing, 0)
+        unprepared = [replica for replica in waiting if replica.new is None and replica.is_up]
+        for replica in self._draft.budgeted(self._service.id, unprepared[:lacking]):
+            self._prepare(replica)
+
+    def _lookahead(self, replicas: Sequence[Replica]) -> int:
+        """Return how many tasks to prepare ahead. The number grows with the evidence that the new version works."""
+        draft = self._draft
+        started = [replica.new for replica in replicas if replica.new and draft.status_of(replica.new.id).started_at]
+        if not started:
+            return min(self._config.parallelism, LOOKAHEAD)
+        batch = min(self._config.parallelism, LOOKAHEAD_MAX)
+        if any(is_running_and_healthy(draft, task) and is_checked(draft, task) for task in started):
+            return max(batch, LOOKAHEAD)
+        return batch
+
     def _adopt_prepared(self, outdated: Sequence[Replica]) -> None:
-        """Take over the tasks that an earlier update has prepared, unless they rely on the resources of a task that stays."""
-        for one in outdated:
-            if (new := one.prepared) is None or not new.replaces or new.rollout == self._rollout.generation:
+        """Reuse the tasks that an earlier update to the same spec has prepared."""
+        for replica in outdated:
+            new = replica.prepared
+            if new is None or not new.replaces:
                 continue
-            if self._starts_first(one) and new.node_id == one.old[-1].node_id:
+            if new.rollout == self._rollout.generation:
+                continue
+            if self._starts_first(replica) and new.node_id == replica.old[-1].node_id:
+                # The task may rely on the ports and reservations of the old task, which will now keep running.
                 self._slots.remove(new, "prepared for stop-first, but the update is now start-first")
-                one.new = None
+                replica.new = None
             else:
-                one.new = self._slots.change(new, "reused by a newer update", rollout=self._rollout.generation)
+                replica.new = self._slots.change(new, "reused by a newer update", rollout=self._rollout.generation)
 
     def _start_turns(self, outdated: Sequence[Replica]) -> None:
-        """Start as many turns as are allowed. A replica without a node needs none.
-
-        A doubtful replica reserves its turn until its new task is prepared, so that a serving one doesn't overtake it. If that
-        task finds no node, the turn is free again, but no further task is created for it: that would find no node either.
-        """
-        draft, allowance = self._draft, self._allowance
-        reserved = unplaceable = 0
-        for one in draft.budgeted(self._service.id, outdated):
-            free = allowance.turns - reserved + (allowance.overdue if allowance.overdue and self._fails_its_check(one) else 0)
-            if free <= 0 and one.fitness is not Fitness.UNPLACEABLE:
+        """Start as many turns as are allowed, in the order of `outdated`."""
+        draft = self._draft
+        allowance = self._allowance
+        reserved = 0
+        unplaceable = 0
+        for replica in draft.budgeted(self._service.id, outdated):
+            free_turns = allowance.turns - reserved + self._overdue_turns(replica)
+            needs_turn = replica.fitness is not Fitness.UNPLACEABLE  # replicas without a node are all updated at once
+            if needs_turn and free_turns <= 0:
                 continue
-            stops_ready = not self._starts_first(one) and any(is_running_and_healthy(draft, task) for task in one.old)
-            if self._can_start(one) and (allowance.stops > 0 or not stops_ready):
-                if not self._waits_for_dependents(one):
-                    self._start_turn(one)
+
+            stops_ready_task = self._stops_ready_task(replica)
+            is_stop_allowed = allowance.stops > 0 or not stops_ready_task
+            if self._can_start(replica) and is_stop_allowed:
+                if not self._waits_for_dependents(replica):
+                    self._start_turn(replica)
                 allowance.turns -= 1
-                allowance.stops -= stops_ready
-            elif one.fitness is Fitness.DOUBTFUL:
-                if one.new is None and unplaceable < free:
-                    one.new = self._prepare(one)
-                if one.new is not None and is_unplaceable(draft, one.new):
+                if stops_ready_task:
+                    allowance.stops -= 1
+            elif replica.fitness is Fitness.DOUBTFUL:
+                # This replica reserves a turn until its new task is prepared, so that no serving replica overtakes it.
+                if replica.new is None and unplaceable < free_turns:
+                    replica.new = self._prepare(replica)
+                if replica.new is not None and is_unplaceable(draft, replica.new):
+                    # The turn is free again, but no other task is created for it: that task would find no node either.
                     unplaceable += 1
                 else:
-                    reserved += one.new is None or one.new.gate is None
+                    is_start_delayed = replica.new is not None and replica.new.gate is not None
+                    reserved += not is_start_delayed
+
+    def _overdue_turns(self, replica: Replica) -> int:
+        """Return the extra turns that a replica may use because it fails its health check (see `Allowance.overdue`)."""
+        overdue = self._allowance.overdue
+        may_use = overdue > 0 and self._fails_health_check(replica)
+        return overdue if may_use else 0
+
+    def _stops_ready_task(self, replica: Replica) -> bool:
+        """Return True if a replica's turn would begin by stopping a ready task."""
+        if self._starts_first(replica):
+            return False
+        return any(is_running_and_healthy(self._draft, task) for task in replica.old)
 
     def _waits_for_dependents(self, replica: Replica) -> bool:
-        """Return True if a replica keeps its turn unused until its dependents have stopped. That time isn't the update's."""
-        new = replica.new
-        if new is not None and self._starts_first(replica) and self._draft.status_of(new.id).state < TaskState.READY:
-            return bool(awaited_dependents(self._draft, self._service))  # they stop only for a task that is prepared
+        """Return True if a replica keeps its turn unused until its dependents have stopped (`x-stackd.stops_before`)."""
+        draft = self._draft
+        is_preparing = replica.new is not None and draft.status_of(replica.new.id).state < TaskState.READY
+        if is_preparing and self._starts_first(replica):
+            # Only look: the dependents aren't asked to stop until the new task is prepared.
+            return bool(awaited_dependents(draft, self._service))
+        # Each call records its task's wait, which stops the dependents. So no task may be skipped.
         waits = [waits_for_dependents(self._slots, task) for task in replica.old]
-        if not any(waits) and any(task.ready_to_stop_at for task in replica.old):
-            self._rollout = put_rollout(self._draft, self._rollout, progress_at=self._draft.now)
+        has_waited = any(task.ready_to_stop_at for task in replica.old)
+        if has_waited and not any(waits):
+            # The wait doesn't count toward the progress deadline.
+            self._rollout = put_rollout(draft, self._rollout, progress_at=draft.now)
         return any(waits)
 
-    def _fails_its_check(self, replica: Replica) -> bool:
-        """Return True if a replica runs but isn't ready. One that was restarted during the update may just be starting."""
-        earlier = (task for task in replica.old if task.created_at < self._rollout.started_at)
-        return any(self._draft.status_of(task.id).failed_check for task in earlier) and is_missing(self._draft, replica)
+    def _fails_health_check(self, replica: Replica) -> bool:
+        """Return True if a replica is missing because its old task fails its health check."""
+        # A task that was restarted during the update may just be starting.
+        before_update = (task for task in replica.old if task.created_at < self._rollout.started_at)
+        is_unhealthy = any(self._draft.status_of(task.id).failed_check for task in before_update)
+        return is_unhealthy and is_missing(self._draft, replica)
 
     def _starts_first(self, replica: Replica) -> bool:
-        new = replica.new
-        return replica.is_up and new is not None and task_starts_first(new, self._service, self._rollout)
+        """Return True if a replica's old task keeps running while its new task starts. A broken task is never kept."""
+        if replica.new is None or not replica.is_up:
+            return False
+        return task_starts_first(replica.new, self._service, self._rollout)
 
     def _can_start(self, replica: Replica) -> bool:
-        """Return True if a replica has nothing to lose, or its new task is prepared where requests can reach it. For
-        start-first, accepted is enough.
-        """
+        """Return True if a replica's new task is far enough prepared for the turn to begin."""
+        draft = self._draft
         new = replica.new
-        if new is not None and new.gate is not None and new.gate.not_before > self._draft.now:
-            return False
-        if not replica.is_up or (new is not None and self._draft.status_of(new.id).reason == AWAITS_ADDRESS):
+        if new is None:
+            return not replica.is_up  # a replica that is down has nothing to lose, so it needs no prepared task
+        if new.gate is not None and new.gate.not_before > draft.now:
+            return False  # the restart delay isn't over
+        status = draft.status_of(new.id)
+        # A task that needs the old task's fixed address can't be prepared until the old task has stopped.
+        if not replica.is_up or status.reason == AWAITS_ADDRESS:
             return True
-        state = self._draft.status_of(new.id).state if new is not None else TaskState.NEW
-        is_prepared = state > TaskState.ASSIGNED if self._starts_first(replica) else state is TaskState.READY
-        return new is not None and is_prepared and not would_cut_off(self._draft, self._service, new)
+        is_prepared = status.state is TaskState.READY
+        if self._starts_first(replica):
+            # The old task keeps serving, so it is enough that a node has accepted the new task.
+            is_prepared = status.state > TaskState.ASSIGNED
+        # An old task that requests can reach isn't given up for a new task on a node that they can't reach.
+        return is_prepared and not would_cut_off(draft, self._service, new)
 
     def _start_turn(self, replica: Replica) -> None:
-        slots, new = self._slots, replica.new or self._prepare(replica)
+        """Let a replica's new task start: at once with start-first, and otherwise when the old tasks have stopped."""
+        slots = self._slots
+        new = replica.new or self._prepare(replica)
         if not new.replaces:  # a task that never ran matches the spec again
             new = slots.change(new, "reused by the update", replaces=replica.old[-1].id, rollout=self._rollout.generation)
-        replica.new, replica.phase = new, Phase.STARTING
-        if is_unplaceable(self._draft, new):  # its turn may be over at once, and no report or scheduling would follow
+        replica.new = new
+        replica.phase = Phase.STARTING
+        if is_unplaceable(self._draft, new):
+            # Request another pass. The turn may be over at once, and neither a node nor the scheduler would report anything.
             self._draft.more[self._service.id] = None
         if self._starts_first(replica):
             replica.new = slots.release(new, "started by the update")
@@ -149,24 +222,34 @@ class Turns:
         replica.new = slots.start(new, "started by the update")
 
     def _preempt_prepared(self, unscheduled: Sequence[Task], waiting: Sequence[Replica]) -> None:
-        """Cancel the prepared tasks if a replica that is down finds no node in time. Otherwise each waits for the other."""
+        """Remove the prepared tasks of serving replicas if a replica that is down finds no node in time.
+
+        This ends a deadlock: the `unscheduled` tasks wait for resources, and the prepared tasks that hold them wait for a turn.
+        """
         if not unscheduled:
             return
-        draft, due = self._draft, after(min(task.created_at for task in unscheduled), PREEMPTION_DELAY_NS)
-        draft.wake(due, self._service.id)
-        for one in waiting if due <= draft.now else ():
-            if (new := one.prepared) and one.fitness is Fitness.SERVING and not is_terminal(draft.status_of(new.id).state):
-                self._slots.remove(new, "removed to free resources for a task that is waiting for a node")
+        draft = self._draft
+        due = after(min(task.created_at for task in unscheduled), PREEMPTION_DELAY_NS)
+        if due > draft.now:
+            draft.wake(due, self._service.id)
+            return
+        serving = (replica for replica in waiting if replica.fitness is Fitness.SERVING)
+        for replica in serving:
+            task = replica.prepared
+            if task is not None and not is_terminal(draft.status_of(task.id).state):
+                self._slots.remove(task, "removed to free resources for a task that is waiting for a node")
 
     def _prepare(self, replica: Replica) -> Task:
+        """Create a replica's new task, which a node prepares but doesn't start."""
         outgoing = Outgoing(replica.old, replica.slot.latest.slot)
         order = replacement_order(self._draft, self._service, self._slots.wanted.spec, rollout=self._rollout, outgoing=outgoing)
+        predecessor = replica.old[-1] if replica.old else replica.slot.latest
         return self._slots.create_task(
             replica.slot.key,
             "the service has changed",
             held=True,
             rollout=self._rollout.generation,
-            replaces=(replica.old[-1] if replica.old else replica.slot.latest).id,
+            replaces=predecessor.id,
             restarts=attempts_so_far(self._draft, self._service, replica.slot),
             order=order.override,
         )
