@@ -1,4 +1,14 @@
-"""Decides when a failing `x-stackd.ready` request fails a release, and takes the failure actions (design/080)."""
+"""Decides when a failing `x-stackd.ready` request fails a release, and takes the failure actions (design/080).
+
+`release_check` calls this module in two situations:
+
+- During an update, a new task keeps answering 5xx: `find_failing_task` and `fail_update`. Only 5xx counts here. A program that
+  doesn't answer may still be loading, and has until the progress deadline.
+- After all updates, the request fails, as when a new `db` breaks an unchanged `web`: `fail_switched_tier`. A *tier* is a
+  service that the release has changed.
+
+The first error fails nothing, because applications often reconnect to a replaced database only after an error.
+"""
 
 from __future__ import annotations
 
@@ -35,51 +45,73 @@ class FailingTask(NamedTuple):
 
 
 def find_failing_task(view: View, service: Service) -> FailingTask | None:
-    """Return the task of an update that has answered 5xx for longest. While a dependency is down, return None, and
-    leave it to the progress deadline.
-    """
+    """Return the new task that has answered 5xx for longest, with the time at which it fails the service's update."""
     check = check_of(view, service)
-    if check is None or not declared_path(service) or active_rollout(view, service) is None:
+    if check is None or not declared_path(service):
+        return None
+    if active_rollout(view, service) is None:
         return None
     failing = []
     for task in view.each_task_of_service(service.id):
         answer = answer_of(view, service, task, check.asked_at)
-        is_starting = view.status_of(task.id).state is TaskState.STARTING and is_live(task) and not is_lost(view, task)
-        if is_starting and answer is not None and answer.errors_since and must_pass(view, service, task):
+        if answer is None or not answer.errors_since:
+            continue
+        if _is_starting(view, task) and must_pass(view, service, task):
             failing.append((task, answer))
     if not failing:
         return None
     task, answer = min(failing, key=lambda pair: (pair[1].errors_since, pair[0].id))
+
+    # Errors count against the task only while its dependencies work.
     dependencies = reachable(service, partial(dependencies_of, view))
     if any(active_rollout(view, dependency) for dependency in dependencies):
-        return FailingTask(task, answer, Instant(0))  # that update has a deadline of its own
-    since = _unhindered_since(view, service, dependencies)
+        return FailingTask(task, answer, due=Instant(0))  # the dependency's update has a deadline of its own
+    since = _dependencies_ready_since(view, service, dependencies)
     if since is None:
-        return None
-    return FailingTask(task, answer, failure_time(service, max(since, answer.errors_since)))
+        return None  # a dependency is down, so the progress deadline decides
+    return FailingTask(task, answer, due=failure_time(service, max(since, answer.errors_since)))
 
 
-def _unhindered_since(view: View, service: Service, dependencies: Sequence[Service]) -> Instant | None:
-    """Return the time since which a service's update has run and all its dependencies have been ready, or None."""
-    rollout = view.rollouts.get(service.id)
-    times = [rollout.started_at] if rollout is not None else []
+def _is_starting(view: View, task: Task) -> bool:
+    """Return True if a task may still become ready. A task stays STARTING until it has passed the request."""
+    if view.status_of(task.id).state is not TaskState.STARTING:
+        return False
+    return is_live(task) and not is_lost(view, task)
+
+
+def _dependencies_ready_since(view: View, service: Service, dependencies: Sequence[Service]) -> Instant | None:
+    """Return the time since which all dependencies have been ready, but no earlier than the start of the service's update.
+
+    Return None if a dependency is down, or has a queued version.
+    """
+    times = []
+    if rollout := view.rollouts.get(service.id):
+        times.append(rollout.started_at)
     for dependency in dependencies:
-        if dependency.iteration or not desired_task_count(view, dependency):
-            continue
-        slots = slots_of(view, dependency).values()
-        if slots and all(is_finished(view, slot) for slot in slots):
+        if not _is_expected_to_run(view, dependency):
             continue
         tasks = list(ready_tasks(view, dependency))
         if not tasks or dependency.next is not None:
             return None
-        times += [ready_at(view, task) for task in tasks if task.failures <= 1]  # a crash loop would excuse it for ever
+        # Repeated restarts don't count, or a dependency in a crash loop would excuse the errors for ever.
+        times += [ready_at(view, task) for task in tasks if task.failures <= 1]
     return max(times, default=Instant(0))
 
 
-def failure_time(asked: Service, since: Instant, tiers: Sequence[Service] = ()) -> Instant:
-    """Return the time at which failures that began at `since` fail a release, or 0 if the file sets no limit.
+def _is_expected_to_run(view: View, service: Service) -> bool:
+    """Return False for a job, a service without replicas, and a service whose tasks have all ended for good."""
+    if service.iteration or not desired_task_count(view, service):
+        return False
+    slots = slots_of(view, service).values()
+    has_ended = bool(slots) and all(is_finished(view, slot) for slot in slots)
+    return not has_ended
 
-    The `progress_deadline` of the asked service decides, or else the longest of the changed `tiers`.
+
+def failure_time(asked: Service, since: Instant, tiers: Sequence[Service] = ()) -> Instant:
+    """Return the time at which errors that began at `since` fail a release, or 0 if the stack file turns the limit off.
+
+    The limit is the `progress_deadline` that the `asked` service sets. Otherwise it is the longest deadline of the `tiers`
+    that differs from the default, and otherwise `ERROR_WAIT`.
     """
     limits = {tier.settings.update.progress_deadline_ns for tier in tiers} - {UpdateConfig().progress_deadline_ns}
     if asked.settings.ready_deadline_ns is not None:
@@ -115,22 +147,28 @@ def fail_update(draft: Draft, service: Service, failing: FailingTask) -> None:
 def has_replaced_tasks(view: View, check: ReleaseCheck, tier: Service) -> bool:
     """Return True if a tier has completed an update for a release, and still runs that version."""
     rollout = view.rollouts.get(tier.id)
-    if rollout is None or rollout.state is not RolloutState.COMPLETED or rollout.completed_at < check.started_at:
+    if rollout is None or rollout.state is not RolloutState.COMPLETED:
         return False
-    return rollout.target == tier.spec and tier.next is None and tier.stop is None
+    if rollout.completed_at < check.started_at:
+        return False  # the update belongs to an earlier release
+    if rollout.target != tier.spec:
+        return False
+    return tier.next is None and tier.stop is None
 
 
 def fail_switched_tier(draft: Draft, tier: Service, cause: str) -> None:
-    """Take a tier's failure action. Its completed update is final, so another one records the failure."""
+    """Take the failure action of a tier whose update has completed. That state is final, so a new rollout has the failure."""
     total = desired_task_count(draft, tier)
     action = _failure_action(tier)
     if tier.previous is not None and tier.previous.spec == tier.spec:
         action = FailureAction.PAUSE  # a rollback would undo only a later change of its settings
     reopened = start_rollout(draft, tier, RolloutState.UPDATING, "update reopened", total=total)
-    act_on_failure(draft, tier, put_rollout(draft, reopened, done=total), action, cause)
+    reopened = put_rollout(draft, reopened, done=total)
+    act_on_failure(draft, tier, reopened, action, cause)
 
 
 def _failure_action(service: Service) -> FailureAction:
-    """Return the service's failure action. A task that isn't ready keeps its turn, so its update can't continue."""
     action = service.settings.update.failure_action
-    return FailureAction.PAUSE if action is FailureAction.CONTINUE else action
+    if action is FailureAction.CONTINUE:
+        return FailureAction.PAUSE  # a task that isn't ready keeps its turn, so the update couldn't continue
+    return action

@@ -1,6 +1,15 @@
-"""Begins the check of a release in a stack that has `x-stackd.ready`, and keeps its list of changed tiers (design/080).
+"""Opens a release check when a release changes a stack that has `x-stackd.ready` (design/080).
 
-Only this module tells a release from a restart, a rollback or scaling, which the key never fails.
+A server that listens may still answer every request with 500. `x-stackd.ready` names an HTTP request that shows more, and the
+*release check* fails a release that breaks this request. The check is stored in `Stack.release_check`, and has these parts:
+
+- The *asked* services are the services that declare the request, such as `web`.
+- An asked service is *required* to pass only if its old version passed. So an outage doesn't block its own fix.
+- The *tiers* are the services that the release changes, adds or removes, such as `db`. A failure is blamed on them.
+- A *rejection* records that the request failed after all tiers had switched to their new versions.
+
+`engine.step` calls `open_checks` before it reconciles services, and `release_check` advances the check afterwards. Restarts,
+rollbacks and scaling open no check, which is why the request never fails them.
 """
 
 from __future__ import annotations
@@ -27,6 +36,7 @@ from stackd.spec.stack.image_pin import NO_PIN, with_pin
 class _Change(enum.Enum):
     RELEASE = enum.auto()
     RETRY = enum.auto()
+    """The same spec and settings were submitted again."""
     RESTART = enum.auto()
     ROLLBACK = enum.auto()
 
@@ -40,21 +50,26 @@ def open_checks(draft: Draft, dirty: Dirty) -> None:
         if not asked_services(draft, stack):
             put_check(draft, dirty, stack, None)
             continue
-        changes = {service.id: change for service in changed[stack.name] if (change := _change_of(draft, stack, service))}
+        changes = {}
+        for service in changed[stack.name]:
+            if change := _change_of(draft, stack, service):
+                changes[service.id] = change
         check = stack.release_check
         if check is not None:
             check = _after_changes(draft, check, changes)
-        if released := {id for id, change in changes.items() if change in (_Change.RELEASE, _Change.RETRY)}:
+        released = {id for id, change in changes.items() if change in (_Change.RELEASE, _Change.RETRY)}
+        if released:
             check = begin_check(draft, check, released)
         put_check(draft, dirty, stack, check)
 
 
 def asked_services(view: View, stack: Stack) -> list[Service]:
+    """Return the services of a stack that declare `x-stackd.ready`."""
     return [service for service in view.services_of_stack(stack.name) if declared_path(service)]
 
 
 def put_check(draft: Draft, dirty: Dirty, stack: Stack, check: ReleaseCheck | None) -> list[ServiceId]:
-    """Store a stack's check. Mark the services that it concerns, and return them, if it has changed."""
+    """Store a stack's check. If the check has changed, mark its services for reconciliation, and return their IDs."""
     if check == stack.release_check:
         return []
     draft.put(replace(stack, release_check=check))
@@ -66,65 +81,102 @@ def put_check(draft: Draft, dirty: Dirty, stack: Stack, check: ReleaseCheck | No
 
 
 def begin_check(view: View, earlier: ReleaseCheck | None, released: Set[ServiceId]) -> ReleaseCheck:
-    """Return a check that asks the old version. In the middle of another release, that is the version before both."""
+    """Return a check in its first phase, for the `released` services and the tiers of an unfinished `earlier` check.
+
+    `released` is empty if the check begins again because a failed or paused tier continues.
+    """
     check = ReleaseCheck(phase=CheckPhase.BEFORE, started_at=view.now, asked_at=view.now, tiers=tuple(sorted(released)))
     if earlier is None or not earlier.tiers:
         return check
     check = replace(check, tiers=tuple(sorted({*released, *earlier.tiers})), rejection=earlier.rejection)
     if earlier.phase is not CheckPhase.IDLE:
+        # Another release is under way. Keep the answers from before both, or the first bad push would excuse the second.
         return replace(check, started_at=earlier.started_at, required=earlier.required)
+    # The earlier release has failed or is paused. A service stays required only if it goes on with that release.
     continued = set[ServiceId]()
     if not released:
         continued = {id for id in earlier.tiers if not _has_converged(view, id)}
-    return replace(check, required=tuple(id for id in earlier.required if id in continued or _is_tried_again(view, id)))
+    required = tuple(id for id in earlier.required if id in continued or _is_tried_again(view, id))
+    return replace(check, required=required)
 
 
 def _change_of(draft: Draft, stack: Stack, service: Service) -> _Change | None:
-    former = draft.former(Service, service.id)
+    """Classify this step's change of a service. Return None if the change doesn't concern the check."""
     if service.is_triggered:
+        return None  # a job that runs on a schedule or by hand
+    former = draft.former(Service, service.id)
+    if former is not None and _is_same_submission(former, service):
         return None
-    new = service.submitted
-    if former is not None and (former.submitted.spec_version, former.removing) == (new.spec_version, service.removing):
-        return None
-    revision = draft.revisions.get(stack.revision if service.removing else service.revision)
-    if revision is not None and draft.former(Revision, revision.id) is not None:
-        revision = None  # a command has changed the service by itself
+    revision = _deploying_revision(draft, stack, service)
     if revision is not None and revision.kind.is_rollback:
         return _Change.ROLLBACK
+    is_manual = revision is None
     if former is None or service.removing:
-        return _Change.RELEASE if revision is not None else None
+        if is_manual:
+            return None  # adding or removing a service is a release only as part of a deployment
+        return _Change.RELEASE
+
     old = former.submitted
+    new = service.submitted
     if new.spec_version < old.spec_version or is_rolled_back(draft, service):
         return _Change.ROLLBACK
-    if (old.spec, old.settings) == (new.spec, new.settings):
+    if old.spec != new.spec:
+        if _is_restart(draft, old, new):
+            return _Change.RESTART
+        return _Change.RELEASE
+    if old.settings == new.settings:
         return _Change.RETRY
-    if old.spec == new.spec:
-        is_scaled = replace(old.settings, replicas=new.settings.replicas) == new.settings
-        return None if is_scaled and revision is None else _Change.RELEASE
-    return _Change.RESTART if _is_restart(draft, old, new) else _Change.RELEASE
+    is_only_scaled = replace(old.settings, replicas=new.settings.replicas) == new.settings
+    if is_only_scaled and is_manual:
+        return None
+    return _Change.RELEASE
+
+
+def _is_same_submission(former: Service, service: Service) -> bool:
+    """Return True if a write to a service has neither submitted a version nor begun or cancelled its removal."""
+    return former.submitted.spec_version == service.submitted.spec_version and former.removing == service.removing
+
+
+def _deploying_revision(draft: Draft, stack: Stack, service: Service) -> Revision | None:
+    """Return the revision that has changed a service in this step, or None if a command has changed the service directly."""
+    revision_id = service.revision
+    if service.removing:
+        revision_id = stack.revision  # the revision that removes a service doesn't define it
+    revision = draft.revisions.get(revision_id)
+    if revision is None:
+        return None
+    if draft.former(Revision, revision.id) is not None:
+        return None  # the revision was deployed in an earlier step
+    return revision
 
 
 def _is_restart(view: View, old: Service, new: Service) -> bool:
-    """Return True if only a restart lies between two versions. It may have taken a newer build of the same tag."""
+    """Return True if two versions differ only by a restart, which raises `force` and may pin a newer build of the same tag."""
     before = with_pin(spec_of(view, old.spec), NO_PIN)
     after = with_pin(spec_of(view, new.spec), NO_PIN)
     return after.force > before.force and replace(after, force=before.force) == before
 
 
 def _after_changes(view: View, check: ReleaseCheck, changes: Mapping[ServiceId, _Change]) -> ReleaseCheck:
-    """Return a check without the tiers whose failure would now be that of a restart or a rollback."""
+    """Return a check without the tiers that can no longer be blamed, because a restart or a rollback has intervened."""
     has_rollback = _Change.ROLLBACK in changes.values()
     tiers = []
     for id in check.tiers:
         change = changes.get(id)
-        is_overtaken = has_rollback or change is _Change.RESTART
-        if change is not _Change.ROLLBACK and (not is_overtaken or _is_switching(view, id)):
-            tiers.append(id)
+        if change is _Change.ROLLBACK:
+            continue
+        has_other_cause = has_rollback or change is _Change.RESTART
+        if has_other_cause and not _is_switching(view, id):
+            continue
+        tiers.append(id)
     return replace(check, tiers=tuple(tiers), rejection=_remaining_rejection(view, check.rejection, changes))
 
 
 def _remaining_rejection(view: View, rejection: Rejection | None, changes: Mapping[ServiceId, _Change]) -> Rejection | None:
-    """Return what is left of a rejection. Any change but a retry may be the fix, and leaves only the paused updates."""
+    """Return the part of a rejection that outlasts the `changes`.
+
+    Any change but a retry may be the fix. After such a change, only the unchanged tiers whose update is paused stay rejected.
+    """
     fixes = {id for id, change in changes.items() if change is not _Change.RETRY}
     if rejection is None or not fixes:
         return rejection
@@ -133,9 +185,12 @@ def _remaining_rejection(view: View, rejection: Rejection | None, changes: Mappi
 
 
 def _is_switching(view: View, id: ServiceId) -> bool:
+    """Return True if a service has a queued version or an unfinished update."""
     service = view.services.get(id)
+    if service is not None and service.next is not None:
+        return True
     rollout = view.rollouts.get(id)
-    return (service is not None and service.next is not None) or (rollout is not None and not rollout.completed_at)
+    return rollout is not None and not rollout.completed_at
 
 
 def _has_converged(view: View, id: ServiceId) -> bool:

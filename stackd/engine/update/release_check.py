@@ -1,4 +1,17 @@
-"""Takes the check of a release through its phases: ask the old version, watch the new tasks, and ask again (design/080)."""
+"""Advances the release check, which fails a release that breaks a stack's `x-stackd.ready` request (design/080).
+
+`check_opening` opens the check and defines its terms. In short, the *asked* services declare the request, and the *tiers* are
+the services that the release changes. Nodes send the requests, and `engine.step` calls `advance_checks` to judge the answers.
+
+    BEFORE      The old tasks are asked, and no task is replaced yet. A service that passes now is required to pass later.
+    SWITCHING   The tiers are updated. A required service's update fails if a new task keeps answering 5xx.
+    AFTER       All tasks are asked again, because a new `db` can break an unchanged `web`. One task of each required service
+                must pass, or the tiers are rejected. The deployment stays open meanwhile.
+    IDLE        Only rejected and *stuck* (failed or paused) tiers are left. If such a tier continues, the check begins again.
+
+Setting `asked_at` begins a new *round* of requests, in which earlier answers don't count. The last round belongs to the stack
+and not to the tiers' updates, because dependents wait for those updates to complete.
+"""
 
 from __future__ import annotations
 
@@ -39,16 +52,24 @@ ANSWER_WAIT = Duration(10 * SECOND)
 def advance_checks(draft: Draft, dirty: Dirty) -> None:
     """Advance the checks of the stacks in which this step has reconciled a service."""
     for stack, check in _checks_of(draft, list(dirty.services)):
-        advanced = _Pass(draft, stack, check).advance()
-        draft.more.update(dict.fromkeys(put_check(draft, dirty, stack, advanced)))
+        advanced = _StackCheck(draft, stack, check).advance()
+        for service_id in put_check(draft, dirty, stack, advanced):
+            draft.more[service_id] = None  # the updater has already run in this step, so request another pass
 
 
 def follow_outcomes(draft: Draft) -> None:
-    """Advance a check again if one of its tiers has just got stuck or continued. Outcomes are recorded after its stage."""
+    """Request another pass for each tier that has just got stuck or has continued.
+
+    Outcomes are recorded after `advance_checks`, so the check hasn't seen that change.
+    """
     changed = draft.changed(ServiceOutcome)
     for _, check in _checks_of(draft, changed):
-        for id in (id for id in check.tiers if id in changed):
-            if _is_stuck_outcome(draft.former(ServiceOutcome, id)) != _is_stuck_outcome(draft.outcomes.get(id)):
+        for id in check.tiers:
+            if id not in changed:
+                continue
+            was_stuck = _is_stuck_outcome(draft.former(ServiceOutcome, id))
+            is_stuck = _is_stuck_outcome(draft.outcomes.get(id))
+            if was_stuck != is_stuck:
                 draft.more[id] = None
 
 
@@ -61,22 +82,24 @@ def restart_rounds(draft: Draft) -> None:
 
 
 def _checks_of(draft: Draft, ids: Iterable[str]) -> list[tuple[Stack, ReleaseCheck]]:
+    """Return the open checks of the stacks that have the services `ids`, including services that this step has deleted."""
     services = filter(None, (draft.services.get(id) or draft.former(Service, id) for id in ids))
     stacks = filter(None, map(draft.stacks.get, sorted({service.stack for service in services})))
     return [(stack, stack.release_check) for stack in stacks if stack.release_check is not None]
 
 
-class _Pass:
-    """One look at a stack's check. Each method for a phase returns the next record, or None if the check is over."""
+class _StackCheck:
+    """Advances one stack's check. The method of each phase returns the record to store, or None if the check is over."""
 
     def __init__(self, draft: Draft, stack: Stack, check: ReleaseCheck) -> None:
         self._draft = draft
         self._asked = asked_services(draft, stack)
         existing = list(filter(None, map(draft.services.get, check.tiers)))
-        returned = {tier.id for tier in existing if is_rolled_back(draft, tier) and not tier.removing}
-        self._tiers = [tier for tier in existing if tier.id not in returned]
-        self._check = replace(check, tiers=tuple(id for id in check.tiers if id not in returned))
-        self._check = replace(self._check, rejection=self._lasting(check.rejection))
+        # A tier that has rolled back is no longer part of the release.
+        rolled_back = {tier.id for tier in existing if is_rolled_back(draft, tier) and not tier.removing}
+        self._tiers = [tier for tier in existing if tier.id not in rolled_back]
+        self._check = replace(check, tiers=tuple(id for id in check.tiers if id not in rolled_back))
+        self._check = replace(self._check, rejection=self._remaining_rejection(check.rejection))
 
     def advance(self) -> ReleaseCheck | None:
         if not self._asked or not self._check.tiers:
@@ -94,57 +117,74 @@ class _Pass:
                 assert_never(other)
 
     def _ask_old_version(self) -> ReleaseCheck:
-        if any(self._is_answer_due(service) for service in self._asked):
+        """Wait briefly for the answers of the old tasks, and then let the updates begin."""
+        if any(self._awaits_answer(service) for service in self._asked):
             return self._check
         return self._watch_switches()
 
     def _watch_switches(self) -> ReleaseCheck:
+        """Fail the updates whose new tasks keep answering 5xx. Begin the last round once no tier is switching any more."""
         draft = self._draft
         required = {service.id for service in self._asked if self._has_old_version_passed(service)}
         for service in self._asked:
-            failing = find_failing_task(draft, service)
-            if service.id not in required or failing is None or not self._has_come(failing.due, service):
+            if service.id not in required:
                 continue
-            if self._has_outage_begun(service):
-                required.remove(service.id)
+            failing = find_failing_task(draft, service)
+            if failing is None or not self._has_expired(failing.due, service):
+                continue
+            if self._has_unrelated_outage(service):
+                required.remove(service.id)  # the release isn't to blame
             else:
                 fail_update(draft, service, failing)
                 draft.more[service.id] = None
         check = replace(self._check, phase=CheckPhase.SWITCHING, required=tuple(sorted(required)))
-        if all(_is_stuck(draft, tier) or _has_switched(draft, tier) for tier in self._tiers):
-            return replace(check, phase=CheckPhase.AFTER, asked_at=Instant(max(draft.now, check.asked_at + 1)))
-        return check
+        if not all(_is_stuck(draft, tier) or _has_switched(draft, tier) for tier in self._tiers):
+            return check
+        # The time identifies the round, so it must advance even if the first round began in this step.
+        asked_at = Instant(max(draft.now, check.asked_at + 1))
+        return replace(check, phase=CheckPhase.AFTER, asked_at=asked_at)
 
     def _ask_again(self) -> ReleaseCheck | None:
+        """Judge the last round. Reject the release if no task of a required service passes in time."""
         check = self._check
         stuck = {tier.id for tier in self._tiers if _is_stuck(self._draft, tier)}
         if stuck.issuperset(check.tiers):
-            return self._rest(stuck, check.rejection)
+            return self._idle_or_done(stuck, check.rejection)  # no tier has switched, so there is nothing to judge
         is_waiting = False
         for service in self._asked:
             if service.id not in check.required:
-                is_waiting |= self._is_answer_due(service)
+                if self._awaits_answer(service):
+                    is_waiting = True
                 continue
             answers = self._answers(service, check.asked_at)
-            if not answers or any(answer is not None and not answer.fails for _, answer in answers):
+            if not answers:
+                continue  # the service has no ready task to ask
+            received = [(task, answer) for task, answer in answers if answer is not None]
+            if not received:
+                # A node reports even a timeout, so a silent node is no evidence against the release.
+                if not self._has_expired(after(check.asked_at, ERROR_WAIT), service):
+                    is_waiting = True
                 continue
-            causes = [describe_answer(service, task, answer) for task, answer in answers if answer is not None]
-            if not causes:  # a node reports even a timeout, so its silence is no evidence
-                is_waiting |= not self._has_come(after(check.asked_at, ERROR_WAIT), service)
-            elif self._has_come(failure_time(service, check.asked_at, self._tiers), service):
-                return self._rest(stuck, self._reject(service, f"since the switch, {min(causes)}"))
-            else:
-                is_waiting = True
-        return check if is_waiting else self._rest(stuck, check.rejection)
+            if not all(answer.fails for _, answer in received):
+                continue
+            if self._has_expired(failure_time(service, check.asked_at, self._tiers), service):
+                cause = min(describe_answer(service, task, answer) for task, answer in received)
+                rejection = self._reject(service, f"since the switch, {cause}")
+                return self._idle_or_done(stuck, rejection)
+            is_waiting = True
+        if is_waiting:
+            return check
+        return self._idle_or_done(stuck, check.rejection)
 
     def _watch_stuck_tiers(self) -> ReleaseCheck | None:
+        """Stay idle until a tier continues, as after `stackd service resume`, and then begin the check again."""
         check = self._check
         rejected = check.rejection.tiers if check.rejection is not None else ()
         if all(tier.id in rejected or _is_stuck(self._draft, tier) for tier in self._tiers):
-            return self._rest((tier.id for tier in self._tiers), check.rejection)
+            return self._idle_or_done((tier.id for tier in self._tiers), check.rejection)
         return begin_check(self._draft, check, set())
 
-    def _rest(self, stuck: Iterable[ServiceId], rejection: Rejection | None) -> ReleaseCheck | None:
+    def _idle_or_done(self, stuck: Iterable[ServiceId], rejection: Rejection | None) -> ReleaseCheck | None:
         """Return the idle check of the tiers that may continue later, or None if there are none."""
         tiers = set(stuck)
         if rejection is not None:
@@ -154,17 +194,18 @@ class _Pass:
         return replace(self._check, phase=CheckPhase.IDLE, tiers=tuple(sorted(tiers)), rejection=rejection)
 
     def _reject(self, asked: Service, cause: str) -> Rejection:
-        """Fail the tiers whose tasks the release has replaced, or else those that it has changed otherwise. If it has only run
-        jobs or removed services, the asked service bears the failure.
-        """
+        """Take the failure action of the tiers whose tasks the release has replaced, and return the rejection."""
         changed = [tier for tier in self._tiers if not tier.iteration and not tier.removing]
         replaced = [tier for tier in changed if has_replaced_tasks(self._draft, self._check, tier)]
         for tier in replaced:
             fail_switched_tier(self._draft, tier, cause)
-        return Rejection(asked=asked.id, cause=cause, tiers=tuple(tier.id for tier in replaced or changed or [asked]))
+        # A release that replaced no tasks is blamed on the tiers that it changed in other ways. If it has only run jobs or
+        # removed services, the asked service bears the failure.
+        blamed = replaced or changed or [asked]
+        return Rejection(asked=asked.id, cause=cause, tiers=tuple(tier.id for tier in blamed))
 
-    def _lasting(self, rejection: Rejection | None) -> Rejection | None:
-        """Return a rejection without the tiers that have returned, or None if its request passes again."""
+    def _remaining_rejection(self, rejection: Rejection | None) -> Rejection | None:
+        """Return a rejection without the tiers that have rolled back, or None if the failed request passes again."""
         if rejection is None:
             return None
         asked = next((service for service in self._asked if service.id == rejection.asked), None)
@@ -177,6 +218,7 @@ class _Pass:
         return replace(rejection, tiers=tiers)
 
     def _answers(self, service: Service, since: Instant) -> list[tuple[Task, ReadyAnswer | None]]:
+        """Return each ready task of a service with its answer in the round that began at `since`, or with None."""
         return [(task, answer_of(self._draft, service, task, since)) for task in ready_tasks(self._draft, service)]
 
     def _old_answers(self, service: Service) -> list[ReadyAnswer]:
@@ -187,7 +229,7 @@ class _Pass:
     def _has_old_version_passed(self, service: Service) -> bool:
         return service.id in self._check.required or any(answer.passes for answer in self._old_answers(service))
 
-    def _has_outage_begun(self, service: Service) -> bool:
+    def _has_unrelated_outage(self, service: Service) -> bool:
         """Return True if the old tasks fail by now too, and nothing that they depend on has been replaced."""
         answers = self._old_answers(service)
         needed = reachable(service, partial(dependencies_of, self._draft))
@@ -195,15 +237,17 @@ class _Pass:
             return False
         return bool(answers) and all(answer.fails for answer in answers)
 
-    def _is_answer_due(self, service: Service) -> bool:
+    def _awaits_answer(self, service: Service) -> bool:
         """Return True if no task of a service has passed in this round, and one may still answer in time."""
         answers = [answer for _, answer in self._answers(service, self._check.asked_at)]
-        if None not in answers or any(answer is not None and answer.passes for answer in answers):
+        if None not in answers:
             return False
-        return not self._has_come(after(self._check.asked_at, ANSWER_WAIT), service)
+        if any(answer is not None and answer.passes for answer in answers):
+            return False
+        return not self._has_expired(after(self._check.asked_at, ANSWER_WAIT), service)
 
-    def _has_come(self, due: Instant, service: Service) -> bool:
-        """Return True if a time other than 0 has passed, and otherwise set a timer for it."""
+    def _has_expired(self, due: Instant, service: Service) -> bool:
+        """Return True if the time `due` has passed, and otherwise set a timer for it. A time of 0 means never."""
         self._draft.wake(due, service.id)
         return 0 < due <= self._draft.now
 
@@ -219,8 +263,11 @@ def _has_switched(view: View, tier: Service) -> bool:
 
 
 def _is_stuck(view: View, tier: Service) -> bool:
+    """Return True if a tier's newest version has failed or is paused."""
     outcome = view.outcomes.get(tier.id)
-    return outcome is not None and outcome.spec_version == tier.submitted.spec_version and _is_stuck_outcome(outcome)
+    if outcome is None or outcome.spec_version != tier.submitted.spec_version:
+        return False
+    return _is_stuck_outcome(outcome)
 
 
 def _is_stuck_outcome(outcome: ServiceOutcome | None) -> bool:
