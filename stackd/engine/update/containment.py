@@ -1,6 +1,10 @@
-"""Keeps a release that is paused, or hasn't succeeded on any replica yet, from spreading (semantics 8.4).
+"""Chooses the version of a task that a restart, a drain or scaling creates during an update (semantics 8.4).
 
-Restarts, drains and scaling create tasks outside the updater's limits. These functions choose the version of such tasks.
+Such tasks are outside the updater's limits. If they always got the newest version, a broken release would spread with each
+restart, even while its update is paused. So a replica keeps its old version while the release is in doubt.
+
+`engine.orchestrate` asks before it creates a task. The answer is a `SlotSet` whose desired spec is the chosen version, so the
+rules for restarts and moves need no second implementation. Returning `slots` itself means "the newest version".
 """
 
 from __future__ import annotations
@@ -15,6 +19,7 @@ from stackd.engine.slots.slots import Slot, is_live, is_lost, node_matches
 from stackd.engine.slots.volumes.data_at_stop import data_before_release
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
+from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import PAUSED, PreviousSpec, RolloutState
 from stackd.engine.state.volumes.task_data import pinning_data
@@ -23,64 +28,95 @@ from stackd.spec.stack import FailureAction
 
 
 def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
-    """Return the slots at the version that the replacement of `task` gets: its own, or else the newest (`slots` itself)."""
-    rollout, version = current_rollout(slots.draft, slots.service), earlier_version(slots.service, task)
-    if rollout is None or version is None or slots.wanted.is_up_to_date(task):
+    """Return the slots at the version for the replacement of `task`: the task's own version, or the newest.
+
+    `is_moving` means that stackd stops the task, as for a drain, and not that the task has ended by itself.
+    """
+    rollout = current_rollout(slots.draft, slots.service)
+    if rollout is None:
         return slots
-    own = slots.at_version(version, task.revision)
-    if not _may_fill(own, slot_key(task)):
+    version = earlier_version(slots.service, task)
+    if version is None or slots.wanted.is_up_to_date(task):
+        return slots
+    old_version = slots.at_version(version, task.revision)
+    if not _may_fill(old_version, slot_key(task)):
         return slots
     if rollout.state in PAUSED:
-        return own
-    if rollout.state is not RolloutState.UPDATING or version.is_unproven:
-        return slots
+        return old_version
+    if rollout.state is not RolloutState.UPDATING:
+        return slots  # the task has the version that is being rolled back
+    if version.is_unproven:
+        return slots  # the old version has never worked, so it is no safer
     if _lacks_new_image(slots):
-        return own  # the replica would be down for as long as the pull fails
-    is_first_batch = rollout.done <= len(rollout.failed) + len(rollout.not_before)  # it lasts until its delay has passed
-    may_fail = is_first_batch and slots.service.settings.update.failure_action is not FailureAction.CONTINUE
+        return old_version  # the replica would be down for as long as the pull fails
+
+    is_in_doubt = _may_first_batch_fail(slots, rollout)
     if is_moving:
-        return own if may_fail or drains_start_first(own) else slots
-    return own if may_fail and _is_on_trial_elsewhere(slots, task) else slots
+        keeps_version = is_in_doubt or drains_start_first(old_version)
+    else:
+        # The replica is down anyway, so it may try the new version, unless other replicas are already trying it.
+        keeps_version = is_in_doubt and _is_on_trial_elsewhere(slots, task)
+    return old_version if keeps_version else slots
+
+
+def _may_first_batch_fail(slots: SlotSet, rollout: Rollout) -> bool:
+    """Return True if no replica has succeeded and outlasted its `delay` yet, and a failure would stop the update."""
+    if slots.service.settings.update.failure_action is FailureAction.CONTINUE:
+        return False
+    succeeded = rollout.done - len(rollout.failed)
+    in_delay = len(rollout.not_before)
+    return succeeded <= in_delay
 
 
 def _lacks_new_image(slots: SlotSet) -> bool:
-    """Return True if a node is failing to pull the update's image, even for a task that was just withdrawn."""
-    view, service = slots.draft, slots.service
-    own = (one for one in view.tasks_without_image() if one.service_id == service.id)
-    return any(one.spec == service.spec and not is_lost(view, one) for one in own)
+    """Return True if a node is failing to pull the update's image, even for a task that was just removed."""
+    view = slots.draft
+    pulling = (task for task in view.tasks_without_image() if task.service_id == slots.service.id)
+    return any(task.spec == slots.service.spec and not is_lost(view, task) for task in pulling)
 
 
 def _is_on_trial_elsewhere(slots: SlotSet, task: Task) -> bool:
     """Return True if the update is starting its new version in other slots than that of `task`, and only there."""
     started = {
-        slot_key(one)
-        for one in slots.draft.transitioning_tasks(slots.service.id)
-        if one.spec == slots.service.spec and one.desired is TaskState.RUNNING
+        slot_key(other)
+        for other in slots.draft.transitioning_tasks(slots.service.id)
+        if other.spec == slots.service.spec and other.desired is TaskState.RUNNING
     }
     return bool(started) and slot_key(task) not in started
 
 
 def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
-    """Return the slots at the version that fills `slot`: the one that it ran until it was stopped, or for a new replica of a
-    paused update, the one that worked. Otherwise return `slots` itself.
+    """Return the slots at the version for a slot that has no live task.
+
+    If stackd has stopped a working task there, the slot is filled as if that task moved. Any other slot gets the newest
+    version or, while the update is paused, the last version that worked.
     """
     view = slots.draft
-    if (rollout := current_rollout(view, slots.service)) is None or _may_have_migrated(slots, slot):
+    service = slots.service
+    rollout = current_rollout(view, service)
+    if rollout is None:
         return slots
+    if _may_have_migrated(slots, slot):
+        return slots  # only a rollback may start an older version on this data
     stopped = [task for task in slot.tasks if task.desired is TaskState.SHUTDOWN and not task.is_canary]
     for task in reversed(stopped):
         status = view.status_of(task.id)
-        is_earlier = earlier_version(slots.service, task) is not None
-        if is_earlier and status.running_at and not may_restart(view, task):
-            return slots
-        has_run = status.running_at if is_earlier else task.spec == slots.service.spec and was_stable(view, slots.service, task)
-        if has_run and status.state not in SELF_TERMINATED:
+        if earlier_version(service, task) is None:
+            has_served = task.spec == service.spec and was_stable(view, service, task)
+        else:
+            has_served = bool(status.running_at)
+            if has_served and not may_restart(view, task):
+                return slots  # the restart policy forbids another task of the old version
+        if has_served and status.state not in SELF_TERMINATED:
             return for_successor(slots, task, is_moving=True)
+
     if rollout.state is not RolloutState.PAUSED:
         return slots
-    if slots.fallback is None:
-        slots.fallback = _at_working_version(slots, slots.service.previous)
-    return slots.fallback if _may_fill(slots.fallback, slot.key) else slots
+    if slots.fallback is None:  # cached, because the answer reads all tasks and is the same for every slot
+        slots.fallback = _at_working_version(slots, service.previous)
+    if _may_fill(slots.fallback, slot.key):
+        return slots.fallback
+    return slots
 
 
 def _may_fill(version: SlotSet, key: SlotKey) -> bool:
@@ -90,18 +126,30 @@ def _may_fill(version: SlotSet, key: SlotKey) -> bool:
 
 
 def _at_working_version(slots: SlotSet, previous: PreviousSpec | None) -> SlotSet:
-    view, service = slots.draft, slots.service
-    if previous is None or previous.is_unproven or previous.spec == service.spec or has_worked(view, service):
+    """Return the slots at the `previous` version if that version has worked and the newest hasn't."""
+    view = slots.draft
+    service = slots.service
+    if previous is None or previous.is_unproven:
         return slots
-    peer = next((task for task in view.tasks_of_service(service.id) if task.spec == previous.spec and is_live(task)), None)
-    if peer is None and pinning_data(view, service, slots.wanted.spec, slot=1) and not data_before_release(service):
-        return slots  # nothing shows that the old version can still read the data
-    return slots.at_version(previous, (peer or service).revision)
+    if previous.spec == service.spec or has_worked(view, service):
+        return slots
+    for task in view.tasks_of_service(service.id):
+        if task.spec == previous.spec and is_live(task):
+            return slots.at_version(previous, task.revision)
+    has_data = bool(pinning_data(view, service, slots.wanted.spec, slot=1))
+    if has_data and not data_before_release(service):
+        return slots  # neither a live task nor the record of a stop shows that the old version can still read the data
+    return slots.at_version(previous, service.revision)
 
 
 def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
-    """Return True if the newest version has run on the replica's data. Only a rollback may start an older one on it."""
-    if (data := data_before_release(slots.service)) and slot.key in data.opened:
+    """Return True if the newest version has run on the replica's data."""
+    view = slots.draft
+    service = slots.service
+    data_at_stop = data_before_release(service)  # `stackd stop` deletes the tasks, and leaves this record instead
+    if data_at_stop is not None and slot.key in data_at_stop.opened:
         return True
-    view, service = slots.draft, slots.service
-    return has_started_newest(view, service, slot) and bool(pinning_data(view, service, slots.wanted.spec, slot.key[0]))
+    if not has_started_newest(view, service, slot):
+        return False
+    number, _ = slot.key
+    return bool(pinning_data(view, service, slots.wanted.spec, number))

@@ -1,7 +1,13 @@
-"""Decides which tasks on Docker are checked before their first regular health check, and what a success means (design/051).
+"""Decides which tasks on Docker get health checks ahead of Docker's own schedule, and what a success means (design/051).
 
-An early success says that a program is ready, but not that it lasts. So it makes a task RUNNING only if its version is proven:
-it has converged, or the first batch of its update has passed a regular check and then the monitor period.
+Docker first checks a container after a whole `interval`, so an update would spend most of its time waiting. A shorter interval
+would apply for the container's whole life. Instead, the agent runs the check itself while the task starts: an *early check*.
+
+An early success shows that a program is ready, but not that it lasts. So `engine.step`, after scheduling, grants one of these:
+
+- `EarlyCheck.RUN`, if the version is proven: a success makes the task RUNNING.
+- `EarlyCheck.SERVE`, if the replica has no other task: the task gets traffic, but stays STARTING until a regular check passes.
+- No early check otherwise.
 """
 
 from __future__ import annotations
@@ -23,52 +29,78 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import copy_on
 from stackd.engine.state.volumes.persistent_volumes import writable_mounts
 from stackd.engine.state.volumes.slot_volumes import task_volumes
-from stackd.engine.update.versions import earlier_version
+from stackd.engine.update.versions import version_of
 from stackd.spec.stack import Healthcheck, TaskSpec
 
 DEFAULT_INTERVAL = Duration(30 * SECOND)
+"""Docker's interval for a health check that sets none."""
 
 SHORT_INTERVAL = Duration(2 * SECOND)
 """Regular checks that are at least this frequent leave too little to gain."""
 
 
 def grant_early_checks(draft: Draft) -> None:
-    """Set `early_check` of the tasks that this decision lets start on a node."""
+    """Set `early_check` of the tasks that this step lets start on a node."""
     for task in filter(None, map(draft.tasks.get, sorted(draft.changed(Task)))):
-        if not _may_start(task) or _may_start(draft.former(Task, task.id)) or not _is_eligible(draft, task):
-            continue
-        service = draft.services.get(task.service_id)
-        others = [other for other in draft.tasks_in_slots(task.service_id, {slot_key(task)}) if other.id != task.id]
-        if service is None or draft.status_of(task.id).state >= TaskState.STARTING:
-            continue
-        ports: tuple[int, ...] = ()
-        if _may_set_up_data(draft, task, others):
-            ports = _proving_ports(draft, service, task)
-            if not ports:
-                continue
-        rollout = active_rollout(draft, service)
-        if is_proven(draft, service, task) and not (rollout and rollout.failed):
-            draft.put(replace(task, early_check=EarlyCheck.RUN, early_check_ports=ports))
-        elif not any(map(is_live, others)):  # an old task that still serves is the safer backend
-            draft.put(replace(task, early_check=EarlyCheck.SERVE, early_check_ports=ports))
+        starts_now = _may_start(task) and not _may_start(draft.former(Task, task.id))
+        if starts_now and _is_eligible(draft, task):
+            _grant_early_check(draft, task)
+
+
+def _grant_early_check(draft: Draft, task: Task) -> None:
+    service = draft.services.get(task.service_id)
+    if service is None:
+        return
+    if draft.status_of(task.id).state >= TaskState.STARTING:
+        return
+    others = [other for other in draft.tasks_in_slots(task.service_id, {slot_key(task)}) if other.id != task.id]
+    ports: tuple[int, ...] = ()
+    if _may_set_up_data(draft, task, others):
+        # A database sets up an empty volume with a temporary server, which passes health checks but listens only on loopback
+        # or a Unix socket. So early checks begin only once the routed ports are open, and never without a route.
+        ports = _routed_ports(draft, service, task)
+        if not ports:
+            return
+    rollout = active_rollout(draft, service)
+    has_failures = rollout is not None and bool(rollout.failed)
+    if is_proven(draft, service, task) and not has_failures:
+        draft.put(replace(task, early_check=EarlyCheck.RUN, early_check_ports=ports))
+    elif not any(map(is_live, others)):  # an old task that still serves is the safer backend
+        draft.put(replace(task, early_check=EarlyCheck.SERVE, early_check_ports=ports))
 
 
 def expected_check_interval(spec: TaskSpec, of_image: Duration) -> Duration:
-    """Return the first interval of a spec's health check, or 0 if it has none. `of_image` is the same for its image."""
+    """Return the time until a container's first regular health check, or 0 if it has no check. Plans use this estimate.
+
+    `of_image` is the interval of the image's own check, or 0.
+    """
     check = spec.container.healthcheck or Healthcheck(test=())
-    default = DEFAULT_INTERVAL if has_health_check(spec) else Duration(0) if check.test else of_image
-    return default and ((check.start_period_ns and check.start_interval_ns) or check.interval_ns or default)
+    if has_health_check(spec):
+        default = DEFAULT_INTERVAL
+    elif check.test:
+        return Duration(0)  # the spec disables the image's check
+    elif of_image:
+        default = of_image
+    else:
+        return Duration(0)
+    if check.start_period_ns and check.start_interval_ns:
+        return check.start_interval_ns
+    return check.interval_ns or default
 
 
 def first_check_delay(view: View, task: Task, interval: Duration) -> Duration:
     """Return the least time for which a started task waits for the health check that makes it RUNNING."""
     if not interval or not runs_on_docker(view, task):
         return Duration(0)
-    return Duration(SECOND) if task.early_check is EarlyCheck.RUN else interval
+    if task.early_check is EarlyCheck.RUN:
+        return Duration(SECOND)
+    return interval
 
 
 def _may_start(task: Task | None) -> bool:
-    return task is not None and task.desired is TaskState.RUNNING and bool(task.node_id)
+    if task is None:
+        return False
+    return task.desired is TaskState.RUNNING and bool(task.node_id)
 
 
 def runs_on_docker(view: View, task: Task) -> bool:
@@ -77,37 +109,48 @@ def runs_on_docker(view: View, task: Task) -> bool:
 
 
 def _is_eligible(view: View, task: Task) -> bool:
-    """Return True if a task's node can make early checks, and its spec doesn't set the pace of its first checks itself."""
-    node, row = view.node_statuses.get(task.node_id), view.specs.get(task.spec)
-    if node is None or row is None or not runs_on_docker(view, task) or LEVEL_7_SPECS not in node.description.features:
+    """Return True if a task's node can make early checks, and the task's regular checks are slow enough to need them."""
+    node = view.node_statuses.get(task.node_id)
+    stored = view.specs.get(task.spec)
+    if node is None or stored is None:
         return False
-    if 0 < view.status_of(task.id).check_interval_ns <= SHORT_INTERVAL:
+    if not runs_on_docker(view, task):
         return False
-    check = row.spec.container.healthcheck
-    return check is None or not (check.start_interval_ns or 0 < check.interval_ns <= SHORT_INTERVAL)
+    if LEVEL_7_SPECS not in node.description.features:
+        return False  # the node's agent is too old
+    if _is_short(view.status_of(task.id).check_interval_ns):
+        return False
+    check = stored.spec.container.healthcheck
+    if check is None:
+        return True  # the image may have a check, and managers don't read images
+    if check.start_interval_ns:
+        return False  # the spec sets the pace of the first checks itself
+    return not _is_short(check.interval_ns)
 
 
-def _proving_ports(view: View, service: Service, task: Task) -> tuple[int, ...]:
-    """Return the ports whose opening shows that a task has set up its data: those of its routes, if its node can await them."""
+def _is_short(interval: Duration) -> bool:
+    return 0 < interval <= SHORT_INTERVAL
+
+
+def _routed_ports(view: View, service: Service, task: Task) -> tuple[int, ...]:
+    """Return the ports to which a task's routes lead. Return none if its node or a manager is too old to wait for ports."""
     node = view.node_statuses.get(task.node_id)
     if node is None or LEVEL_9_SPECS not in node.description.features:
         return ()
     if not view.supports(field_level(Task, "early_check_ports")):
         return ()
-    version = replace(service, spec=task.spec, settings=(earlier_version(service, task) or service).settings)
-    return tuple(sorted(routed_targets(view, version)))
+    return tuple(sorted(routed_targets(view, version_of(service, task))))
 
 
 def _may_set_up_data(view: View, task: Task, others: list[Task]) -> bool:
-    """Return True if a task writes to a mount on which its replica hasn't run yet. A database then starts a temporary server,
-    which passes health checks.
-    """
-    spec = spec_of(view, task.spec)
-    if not (mounts := writable_mounts(spec)):
+    """Return True if a task writes to a mount that may be empty, because none of the `others` in its slot has run on it."""
+    mounts = writable_mounts(spec_of(view, task.spec))
+    if not mounts:
         return False
     if not all(mount.source for mount in mounts):
         return True  # an anonymous volume is new each time
+    # An earlier task counts only if it ran on this node after the volumes were created there.
     created = [copy_on(view, name, task.node_id).since or view.now for name in task_volumes(view, task)]
-    since = max(created, default=Instant(1))
+    since = max(created, default=Instant(1))  # a task that never ran has the time 0
     earlier = (other for other in others if other.node_id == task.node_id and view.status_of(other.id).running_at >= since)
     return not any(mounts <= writable_mounts(spec_of(view, other.spec)) for other in earlier)

@@ -1,14 +1,17 @@
-"""The first start of a release that has no task to replace, as after `stackd stop` (design/054).
+"""The first start of a release that has no task to replace, as after `stackd stop`, a change, and `stackd start` (design/054).
 
-It counts as an update, so that its failure action applies. A pause returns no older version to a volume that the release has
-opened, so replicas with volumes wait until a first batch has proven it.
+The updater finds no outdated replica then. So `engine.step` calls `watch_first_tasks`, which starts a rollout anyway, so that
+the failure action applies.
+
+Once the release has *opened* a volume, that is, run on it, a pause can't return the replica to the old version. So only a first
+batch of the replicas with volumes starts, and `engine.orchestrate.fill` leaves the other slots empty until the version is
+proven or the update pauses. They don't run the old version meanwhile, because people stop a service to convert its data.
 """
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from stackd.base.time import Instant
 from stackd.engine.slots.ordering.start_order import desired_task_count
 from stackd.engine.slots.readiness import has_converged, has_proof, is_running_and_healthy, monitor_end
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout
@@ -25,51 +28,97 @@ from stackd.spec.stack import FailureAction
 
 
 def watch_first_tasks(slots: SlotSet) -> None:
-    """Start the rollout of an untried release, fill the replicas that waited for its proof, and forget the stop at its end."""
-    draft, service = slots.draft, slots.service
-    total = desired_task_count(draft, service) if service.data_at_stop else sum(bool(slot.live) for slot in slots)
+    """Start and maintain the rollout of a release whose tasks replace no old tasks."""
+    draft = slots.draft
+    service = slots.service
+    total = _replica_count(slots)
     if total and _is_untried(draft, service):
         start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=total)
-    elif (resumed := active_rollout(draft, service)) is not None:
+    elif resumed := active_rollout(draft, service):
         put_rollout(draft, resumed, total=resumed.total or total)
-    if service.data_at_stop and total and not (current_rollout(draft, service) and data_before_release(service)):
-        draft.put(replace(service, data_at_stop=None))
+
+    if service.data_at_stop and total:
+        # The record of the opened volumes matters only while replicas could still return to the old version.
+        is_needed = current_rollout(draft, service) is not None and data_before_release(service) is not None
+        if not is_needed:
+            draft.put(replace(service, data_at_stop=None))
     if slots.awaits_proof and not _is_on_trial(draft, service):
-        draft.more[service.id] = None
+        draft.more[service.id] = None  # the wait has just ended, so another pass must fill the empty slots
+
+
+def _replica_count(slots: SlotSet) -> int:
+    if slots.service.data_at_stop:
+        return desired_task_count(slots.draft, slots.service)  # includes the slots that are left empty for now
+    return sum(bool(slot.live) for slot in slots)
 
 
 def waits_for_first_batch(slots: SlotSet, key: SlotKey) -> bool:
-    """Return True if an empty replica stays empty for now. The first batch begins with the data that is opened already."""
-    view, service, config = slots.draft, slots.service, slots.service.settings.update
+    """Return True if the slot `key` stays empty for now, because `parallelism` other replicas are trying the release."""
+    view = slots.draft
+    service = slots.service
+    config = service.settings.update
     data = data_before_release(service)
-    is_staged = config.failure_action is FailureAction.PAUSE and config.parallelism
-    if data is None or key in data.opened or not is_staged or not _is_on_trial(view, service):
+    if data is None or key in data.opened:
+        return False  # the slot has no untouched data to protect
+    if config.failure_action is not FailureAction.PAUSE:
         return False
-    opened = (one for one in data.opened if one[0] <= service.settings.replicas)
-    batch = {one: accepts_tasks(view, service, slots.wanted.spec, one) for one in opened}
-    batch |= {slot_key(one): not is_unplaceable(view, one) for one in view.each_task_of_service(service.id) if is_live(one)}
-    return sum(batch.values()) >= config.parallelism
+    if not config.parallelism:
+        return False  # all replicas start together
+    if not _is_on_trial(view, service):
+        return False
+
+    # The batch consists of the slots that are opened already or have a task. A slot without a node doesn't count.
+    can_run: dict[SlotKey, bool] = {}
+    for opened in data.opened:
+        number, _ = opened
+        if number <= service.settings.replicas:  # the service may have been scaled down since
+            can_run[opened] = accepts_tasks(view, service, slots.wanted.spec, opened)
+    for task in view.each_task_of_service(service.id):
+        if is_live(task):
+            can_run[slot_key(task)] = not is_unplaceable(view, task)
+    return sum(can_run.values()) >= config.parallelism
 
 
 def for_needed_member(slots: SlotSet) -> SlotSet | None:
-    """Return the slots at the working version if members that are tried first don't become ready: they may lack a quorum."""
-    draft, service = slots.draft, slots.service
+    """Return the slots at the previous version if the waiting replicas must start after all, and otherwise None.
+
+    The members of a replicated database may need a quorum to become ready. So if a task of the first batch isn't ready after
+    `monitor`, the other members start with the version that worked.
+    """
+    draft = slots.draft
+    service = slots.service
     if service.previous is None or not has_members(draft, service):
         return None
-    starts = (
-        draft.status_of(one.id).started_at for slot in slots for one in slot.live if not is_running_and_healthy(draft, one)
-    )
-    draft.wake(due := min((monitor_end(draft, service, at) for at in starts if at), default=Instant(0)), service.id)
-    return slots.at_version(service.previous, service.revision) if 0 < due <= draft.now else None
+    unready = (task for slot in slots for task in slot.live if not is_running_and_healthy(draft, task))
+    start_times = (draft.status_of(task.id).started_at for task in unready)
+    first_start = min(filter(None, start_times), default=None)
+    if first_start is None:
+        return None
+    due = monitor_end(draft, service, first_start)
+    if due > draft.now:
+        draft.wake(due, service.id)
+        return None
+    return slots.at_version(service.previous, service.revision)
 
 
 def _is_on_trial(view: View, service: Service) -> bool:
+    """Return True if a release's rollout is yet to begin, or is running and hasn't proven the version."""
+    if _is_untried(view, service):
+        return True
     rollout = active_rollout(view, service)
-    return _is_untried(view, service) or (rollout is not None and not has_proof(view, rollout))
+    return rollout is not None and not has_proof(view, rollout)
 
 
 def _is_untried(view: View, service: Service) -> bool:
-    previous, rollout = service.previous, view.rollouts.get(service.id)
-    is_release = previous is not None and not previous.is_unproven and previous.spec != service.spec and not service.iteration
-    is_tried = service.has_worked or has_converged(view, service) or (rollout and rollout.spec_version == service.spec_version)
-    return is_release and not is_tried
+    """Return True if a new spec follows a version that worked, and has neither worked itself nor had a rollout."""
+    if service.iteration:
+        return False  # a job has no rolling update
+    previous = service.previous
+    if previous is None or previous.is_unproven:
+        return False  # a failure action would have nothing to go back to
+    if previous.spec == service.spec:
+        return False
+    if service.has_worked or has_converged(view, service):
+        return False
+    rollout = view.rollouts.get(service.id)
+    return rollout is None or rollout.spec_version != service.spec_version

@@ -1,6 +1,13 @@
-"""The versions of a service: which one a task runs, whether it has worked, and which one a rollback restores (design/062).
+"""Tracks the versions of a service, each a task spec with its settings, and whether they have worked (design/062).
 
-Whether a version has worked is read from its tasks and stored when the service changes, because task records don't last.
+Besides its current version, a service keeps:
+
+- `previous`: the version that a rollback restores. After two broken releases in a row, this is still the version that worked.
+- `outgoing`: other versions that still have tasks. Routes need their settings, to reach each task on its own port.
+
+The commands that change a service call `present_version` and `with_history`. Task records don't last, so these functions read
+from the tasks whether the version has worked, and store the answer with the change. Storing it earlier would cost a Raft log
+entry, and would change the record version that a client has read.
 """
 
 from __future__ import annotations
@@ -22,41 +29,59 @@ from stackd.engine.state.view import View
 
 
 def has_worked(view: View, service: Service) -> bool:
-    """Return True if the service's current spec has worked: a task has completed or has run for the monitor period, and an
-    unfinished update has left no replica behind or has passed its canary. A crash loop doesn't count. This reads all its tasks.
+    """Return True if the service's current spec has worked. This reads all tasks of the service.
+
+    Usually it is enough that one task has stayed up for `monitor` or, in a job, has completed.
     """
-    if service.has_worked or service.spec not in view.specs:
-        return service.has_worked
-    if has_only_crashed(view, service) or is_in_doubt(view, service):
+    if service.has_worked:
+        return True
+    if service.spec not in view.specs:
         return False
+    if has_only_crashed(view, service):
+        return False  # even if each task of the crash loop outlives `monitor`
+    if is_in_doubt(view, service):
+        return False  # the stack's `x-stackd.ready` request has yet to pass
     wanted = DesiredSpec(view, service)
     tasks = view.tasks_of_service(service.id)
     rollout = view.rollouts.get(service.id)
     if rollout is not None and rollout.state in (RolloutState.UPDATING, RolloutState.PAUSED):
+        # An unfinished update needs more evidence than one task.
         if rollout.target == service.spec and _has_passed_canary(rollout):
             return True
-        for slot in group_by_slot(tasks).values():
-            for task in (task for task in slot.live if not is_unplaceable(view, task)):
-                serves = is_stable(view, service, slot, task) if task.failures else is_running_and_healthy(view, task)
-                if not (serves and wanted.is_up_to_date(task)):
-                    return False
-    own = [task for task in tasks if wanted.is_up_to_date(task) and not task.is_canary]
-    if own and not service.iteration and has_converged(view, service):
+        if not _serves_on_every_replica(view, service, wanted, tasks):
+            return False
+    up_to_date = [task for task in tasks if wanted.is_up_to_date(task) and not task.is_canary]
+    if not up_to_date:
+        return False
+    if service.iteration:
+        return any(view.status_of(task.id).state is TaskState.COMPLETE for task in up_to_date)
+    if has_converged(view, service):
         return True
-    return any(_shows_success(view, service, task) for task in own)
+    return any(not view.status_of(task.id).has_failed and was_stable(view, service, task) for task in up_to_date)
 
 
 def _has_passed_canary(rollout: Rollout) -> bool:
-    canary = rollout.canary
-    has_passed = canary is not None and canary.phase is CanaryPhase.FINISHED and canary.verdict is CanaryVerdict.PASSED
-    return has_passed and not (rollout.failed or rollout.cause)
+    """Return True if an update's canary has passed, and nothing has failed since."""
+    if rollout.canary is None:
+        return False
+    if rollout.failed or rollout.cause:
+        return False
+    return rollout.canary.phase is CanaryPhase.FINISHED and rollout.canary.verdict is CanaryVerdict.PASSED
 
 
-def _shows_success(view: View, service: Service, task: Task) -> bool:
-    status = view.status_of(task.id)
-    if service.iteration:
-        return status.state is TaskState.COMPLETE
-    return not status.has_failed and was_stable(view, service, task)
+def _serves_on_every_replica(view: View, service: Service, wanted: DesiredSpec, tasks: list[Task]) -> bool:
+    """Return True if every live task that has a node is up to date and ready. After a crash, a task must also be stable."""
+    for slot in group_by_slot(tasks).values():
+        for task in slot.live:
+            if is_unplaceable(view, task):
+                continue
+            if not is_running_and_healthy(view, task):
+                return False
+            if task.failures and not is_stable(view, service, slot, task):
+                return False
+            if not wanted.is_up_to_date(task):
+                return False
+    return True
 
 
 def present_version(view: View, service: Service) -> PreviousSpec:
@@ -72,9 +97,13 @@ def present_version(view: View, service: Service) -> PreviousSpec:
 
 
 def rollback_target(service: Service, present: PreviousSpec) -> PreviousSpec:
-    """Return the version to roll back to once `present` is replaced. One that never worked doesn't displace one that did."""
+    """Return the version that a rollback will restore after the version `present` has been replaced."""
     previous = service.previous
-    return previous if present.is_unproven and previous is not None and not previous.is_unproven else present
+    if previous is None or previous.is_unproven:
+        return present
+    if present.is_unproven:
+        return previous  # a version that never worked doesn't displace a version that did
+    return present
 
 
 def without_unproven_target(service: Service) -> Service:
@@ -85,27 +114,40 @@ def without_unproven_target(service: Service) -> Service:
 
 
 def with_history(view: View, before: Service, present: PreviousSpec, changed: Service) -> Service:
-    """Return the `changed` service with what must be remembered of the time `before`, when its version was `present`: whether
-    the new spec has worked already, and the versions of the tasks that are now outdated.
+    """Return the `changed` service with the facts that it must keep about its earlier versions.
+
+    `before` is the service before the change, and `present` is the `present_version` of `before`.
     """
-    wanted = DesiredSpec(view, before) if before.spec in view.specs else None
-    tasks = {task.spec: task for task in view.tasks_of_service(before.id) if is_live(task) and task.spec != changed.spec}
-    versions = (
-        replace(present, spec=spec) if wanted is not None and wanted.is_up_to_date(task) else earlier_version(before, task)
-        for spec, task in sorted(tasks.items())
-    )
     if not present.is_unproven and changed.spec != before.spec:
+        # A rollback waits for the ports that this version served. By then, a crash loop may have pushed the version's tasks
+        # out of the task history.
         changed = replace(changed, served_by_versions=remember_start_ports(view, before))
-    return replace(
-        changed,
-        has_worked=any(one and one.spec == changed.spec and not one.is_unproven for one in (present, before.previous)),
-        outgoing=tuple(one for one in versions if one is not None and one != changed.previous),
-    )
+    # The spec needn't be new: a change of settings keeps the present spec, and a rollback returns to the previous spec.
+    known = filter(None, (present, before.previous))
+    working_specs = {version.spec for version in known if not version.is_unproven}
+    in_use = _versions_in_use(view, before, present, except_spec=changed.spec)
+    outgoing = tuple(version for version in in_use if version != changed.previous)
+    return replace(changed, has_worked=changed.spec in working_specs, outgoing=outgoing)
+
+
+def _versions_in_use(view: View, service: Service, present: PreviousSpec, *, except_spec: SpecDigest) -> list[PreviousSpec]:
+    """Return a version for each spec that a live task of the service has."""
+    wanted = DesiredSpec(view, service) if service.spec in view.specs else None
+    task_by_spec = {task.spec: task for task in view.tasks_of_service(service.id) if is_live(task) and task.spec != except_spec}
+    versions = []
+    for spec, task in sorted(task_by_spec.items()):
+        if wanted is not None and wanted.is_up_to_date(task):
+            # An up-to-date task can have another spec than its service, as when only the placement has changed.
+            versions.append(replace(present, spec=spec))
+        elif earlier := earlier_version(service, task):
+            versions.append(earlier)
+    return versions
 
 
 def earlier_version(service: Service, task: Task) -> PreviousSpec | None:
-    """Return the version of a task that doesn't have the service's current spec. Return None for other tasks, and if the
-    version was replaced by a release of stackd that didn't keep it.
+    """Return the version of a task that has an older spec than its service.
+
+    Return None if the task has the current spec, or if an older stackd has changed the service without keeping that version.
     """
     if task.spec == service.spec:
         return None
@@ -114,7 +156,8 @@ def earlier_version(service: Service, task: Task) -> PreviousSpec | None:
 
 def version_of(service: Service, task: Task) -> Service:
     """Return the service with the spec and the settings of one of its tasks."""
-    return replace(service, spec=task.spec, settings=(earlier_version(service, task) or service).settings)
+    version = earlier_version(service, task) or service
+    return replace(service, spec=task.spec, settings=version.settings)
 
 
 def version_with_spec(service: Service, spec: SpecDigest) -> PreviousSpec | None:
