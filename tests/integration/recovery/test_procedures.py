@@ -202,6 +202,7 @@ def test_rebuild_a_cluster_from_git_with_and_without_its_data(executor, tmp_path
         (tmp_path / "offsite.env").write_text(f"RESTIC_PASSWORD={PASSWORD}\n")
         (tmp_path / "shop-recovery.txt").write_text(key := new_identity())
         user.write("ops/shop.yaml", shop("On a schedule", secrets=["token"]) | {"secrets": {"token": {"file": "token.enc"}}})
+        user.write("ops/.stackd.yaml", {"environments": {"production": {}}})
         assert "--for KEY" in user.type("stackd secret keygen")
         user.type(f"stackd secret encrypt - --to ops/token.enc --for {recipient_of(key)}")
         for words in ("init", "add .", "-c user.name=test -c user.email=test@example.com commit -m shop"):
