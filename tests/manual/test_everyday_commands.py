@@ -56,7 +56,7 @@ def test_the_launched_shop_is_scaled_dumped_and_removed_with_its_data(tmp_path):
 
         scaled = "services: {web: {deploy: {" + PAGE.quoted("replicas:") + "}}}"
         owner.add_keys("compose.stackd.yaml", Block("", "yaml", "", scaled))
-        assert "1 to update" in owner.run(PAGE.quoted("stackd plan"))
+        assert shows("deploy.replicas 1 -> 2", owner.run(PAGE.quoted("stackd plan")))
         owner.run("git commit -qam scale && git push -q && stackd sync shop --wait")
         assert len(server.running_tasks("shop_web")) == 2
 
