@@ -49,9 +49,9 @@ def test_the_example_of_the_concepts_has_the_tasks_of_the_diagram(tmp_path):
     with operator_of(tmp_path) as user:
         user.image("web:1", serving("web"))
         user.image("postgres:15", serving("from the database", 5432))
-        user.write("shop/compose.yaml", {"services": {"web": {"image": "web:1"}, "db": {"image": "postgres:15"}}})
-        user.write("shop/compose.stackd.yaml", CONCEPTS["Stack"])
-        user.type("stackd apply -f shop/compose.yaml -f shop/compose.stackd.yaml")
+        services = {"web": {"image": "web:1"} | CONCEPTS["Stack"].yaml["services"]["web"], "db": {"image": "postgres:15"}}
+        user.write("shop.yaml", {"x-stackd": {"defaults": "1.3"}, "services": services})
+        user.type("stackd apply -f shop.yaml")
         assert {task.name for task in user.manager.running_tasks()} == set(
             re.findall(r"task: (\S+)", CONCEPTS["Concepts"].text)
         )

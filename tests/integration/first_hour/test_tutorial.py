@@ -135,7 +135,7 @@ def test_tutorial_commands_work_as_printed(tmp_path):
         chat = start_bucket_and_chat(owner, exits)
         owner.launch()
         change_variables(owner, page)
-        add_colleague(owner, page)
+        add_colleague(owner, Page("operations/access.md"))
         back_up_and_restore(owner, page)
         add_staging(owner, page)
         hear_of_a_release_that_fails_on_staging(owner, page, chat)
