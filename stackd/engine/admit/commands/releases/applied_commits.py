@@ -1,4 +1,8 @@
-"""Records the commit that each stack was applied from, and whether it has replaced a newer one."""
+"""Records the git commit from whose checkout `stackd apply` has deployed a stack. `deploy.apply_stacks` is the caller.
+
+An `apply` from an outdated checkout undoes newer changes. `AppliedCommit.replaced` records that case, for the notice
+`older-commit`. The stack also stores its commit's ancestors, because an outdated checkout may not know the newer commit.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ _ID = re.compile(f"[0-9a-f]{{{COMMIT_DIGITS}}}")
 
 
 def record_applied_commits(draft: Draft, given: ApplyStacks, before: Mapping[str, Stack | None]) -> None:
-    """Store the commits of a command that has just been written. `before` has its stacks as they were. Raises Refusal."""
+    """Store the commits of an `apply` that was just written. `before` has the earlier `Stack` records. Raises Refusal."""
     commits = dict(given.commits)
     for name, former in before.items():
         stack = draft.stacks.get(name)
@@ -31,7 +35,7 @@ def record_applied_commits(draft: Draft, given: ApplyStacks, before: Mapping[str
         commit = replace(commit, ancestors=commit.ancestors[:ANCESTORS_KEPT], replaced="")
         if former is not None and former.applied_commit is not None:
             has_changed = stack.revision != former.revision and _has_new_content(draft, stack)
-            commit = _after(former.applied_commit, commit, has_changed=has_changed)
+            commit = _commit_to_store(former.applied_commit, commit, has_changed=has_changed)
         draft.put(replace(stack, applied_commit=commit))
 
 
@@ -43,14 +47,16 @@ def _has_new_content(draft: Draft, stack: Stack) -> bool:
     return content_of(draft, releases[-1].manifest) != content_of(draft, releases[-2].manifest)
 
 
-def _after(earlier: AppliedCommit, commit: AppliedCommit, *, has_changed: bool) -> AppliedCommit:
-    """Return what a stack remembers when `commit` is applied after `earlier`."""
-    is_older = commit.precedes(earlier)
-    if not has_changed and (is_older or commit.id == earlier.id):
-        return earlier
-    if is_older:
+def _commit_to_store(earlier: AppliedCommit, commit: AppliedCommit, *, has_changed: bool) -> AppliedCommit:
+    """Return the record that a stack keeps when `commit` is applied after `earlier`."""
+    if commit.precedes(earlier):
+        if not has_changed:  # the outdated checkout has undone nothing
+            return earlier
         return replace(commit, replaced=earlier.id)
-    if earlier.id in (commit.id, *commit.ancestors):  # a shallow clone knows only the parents
+    if commit.id == earlier.id and not has_changed:
+        return earlier
+    if earlier.id in (commit.id, *commit.ancestors):
+        # A shallow clone knows only the commit's parents, so keep the ancestors that are already known.
         ancestors = tuple(dict.fromkeys((*commit.ancestors, *earlier.ancestors)))
         return replace(commit, ancestors=ancestors[:ANCESTORS_KEPT])
     return commit

@@ -1,4 +1,7 @@
-"""The list of changes stored with a deployed revision: the changed stack file keys, each with its file and line."""
+"""Collects the changes that `stackd history` shows for a revision: the changed stack file keys, with file and line.
+
+`DeploymentWriter` reports each service that it creates, updates or removes.
+"""
 
 from __future__ import annotations
 
@@ -49,14 +52,26 @@ class ChangeCollector:
         self._found.append(Change(service=service, action=ChangeAction.REMOVE))
 
     def updated(self, view: View, before: Service, after: Service) -> None:
-        old, new = view.specs.get(before.spec), view.specs.get(after.spec)
-        specs = changed_fields(old.spec, new.spec) if old is not None and new is not None else []
-        for change in (*changed_fields(before.settings, after.settings), *specs):
-            key, was, will = summarize_change(*change)
-            entries = self._entries(*change)
-            self._add(Change(service=after.name, action=ChangeAction.UPDATE, key=key, before=was, after=will, entries=entries))
+        """Add a change for each key in which two versions of a service differ."""
+        fields = list(changed_fields(before.settings, after.settings))
+        old = view.specs.get(before.spec)
+        new = view.specs.get(after.spec)
+        if old is not None and new is not None:
+            fields.extend(changed_fields(old.spec, new.spec))
+        for field in fields:
+            key, old_value, new_value = summarize_change(*field)
+            change = Change(
+                service=after.name,
+                action=ChangeAction.UPDATE,
+                key=key,
+                before=old_value,
+                after=new_value,
+                entries=self._entries(*field),
+            )
+            self._add(change)
 
     def _entries(self, field: str, before: str, after: str) -> tuple[str, ...]:
+        """Describe the changed entries of a list or map, as far as the revision's limits allow."""
         if len(self._found) >= CHANGES_KEPT:
             return ()
         entries = summarize_entries(field, before, after)
@@ -74,6 +89,6 @@ class ChangeCollector:
 
     def _position_of(self, service: str, key: str) -> KeyPosition | None:
         """Return the file and line of a stack file key, or of its nearest parent if the key was removed from the file."""
-        while (place := self._places.get((service, key))) is None and key:
+        while key and (service, key) not in self._places:
             key = key.rpartition(".")[0]
-        return place
+        return self._places.get((service, key))

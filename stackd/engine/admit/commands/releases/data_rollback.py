@@ -1,4 +1,13 @@
-"""The phases of a rollback with data. `manager.deploy.data_rollback` does the work between them (design/053)."""
+"""Stores the phases of `stackd rollback --with-data`, which also returns volumes to their snapshots (design/053).
+
+`manager.deploy.data_rollback` does the work, and submits these commands. Progress is stored, and each step can be repeated.
+
+1. `start_data_rollback`: nodes download the snapshots while the services keep running. A failure changes nothing yet.
+2. `deploy_without_tasks`: the earlier revision is deployed, and the services that use the data are stopped.
+3. `report_data_rollback`: nodes exchange each volume for its download. The services start when the rollback has ended.
+
+Restoring the volumes first and rolling back afterwards would let the newer release start on the older data.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +40,7 @@ _REASON = "its data is being rolled back"
 
 
 def start_data_rollback(draft: Draft, dirty: Dirty, given: StartDataRollback) -> Applied:
+    """Record a new rollback with data. Raises Refusal if the cluster has another one in progress."""
     if active_rollback(draft) is not None:
         hint = "wait for it, or run `stackd rollback --cancel`"
         raise Refusal("rollback.data.busy", "cannot roll back: another rollback with data is in progress", hint)
@@ -46,8 +56,10 @@ def start_data_rollback(draft: Draft, dirty: Dirty, given: StartDataRollback) ->
     _store(draft, dirty, rollback)
     for stack in given.stacks:
         settle_revert(draft, stack)
-    for one in given.volumes:
-        draft.event("volume.rollback", one.saved.name, f"returning to snapshot {one.saved.snapshot}", principal=given.principal)
+    for volume in given.volumes:
+        draft.event(
+            "volume.rollback", volume.saved.name, f"returning to snapshot {volume.saved.snapshot}", principal=given.principal
+        )
     return Applied(changed=True, version=draft.next_version)
 
 
@@ -65,44 +77,58 @@ def _rollback_to_deploy(view: View, rollback_id: str) -> DataRollback:
     rollback = active_rollback(view)
     if rollback is None or (rollback.id, rollback.phase) != (rollback_id, RollbackPhase.DOWNLOADING):
         raise Refusal("rollback.data.none", "the rollback was cancelled")
-    if _is_overtaken(view, rollback):
+    if _is_outdated(view, rollback):
         raise Refusal("revision.stale", "another revision was deployed during the download")
-    if (job := running_migration(view, {one.saved.name for one in rollback.volumes})) is not None:
+    if (job := running_migration(view, {volume.saved.name for volume in rollback.volumes})) is not None:
         raise Refusal(MIGRATION_RUNS, f"{job.name} is still running")
     return rollback
 
 
-def _is_overtaken(view: View, rollback: DataRollback) -> bool:
-    """Return True if a stack of the rollback was given anything but its target since it began."""
-    if (target := target_of(view, rollback)) is None:
+def _is_outdated(view: View, rollback: DataRollback) -> bool:
+    """Return True if a rollback is out of date: its target is gone, or another definition was deployed since it began."""
+    target = target_of(view, rollback)
+    if target is None:
         return True
-    if isinstance(target, Release):
+    if isinstance(target, Release):  # the rollback of one stack
         last = view.stored_releases(target.stack)[-1]
-        return bool(last.replaced_at) or (last.created_at > rollback.started_at and last.manifest != target.rollback_manifest)
-    newer = (row for row in view.revisions.values() if row.created_at > rollback.started_at)
-    return any(row.label != target.label and set(row.stacks) & set(target.stacks) for row in newer)
+        if last.replaced_at:  # the stack was removed
+            return True
+        return last.created_at > rollback.started_at and last.manifest != target.rollback_manifest
+    newer = (revision for revision in view.revisions.values() if revision.created_at > rollback.started_at)
+    other_commits = (revision for revision in newer if revision.label != target.label)
+    return any(set(revision.stacks) & set(target.stacks) for revision in other_commits)
 
 
 def _mark_undone(draft: Draft, rollback: DataRollback, given: RestoreStacks) -> None:
-    """Record which releases and revisions lose their migrations, so that no later rollback relies on those."""
+    """Mark the releases and revisions whose migrations the restored data lacks.
+
+    An ordinary rollback skips jobs, because their effects remain. A later rollback to a marked release must run its jobs.
+    """
     target = target_of(draft, rollback)
     assert target is not None
-    for stack in (one for one in given.stacks if one.name in rollback.stacks):
-        history, digest = draft.stored_releases(stack.name), manifest_of(stack).digest
-        same = releases_with(draft, history, stack)
-        since = min(target.created_at, max((one.created_at for one in same if one.replaced_at), default=target.created_at))
-        releases = [one for one in history if one not in same]
-        revisions = [row for row in draft.revisions.values() if stack.name in row.stacks and digest not in row.manifests]
-        undone: list[Release | Revision] = [*releases, *revisions]
-        for row in undone:
-            if row.created_at > since:
-                draft.put(replace(row, is_undone=True))
+    for stack in given.stacks:
+        if stack.name not in rollback.stacks:
+            continue
+        history = draft.stored_releases(stack.name)
+        restored = releases_with(draft, history, stack)
+        # The release with the restored manifest may have begun before the target.
+        starts = (release.created_at for release in restored if release.replaced_at)
+        last_start = max(starts, default=target.created_at)
+        undone_since = min(target.created_at, last_start)
+
+        digest = manifest_of(stack).digest
+        revisions = (revision for revision in draft.revisions.values() if stack.name in revision.stacks)
+        other_versions: list[Release | Revision] = [release for release in history if release not in restored]
+        other_versions.extend(revision for revision in revisions if digest not in revision.manifests)
+        for record in other_versions:
+            if record.created_at > undone_since:
+                draft.put(replace(record, is_undone=True))
 
 
 def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None:
-    """Stop everything that uses a rollback's volumes.
+    """Stop the services and jobs that use a rollback's volumes.
 
-    `slots.volumes.data_waits` keeps it from starting until the rollback has ended.
+    `slots.volumes.data_waits` keeps their tasks from starting until the rollback has ended.
     """
     _store(draft, dirty, replace(rollback, phase=RollbackPhase.EXCHANGING, error=""))
     for stack in rollback.stacks:
@@ -112,7 +138,7 @@ def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None
             end_run(draft, dirty, service, _REASON)
         elif (skip := service.current_skip) is not None:  # the undone migration must run again if its release returns
             draft.put(replace(service, skipped_run=replace(skip, completed=service.spec)))
-        elif not service.iteration:
+        elif not service.iteration:  # not a job
             slots = SlotSet(draft, service, None)
             for task in draft.tasks_of_service(service.id):
                 slots.remove(task, _REASON)
@@ -121,19 +147,22 @@ def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None
 
 
 def data_users(view: View, rollback: DataRollback) -> list[Service]:
-    names = {one.saved.name for one in rollback.volumes}
-    return [row for row in view.services.values() if uses_data(view, row, names)]
+    """Return the services that mount a rollback's volumes, or depend on a service that does."""
+    names = {volume.saved.name for volume in rollback.volumes}
+    return [service for service in view.services.values() if uses_data(view, service, names)]
 
 
 def report_data_rollback(draft: Draft, dirty: Dirty, given: ReportDataRollback) -> Applied:
+    """Store the progress or the failure of a rollback. A late report about an ended rollback is ignored."""
     rollback = active_rollback(draft)
     if rollback is None or rollback.id != given.id:
         return Applied(changed=False)
     if given.phase is RollbackPhase.FAILED:
         return _fail(draft, dirty, rollback, given.error)
     if (volume := given.volume) is not None:
-        rollback = replace(rollback, volumes=tuple(volume if one.saved == volume.saved else one for one in rollback.volumes))
-        if not volume.is_exchanged:
+        volumes = tuple(volume if known.saved == volume.saved else known for known in rollback.volumes)
+        rollback = replace(rollback, volumes=volumes)
+        if not volume.is_exchanged:  # the download is listed as a volume of its own
             draft.put(replace(copy_on(draft, volume.kept[0], volume.node_id), since=draft.now))
     _store(draft, dirty, replace(rollback, phase=given.phase or rollback.phase, error=given.error))
     return Applied(changed=True)
@@ -149,8 +178,8 @@ def _fail(draft: Draft, dirty: Dirty, rollback: DataRollback, why: str) -> Appli
     """End a rollback early. Its downloads stay listed as volumes, because an exchange may have gone unrecorded."""
     effect = "the rollback has changed nothing"
     if rollback.phase is RollbackPhase.EXCHANGING:
-        left = ", ".join(one.saved.name for one in rollback.volumes if not one.is_exchanged) or "no volume"
-        effect = f"the earlier revision is deployed, and {left} may still have the newer data"
+        unexchanged = ", ".join(volume.saved.name for volume in rollback.volumes if not volume.is_exchanged) or "no volume"
+        effect = f"the earlier revision is deployed, and {unexchanged} may still have the newer data"
     _store(draft, dirty, replace(rollback, phase=RollbackPhase.FAILED, error=f"{why}; {effect}"))
     for stack in rollback.stacks:
         draft.event("volume.rollback_failed", stack, f"{why}; {effect}", stack=stack)
@@ -160,4 +189,4 @@ def _fail(draft: Draft, dirty: Dirty, rollback: DataRollback, why: str) -> Appli
 def _store(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None:
     assert draft.cluster is not None
     draft.put(replace(draft.cluster, data_rollback=rollback))
-    dirty.mark(row.id for row in data_users(draft, rollback))
+    dirty.mark(service.id for service in data_users(draft, rollback))

@@ -1,16 +1,18 @@
-"""Admission of deployments: one command atomically applies a revision, which is one version of a set of stacks, such as a git
-commit.
+"""Admits deployments. One command atomically deploys a revision: one version of a set of stacks, such as a git commit.
 
-The revision's task specs, configs and secrets are uploaded (staged) first. Only records that differ from the state are written.
-Deploying an unchanged stack writes nothing.
+`admit.dispatch` first calls `stage_content` with the uploaded task specs, configs and secrets. It then calls `apply_stacks`
+for a user's files, `deploy_commit` for a source's commit, or `restore_stacks` for a rollback. All three lead to `_deploy`.
+A Refusal discards the command's writes, so some checks run after the writes, on the resulting state.
+
+Only records that differ from the state are written, so deploying an unchanged stack writes nothing.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Set
+from collections.abc import Iterable, Set
 
-import msgspec
+from msgspec.structs import replace
 
 from stackd.base.time import after
 from stackd.engine.admit.commands.images.applied_bases import check_bypassed_bases, record_built_bases
@@ -59,20 +61,21 @@ def stage_content(draft: Draft, given: StageContent) -> Applied:
     digest.
     """
     changed = False
-    for row in given.specs:
-        if spec_digest(row.spec) != row.digest:
-            raise Refusal("deploy.content.digest", f"an uploaded task spec does not match its digest {row.digest}")
-        if row.digest not in draft.specs:
-            draft.put(msgspec.structs.replace(row, staged_at=draft.now))
+    for uploaded in given.specs:
+        if spec_digest(uploaded.spec) != uploaded.digest:
+            raise Refusal("deploy.content.digest", f"an uploaded task spec does not match its digest {uploaded.digest}")
+        if uploaded.digest not in draft.specs:
+            draft.put(replace(uploaded, staged_at=draft.now))
             changed = True
     for blob in given.blobs:
         if not blob.sealed and blob_digest(blob.data) != blob.digest:
             raise Refusal("deploy.content.digest", f"an uploaded config does not match its digest {blob.digest}")
         if blob.digest not in draft.blobs:
-            draft.put(msgspec.structs.replace(blob, staged_at=draft.now))
+            draft.put(replace(blob, staged_at=draft.now))
             changed = True
-    changed = bool(keep_manifests(draft, given.stacks)) or changed
-    if changed:
+    if keep_manifests(draft, given.stacks):
+        changed = True
+    if changed:  # if no deployment follows, the content must be deleted again
         draft.wake(after(draft.now, STAGED_CONTENT_TTL), CONTENT)
     return Applied(changed=changed)
 
@@ -82,7 +85,7 @@ def apply_stacks(draft: Draft, dirty: Dirty, given: ApplyStacks) -> Applied:
     if given.base_version and given.base_version != base_version(draft):
         raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
     if given.alone:
-        _check_new(draft, given)
+        _check_standalone_name(draft, given)
     check_bypassed_bases(draft, given)
     before = {name: draft.stacks.get(name) for name in given.stack_names}
     applied = _deploy(draft, dirty, given, freed=set())
@@ -92,14 +95,16 @@ def apply_stacks(draft: Draft, dirty: Dirty, given: ApplyStacks) -> Applied:
     for name in given.stack_names:
         stack = draft.stacks.get(name)
         if stack is not None and name in repositories:
-            draft.put(msgspec.structs.replace(stack, repositories=repositories[name]))
+            draft.put(replace(stack, repositories=repositories[name]))
     return applied
 
 
 def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
     """Deploy a commit that has passed its source's gates, and end the holds that it makes obsolete."""
-    if not draft.supports(RELEASES_LEVEL) and (held := rolled_back_before(draft, given)) is not None:
-        return Applied(changed=False, revision=held.id)
+    if not draft.supports(RELEASES_LEVEL):  # the cluster can't store the holds of single stacks yet
+        rolled_back = rolled_back_before(draft, given)
+        if rolled_back is not None:
+            return Applied(changed=False, revision=rolled_back.id)
     check_source_may_deploy(draft, given)
     freed = end_holds_of_commit(draft, given)
     applied = _deploy(draft, dirty, given, freed)
@@ -111,8 +116,8 @@ def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
 
 
 def restore_stacks(draft: Draft, dirty: Dirty, given: RestoreStacks) -> Applied:
-    """Deploy earlier definitions, and keep their source from undoing that."""
-    if given.reinstates:
+    """Deploy earlier definitions, and hold the stacks so that their source doesn't undo the rollback."""
+    if given.reinstates:  # the holds of the revert stay, because the release has still failed
         return _deploy(draft, dirty, given, freed=set())
     freed = hold_restored_stacks(draft, given)
     return _deploy(draft, dirty, given, freed)
@@ -122,23 +127,36 @@ def _deploy(draft: Draft, dirty: Dirty, given: DeployRevision, freed: Set[str]) 
     """Write the stacks of a deployment, and add it to the history. `freed` has the stacks whose holds it has ended."""
     check_previews(draft, given)
     check_environment(draft, given)
-    requested = freed if isinstance(given, DeployCommit) else given.stack_names
-    for name in requested:
-        settle_revert(draft, name)  # also if it is given the definition that it has
+    # A version that was asked for is never replaced by `reinstatement`, even if the request changes nothing.
+    for name in _requested_stacks(given, freed):
+        settle_revert(draft, name)
     outgoing = read_outgoing(draft, given)
     deployment = write_stacks(draft, dirty, given)
-    if not deployment.touched and (present := existing_revision(draft, given)) is not None:
-        return Applied(changed=False, revision=present)
+    if not deployment.touched:
+        existing = existing_revision(draft, given)
+        if existing is not None:
+            return Applied(changed=False, revision=existing)
     check_ports(draft, deployment.written)
-    if not (given.is_rollback and given.principal == SYSTEM):  # an automatic revert returns whatever it can
+    is_automatic_revert = given.is_rollback and given.principal == SYSTEM
+    if not is_automatic_revert:  # a revert restores as much as it can, instead of being refused
         check_network_moves(draft, deployment.written)
     record_revision(draft, given, deployment.revision(), deployment.touched, freed, outgoing)
     dirty.mark(deployment.services)
     return Applied(changed=True, version=draft.next_version, revision=deployment.revision_id)
 
 
+def _requested_stacks(given: DeployRevision, freed: Set[str]) -> Iterable[str]:
+    """Return the stacks for which a deployment overrules an earlier automatic revert."""
+    if isinstance(given, DeployCommit):  # a commit lists all stacks of its source, including the stacks that stay held
+        return freed
+    return given.stack_names
+
+
 def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> DeploymentWriter:
-    """Check and write the stacks of a deployment, and remove those that it prunes."""
+    """Check and write the stacks of a deployment, and remove the pruned stacks. The history is left to the caller.
+
+    Plans and gates call this function on a draft that they discard, so that they follow the same rules as a deployment.
+    """
     _check_manifest(draft, given)
     deployment = DeploymentWriter(draft, dirty, given)
     with checked_isolation(draft, given):
@@ -159,7 +177,7 @@ def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> Deploymen
     return deployment
 
 
-def _check_new(view: View, given: DeployRevision) -> None:
+def _check_standalone_name(view: View, given: DeployRevision) -> None:
     """Raise Refusal if a new standalone service has the name of an existing stack or service."""
     for stack in given.stacks:
         if stack.name in view.stacks or view.service_named(stack.name) is not None:
@@ -190,8 +208,11 @@ def _check_manifest(view: View, given: DeployRevision) -> None:
 
 
 def _check_owner(view: View, given: DeployRevision, stack: StackManifest) -> None:
+    """Raise Refusal if a deployment would take over another owner's stack without `--adopt`."""
     present = view.stacks.get(stack.name)
-    if present is None or present.owner.source == stack.owner.source or given.adopt:
+    if present is None or present.owner.source == stack.owner.source:
+        return
+    if given.adopt:
         return
     owner = f'source "{present.owner.source}"' if present.owner.source else "a manual deployment"
     how = f"`stackd sync {given.source} --adopt`" if given.source else "--adopt"

@@ -1,4 +1,8 @@
-"""Decides what an empty commit retries: the commit before it, if that was rolled back automatically (design/061). No I/O."""
+"""Decides which stacks an empty commit retries. `holds.returning_stacks` is the caller.
+
+After an automatic rollback, a user can push `git commit --allow-empty` to try the same files again. An empty commit never
+undoes a user's own rollback, and retries nothing if a migration has failed.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +25,12 @@ def retried_stacks(view: View, source: Source, commit: str) -> set[str]:
 def _has_failed_migration(view: View, hold: StackHold) -> bool:
     """Return True if a migration of the rejected release didn't complete. It may have left the data half changed."""
     release = view.releases.get(f"{hold.stack}/{hold.release}")
-    if release is None or (row := view.manifests.get(release.manifest)) is None:
+    if release is None:
         return False
-    for name in _migrations(row.stack):
+    manifest = view.manifests.get(release.manifest)
+    if manifest is None:
+        return False
+    for name in _migrations(manifest.stack):
         job = view.service_named(name)
         if job is not None and not completed_spec(view, job):
             return True
@@ -36,4 +43,5 @@ def _migrations(stack: StackManifest) -> list[str]:
     """Return the full names of the jobs that deploying a stack runs, other than smoke tests."""
     awaited = {dependency.service for service in stack.services for dependency in service.settings.depends_on}
     jobs = (job for job in stack.services if job.settings.mode in JOB_MODES and job.settings.run is None)
+    # A smoke test is a job that runs on each deployment, and on which no service depends.
     return [f"{stack.name}_{job.name}" for job in jobs if job.name in awaited or not job.settings.each_deploy]

@@ -1,4 +1,8 @@
-"""Adds a deployment to the history: its revision, its definitions and the releases of its stacks."""
+"""Adds a deployment to the history. `deploy` calls this module after the stacks are written.
+
+The revision lists all stacks of the deployment, with their manifests. `Revision.changed` names the stacks by which the
+deployment is judged, and which a revert undoes. `records` adds the releases of the single stacks.
+"""
 
 from __future__ import annotations
 
@@ -24,62 +28,82 @@ from stackd.engine.state.view import View
 
 
 def existing_revision(view: View, given: DeployRevision) -> RevisionId | None:
-    """Return the ID of the revision that already covers a deployment which changed nothing.
-
-    Return None for a new git commit, the rollback of a stack and the file that a service was rolled back to, which get their
-    own record even if they change nothing.
-    """
-    if isinstance(given, RestoreStacks) and given.is_partial and given.is_rollback:
+    """Return the ID of the revision that covers a deployment which wrote nothing, or None if it needs its own revision."""
+    is_partial = isinstance(given, RestoreStacks) and given.is_partial
+    if is_partial and given.is_rollback:
         return None
     if given.source:
         latest = latest_revision(view, given.source)
-        return latest.id if latest is not None and latest.label == given.label else None
+        if latest is None or latest.label != given.label:  # every new commit appears in the history
+            return None
+        return latest.id
     if replaces_release(view, given):
         return None
-    stacks = (view.stacks.get(stack.name) for stack in given.stacks)
-    return next((stack.revision for stack in stacks if stack is not None and stack.revision), RevisionId(""))
+    for manifest in given.stacks:
+        stack = view.stacks.get(manifest.name)
+        if stack is not None and stack.revision:
+            return stack.revision
+    return RevisionId("")
 
 
 def record_revision(
     draft: Draft, given: DeployRevision, revision: Revision, written: Set[str], freed: Set[str], outgoing: Outgoing
 ) -> None:
-    """Store the revision of a deployment that has `written` to some stacks, and `freed` some from their holds."""
-    revision = _with_intent(draft, revision, given)
+    """Store a deployment's revision and releases. `written` and `freed` name the stacks with writes and with ended holds."""
+    revision = _with_command_fields(draft, revision, given)
     revision = replace(revision, manifests=_keep_all_manifests(draft, given))
-    changed = {*record_releases(draft, given, revision, written, outgoing), *(written & set(given.prune)), *freed}
-    if not isinstance(given, DeployCommit):
-        changed.update(written if given.source and revision.kind.moves_source else given.stack_names)
-    if revision.kind is not RevisionKind.DEPLOYMENT and (source := draft.sources.get(given.source)) is not None:
-        revision = _with_other_stacks(draft, source, revision)
-    if isinstance(given, DeployCommit) and len(groups := _groups_of(draft, given, changed)) > 1:
-        revision = replace(revision, groups=groups)
+    released = record_releases(draft, given, revision, written, outgoing)
+    pruned = written & set(given.prune)
+    changed = {*released, *pruned, *freed}
     if isinstance(given, DeployCommit):
-        revision = replace(revision, origins=tuple((stack, commit) for stack, commit in given.origins if stack in changed))
-        if build_ns := build_time(draft, given.source, changed):
-            revision = replace(revision, phases=(*revision.phases, (BUILD, build_ns)))
+        revision = _with_change_details(draft, revision, given, changed)
+    elif given.source and revision.kind.moves_source:  # the command lists all stacks of the source
+        changed.update(written)
+    else:  # an `apply` or a partial rollback names its stacks, so all of them count
+        changed.update(given.stack_names)
+    if revision.kind is not RevisionKind.DEPLOYMENT:
+        source = draft.sources.get(given.source)
+        if source is not None:
+            revision = _with_other_stacks(draft, source, revision)
     draft.put(replace(revision, changed=tuple(sorted(changed)), reverts_services=_reverts_services(draft, given, changed)))
+
+
+def _with_change_details(view: View, revision: Revision, commit: DeployCommit, changed: Set[str]) -> Revision:
+    """Add the groups of a commit's changed stacks, the earlier commits since which they have waited, and their build time."""
+    groups = _groups_of(view, commit, changed)
+    if len(groups) > 1:
+        revision = replace(revision, groups=groups)
+    revision = replace(revision, origins=tuple((stack, origin) for stack, origin in commit.origins if stack in changed))
+    if build_ns := build_time(view, commit.source, changed):
+        revision = replace(revision, phases=(*revision.phases, (BUILD, build_ns)))
+    return revision
 
 
 def _reverts_services(view: View, given: DeployRevision, changed: Set[str]) -> bool:
     """Return True if a deployment has changed a stack that asks to be reverted, and that has an earlier release."""
-    if given.is_rollback or (isinstance(given, ApplyStacks) and given.keeps_failure):
+    if given.is_rollback:
+        return False
+    if isinstance(given, ApplyStacks) and given.keeps_failure:  # `apply --on-failure keep`
         return False
     asking = (stack.name for stack in given.stacks if stack.name in changed and stack.returns_on_failure)
     return any(len(view.stored_releases(name)) > 1 for name in asking)
 
 
 def _groups_of(view: View, commit: DeployCommit, changed: Set[str]) -> tuple[tuple[str, ...], ...]:
-    """Divide the stacks that a commit has changed into the groups in which they were promoted, or have waited."""
+    """Divide a commit's changed stacks into the groups that are reverted together.
+
+    A stack that has waited belongs to the push that changed it. A promoted stack keeps the group in which it was promoted.
+    """
     source = view.sources.get(commit.source)
     groups = dict.fromkeys(changed, commit.label) | dict(commit.groups)
     if source is not None and commit.promoted is not None:
         candidates = candidates_of(view, source.name).values()
-        groups |= {row.stack + source.suffix: row.group for row in candidates if row.group}
+        groups |= {candidate.stack + source.suffix: candidate.group for candidate in candidates if candidate.group}
     return split_by_group(groups, changed)
 
 
-def _with_intent(view: View, revision: Revision, given: DeployRevision) -> Revision:
-    """Add what only a restoration or a commit has."""
+def _with_command_fields(view: View, revision: Revision, given: DeployRevision) -> Revision:
+    """Copy to a revision the fields that only a `RestoreStacks` or a `DeployCommit` has."""
     if isinstance(given, RestoreStacks):
         return replace(revision, back_from=given.back_from, is_partial=given.is_partial)
     if not isinstance(given, DeployCommit):
@@ -99,30 +123,44 @@ def _with_intent(view: View, revision: Revision, given: DeployRevision) -> Revis
 
 
 def _keep_all_manifests(draft: Draft, given: DeployRevision) -> tuple[ManifestDigest, ...]:
-    """Store the new stack definitions of a deployment, and return the digests of all, or none if the new ones don't fit into
-    the Raft log entry.
-    """
+    """Store a deployment's new manifests. Return the digests for all its stacks, or () if the Raft log entry is too full."""
     kept = keep_manifests(draft, given.stacks)
-    if not isinstance(given, DeployCommit) or given.all_stacks is None or len(kept) < len(given.stacks):
+    if len(kept) < len(given.stacks):
         return kept
-    return tuple((given.all_stacks | dict(zip((stack.name for stack in given.stacks), kept, strict=True))).values())
+    if not isinstance(given, DeployCommit) or given.all_stacks is None:
+        return kept
+    # Admission has left the unchanged stacks out of the commit, and put their digests into `all_stacks`.
+    new_digests = {stack.name: digest for stack, digest in zip(given.stacks, kept, strict=True)}
+    return tuple((given.all_stacks | new_digests).values())
 
 
 def _with_other_stacks(view: View, source: Source, rollback: Revision) -> Revision:
     """Add the stacks that a rollback leaves alone, because each revision of a source describes all its stacks."""
-    if (latest := latest_revision(view, source.name)) is None:
+    latest = latest_revision(view, source.name)
+    if latest is None:
         return rollback
-    names = tuple(name for name in dict.fromkeys((*latest.stacks, *rollback.stacks)) if source_of(view, name) == source.name)
-    digests = {name: digest for row in (latest, rollback) for name, digest in zip(row.stacks, row.manifests, strict=False)}
-    digests |= {name: one.manifest for name in names if name not in digests for one in view.stored_releases(name)[-1:]}
-    is_whole = len(rollback.manifests) == len(rollback.stacks) and all(
-        digests.get(name, "") in view.manifests for name in names
-    )
-    holds = (hold for hold in holds_of(view, source) if not (rollback.kind.moves_source and rollback.undoes(hold.commit)))
-    return replace(
-        rollback,
-        stacks=names,
-        manifests=tuple(digests[name] for name in names) if is_whole else (),
-        left=() if rollback.kind.moves_source else latest.left,
-        held=tuple(hold.stack for hold in holds),
-    )
+    listed = dict.fromkeys((*latest.stacks, *rollback.stacks))
+    names = tuple(name for name in listed if source_of(view, name) == source.name)
+    manifests = _manifests_after(view, names, latest, rollback)
+    if rollback.kind.moves_source:
+        # The source leaves the rejected commit, so no stack waits for that commit or counts as held against it.
+        held = tuple(hold.stack for hold in holds_of(view, source) if not rollback.undoes(hold.commit))
+        return replace(rollback, stacks=names, manifests=manifests, left=(), held=held)
+    held = tuple(hold.stack for hold in holds_of(view, source))
+    return replace(rollback, stacks=names, manifests=manifests, left=latest.left, held=held)
+
+
+def _manifests_after(view: View, names: tuple[str, ...], latest: Revision, rollback: Revision) -> tuple[ManifestDigest, ...]:
+    """Return the digest of each named stack's manifest after a rollback, or () unless all the manifests are stored."""
+    if len(rollback.manifests) != len(rollback.stacks):
+        return ()
+    digests = dict(zip(latest.stacks, latest.manifests, strict=False))
+    digests.update(zip(rollback.stacks, rollback.manifests, strict=True))
+    for name in names:
+        if name in digests:
+            continue
+        if history := view.stored_releases(name):  # a release can outlive the manifests of its revision
+            digests[name] = history[-1].manifest
+    if any(digests.get(name, "") not in view.manifests for name in names):
+        return ()
+    return tuple(digests[name] for name in names)

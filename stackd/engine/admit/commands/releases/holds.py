@@ -1,4 +1,17 @@
-"""Begins holds at a rollback, enforces them on commits, and ends them by group (design/061)."""
+"""Keeps a source from undoing a rollback (design/061).
+
+After a rollback, the repository still has the rejected definition, and the next sync would deploy that definition again. So
+a rollback stores a *hold* for each stack, with the digest of the rejected definition. Holds are stored with the source,
+because a revert may have removed the stack.
+
+1. A rollback begins holds, in `hold_restored_stacks`.
+2. Plans, approvals and admission all pass a commit through `without_held_stacks`, so they agree on its changes.
+3. A commit with another definition ends the hold, in `end_holds_of_commit`.
+
+The stacks that one push has changed are reverted together. If `shop` was reverted only because `api` failed, the hold of
+`shop` has `api` in `returns_with`. That hold also ends when `api` is repaired, whether by a commit (`returning_stacks`) or
+without a commit (`free_recovered_groups`, which the engine step calls).
+"""
 
 from __future__ import annotations
 
@@ -22,9 +35,12 @@ from stackd.engine.state.view import View
 FAILED_STACKS_MAX = 10
 """Number of failed stacks that a hold names. All holds of a source must fit into one log entry."""
 
+_REMOVED = ""
+"""The `StackHold.definition` of a stack whose removal was rolled back."""
+
 
 def without_held_stacks(view: View, commit: DeployCommit) -> DeployCommit:
-    """Return a commit with what each held stack runs, if anything, in place of its rejected definition or removal."""
+    """Return a commit in which the running definition of each held stack replaces the rejected definition or removal."""
     source = view.sources.get(commit.source)
     if source is None or not source.held_stacks:
         return commit
@@ -37,8 +53,8 @@ def without_held_stacks(view: View, commit: DeployCommit) -> DeployCommit:
         present = current_manifest(view, name)
         if present is not None and source_of(view, name) == source.name:
             stacks[name] = as_running(view, present)
-            digests[name] = ManifestDigest("")
-        else:
+            digests[name] = ManifestDigest("")  # in `all_stacks`, this means that the manifest is in `stacks`
+        else:  # the stack was removed, or has another owner by now
             stacks.pop(name, None)
             digests.pop(name, None)
     return replace(
@@ -53,55 +69,76 @@ def without_held_stacks(view: View, commit: DeployCommit) -> DeployCommit:
 
 def _rejected_stacks(view: View, source: Source, commit: DeployCommit) -> set[str]:
     """Return the stacks for which a commit asks for the definition or the removal that was rolled back."""
-    defined = {stack.name for stack in commit.stacks if not commit.leaves(stack.name) and is_rejected(view, source, stack)}
-    removed = {hold.stack for hold in source.held_stacks if not hold.definition and hold.stack in commit.prune}
-    return defined | removed
+    deployed = (stack for stack in commit.stacks if not commit.leaves(stack.name))
+    rejected_definitions = {stack.name for stack in deployed if is_rejected(view, source, stack)}
+    rejected_removals = {hold.stack for hold in source.held_stacks if hold.definition == _REMOVED}
+    return rejected_definitions | rejected_removals.intersection(commit.prune)
 
 
 def returning_stacks(view: View, commit: DeployCommit) -> set[str]:
-    """Return the held stacks that a commit frees without changing them: it retries them, or repairs the rest of their group."""
-    if (source := view.sources.get(commit.source)) is None:
+    """Return the held stacks that a commit may deploy even with their rejected definitions.
+
+    Either the commit is empty and retries the stack, or it repairs all the failed stacks for which the stack was reverted.
+    """
+    source = view.sources.get(commit.source)
+    if source is None:
         return set()
     retried = retried_stacks(view, source, commit.repeats)
-    failed = {name for hold in source.held_stacks for name in hold.returns_with}
-    if not failed:
+    waiting_holds = [hold for hold in source.held_stacks if hold.returns_with]
+    if not waiting_holds:
         return retried
-    unchanged = _rejected_stacks(view, source, commit) - retried
-    repaired = {name for name in failed - unchanged if _moves_on(view, source, commit, name)}
-    return retried | {hold.stack for hold in source.held_stacks if hold.returns_with and repaired.issuperset(hold.returns_with)}
+    failed = {name for hold in waiting_holds for name in hold.returns_with}
+    still_rejected = _rejected_stacks(view, source, commit) - retried
+    repaired = {name for name in failed - still_rejected if _ends_failure(view, source, commit, name)}
+    return retried | {hold.stack for hold in waiting_holds if repaired.issuperset(hold.returns_with)}
 
 
-def _moves_on(view: View, source: Source, commit: DeployCommit, failed: str) -> bool:
-    """Return True if a commit ends the failure of a stack, given that no hold keeps its definition out."""
-    if _passes_over(view, commit, failed):
+def _ends_failure(view: View, source: Source, commit: DeployCommit, failed_stack: str) -> bool:
+    """Return True if a failed stack counts as repaired by a commit. The caller has checked that no hold rejects the change."""
+    if _skips_stack(view, commit, failed_stack):
         return False
-    if hold_of(view, source, failed) is not None or failed not in commit.stack_names:
+    if hold_of(view, source, failed_stack) is not None:  # the commit changes or retries the held stack
         return True
-    # It had nothing to be reverted to, or a user has freed it.
-    present = current_manifest(view, failed)
-    if present is None or _has_recovered(view, source, failed):
+    if failed_stack not in commit.stack_names:  # the source no longer has the stack
         return True
-    wanted = next((stack for stack in commit.stacks if stack.name == failed), present)
+    # The failed stack has no hold: it had no release to be reverted to, or a user has ended the hold.
+    present = current_manifest(view, failed_stack)
+    if present is None:
+        return True
+    if _has_recovered(view, source, failed_stack):
+        return True
+    wanted = next((stack for stack in commit.stacks if stack.name == failed_stack), present)
     return definition_of(view, wanted) != definition_of(view, present)
 
 
-def _has_recovered(view: View, source: Source, failed: str) -> bool:
+def _has_recovered(view: View, source: Source, failed_stack: str) -> bool:
     """Return True if a stack works with a release that its source has asked for."""
-    release = current_release(view, failed)
-    return release is not None and release.has_worked and not release.restores and hold_of(view, source, failed) is None
+    release = current_release(view, failed_stack)
+    if release is None or not release.has_worked:
+        return False
+    if release.restores:  # the stack works only because it was rolled back
+        return False
+    return hold_of(view, source, failed_stack) is None
 
 
-def _passes_over(view: View, commit: DeployCommit, stack: str) -> bool:
-    """Return True if a commit does nothing about a stack. Its change or its removal may have to wait."""
-    is_unmentioned = stack not in commit.stack_names and stack not in commit.prune
-    return commit.leaves(stack) or (is_unmentioned and source_of(view, stack) == commit.source)
+def _skips_stack(view: View, commit: DeployCommit, stack: str) -> bool:
+    """Return True if a commit leaves a stack alone, because the stack is held, or its change or removal has to wait."""
+    if commit.leaves(stack):
+        return True
+    if stack in commit.stack_names or stack in commit.prune:
+        return False
+    return source_of(view, stack) == commit.source  # the stack has left the repository, but isn't pruned yet
 
 
 def end_holds_of_commit(draft: Draft, commit: DeployCommit) -> set[str]:
-    """End the holds that a commit makes obsolete, before its stacks are written. Return the freed stacks that don't wait."""
+    """End the holds that a commit makes obsolete, and return the formerly held stacks that the commit deploys or removes
+    now.
+
+    The commit must have passed through `without_held_stacks`, and its stacks must not be written yet.
+    """
     if (source := draft.sources.get(commit.source)) is None:
         return set()
-    deployed = {hold.stack for hold in source.held_stacks if not _passes_over(draft, commit, hold.stack)}
+    deployed = {hold.stack for hold in source.held_stacks if not _skips_stack(draft, commit, hold.stack)}
     draft.put(replace(without_holds(source, deployed | returning_stacks(draft, commit)), hold=None))
     return deployed
 
@@ -118,46 +155,67 @@ def free_recovered_groups(draft: Draft) -> None:
 
 
 def hold_restored_stacks(draft: Draft, given: RestoreStacks) -> set[str]:
-    """Hold each stack that leaves the definition of its source. Free each that returns to it, and return their names."""
-    if (source := draft.sources.get(given.source)) is None:
+    """Hold each stack that a rollback changes, and return the names of the stacks whose holds end instead.
+
+    A hold ends when the command restores the rejected definition, because the stack then matches its source again.
+    """
+    source = draft.sources.get(given.source)
+    if source is None:
         return set()
     holds = {hold.stack: hold for hold in source.held_stacks}
-    wanted: dict[str, StackManifest | None] = {}
+    targets: dict[str, StackManifest | None] = {}  # None for a stack that the command removes
     if draft.supports(RELEASES_LEVEL):
-        wanted |= dict.fromkeys(given.prune)
-        wanted |= {stack.name: stack for stack in differing_stacks(draft, given, holds.keys())}
-    for name, history in release_histories(draft, wanted).items():
+        targets |= dict.fromkeys(given.prune)
+        targets |= {stack.name: stack for stack in differing_stacks(draft, given, holds.keys())}
+    for name, history in release_histories(draft, targets).items():
         present = current_manifest(draft, name)
-        if given.is_rollback and present != wanted[name]:
-            hold = StackHold(
-                stack=name,
-                definition=_definition(draft, present),
-                release=history[-1].number if present else 0,
-                commit=given.back_from,
-                at=draft.now,
-                principal=given.principal,
-                returns_with=() if name in given.failed else given.failed[:FAILED_STACKS_MAX],
-                unbuilt_definition=unbuilt_definition_of(draft, source, present) if present else "",
-            )
-            holds[name] = _on_top_of(holds.get(name), hold)
-        if name in holds and holds[name].definition == _definition(draft, wanted[name]):
+        if given.is_rollback and present != targets[name]:
+            hold = _new_hold(draft, given, name)
+            if present is not None:
+                hold = replace(
+                    hold,
+                    definition=definition_of(draft, present),
+                    release=history[-1].number,
+                    unbuilt_definition=unbuilt_definition_of(draft, source, present),
+                )
+            holds[name] = _merge_holds(holds.get(name), hold)
+        if name in holds and holds[name].definition == _definition_digest(draft, targets[name]):
             del holds[name]
     freed = {hold.stack for hold in source.held_stacks} - holds.keys()
-    draft.put(replace(source, held_stacks=tuple(holds.values()), hold=_pause_after(draft, without_holds(source, freed), given)))
+    source_hold = _source_hold_after(draft, without_holds(source, freed), given)
+    draft.put(replace(source, held_stacks=tuple(holds.values()), hold=source_hold))
     return freed
 
 
-def _on_top_of(earlier: StackHold | None, hold: StackHold) -> StackHold:
-    """Return the hold after a further rollback. The source still has what the first one rejected."""
-    if earlier is None or earlier.fallbacks:
+def _new_hold(view: View, rollback: RestoreStacks, stack: str) -> StackHold:
+    """Return a stack's hold without a rejected release. The caller adds the release if the stack exists."""
+    hold = StackHold(
+        stack=stack, definition=_REMOVED, release=0, commit=rollback.back_from, at=view.now, principal=rollback.principal
+    )
+    if stack in rollback.failed:
         return hold
+    return replace(hold, returns_with=rollback.failed[:FAILED_STACKS_MAX])
+
+
+def _merge_holds(earlier: StackHold | None, hold: StackHold) -> StackHold:
+    """Return the hold of a stack that may have been rolled back before."""
+    if earlier is None:
+        return hold
+    if earlier.fallbacks:  # only single services had rolled back, by their `failure_action`
+        return hold
+    # The repository still has the definition that the first rollback rejected, so the earlier digest must stay.
     if hold.is_automatic:
         return earlier
+    # A stack that a user has rolled back stays held even when the rest of its group is repaired.
     return replace(earlier, principal=hold.principal, returns_with=())
 
 
-def _pause_after(view: View, source: Source, given: RestoreStacks) -> Hold | None:
-    """Return the commit at which a source pauses as a whole, which also keeps out its changes that were still waiting."""
+def _source_hold_after(view: View, source: Source, given: RestoreStacks) -> Hold | None:
+    """Return `Source.hold` after a command.
+
+    The rollback of a whole source pauses the source until the next commit. The pause also keeps out the changes of the
+    rejected commit that were still waiting.
+    """
     if given.is_partial:
         return source.hold
     if given.is_rollback:
@@ -165,5 +223,7 @@ def _pause_after(view: View, source: Source, given: RestoreStacks) -> Hold | Non
     return None
 
 
-def _definition(view: View, stack: StackManifest | None) -> str:
-    return definition_of(view, stack) if stack is not None else ""
+def _definition_digest(view: View, stack: StackManifest | None) -> str:
+    if stack is None:
+        return _REMOVED
+    return definition_of(view, stack)

@@ -1,4 +1,9 @@
-"""Converts the releases and holds of earlier versions, and stands in for holds while a manager runs 1.1 (design/061)."""
+"""Converts the deployment history of a cluster that is upgraded from an earlier stackd version (design/061).
+
+Below `RELEASES_LEVEL`, a cluster stores only revisions. A stack's releases are *implied* by the revisions, and a rollback
+holds a whole source instead of single stacks. The engine step stores the implied releases. The holds are converted when the
+feature level rises; until then, `deploy` asks `rolled_back_before`.
+"""
 
 from __future__ import annotations
 
@@ -30,14 +35,16 @@ def store_implied_releases(draft: Draft) -> None:
     if not draft.supports(RELEASES_LEVEL):
         return
     known = {release.stack for release in draft.releases.values()}
-    stacks = {row.name: row for row in draft.stacks.values() if row.name not in known}
+    stacks = {stack.name: stack for stack in draft.stacks.values() if stack.name not in known}
     for name, implied in release_histories(draft, stacks).items():
         if not entry_has_space(draft):
             return
         history = implied or _running_release(draft, stacks[name])
         for release in history:
             draft.put(release)
-        if history and not history[-1].has_worked:  # that may be another stack's result, so have it judged again
+        if history and not history[-1].has_worked:
+            # An implied release has the result of its whole revision, in which another stack may have failed. Reconciling
+            # any service of this stack has the release judged again.
             draft.unfilled.update((service.id, None) for service in draft.services_of_stack(name)[:1])
 
 
@@ -46,50 +53,62 @@ def _running_release(draft: Draft, stack: Stack) -> list[Release]:
     if (revision := draft.revisions.get(stack.revision)) is None:
         return []
     running = _running_manifest(draft, stack)
-    if not running.services or not (kept := keep_manifests(draft, [running])):
+    if not running.services:
+        return []
+    kept = keep_manifests(draft, [running])
+    if not kept:  # the Raft log entry is full
         return []
     release = next_release(draft, (), stack.name, kept[0], revision)
     return [replace(release, state=revision.state, finished_at=revision.finished_at, cause=revision.cause)]
 
 
 def _running_manifest(view: View, stack: Stack) -> StackManifest:
-    def file(row: Config | Secret) -> FileManifest:
-        return FileManifest(name=row.name, digest=row.digest, labels=row.labels, template=row.template)
-
-    services = (row.submitted for row in view.services_of_stack(stack.name) if not row.removing)
-    objects = [row for kind in ExternalKind for row in objects_of(view, kind, stack.name) if not row.removing]
-    secrets = (row for row in objects if isinstance(row, Secret))
+    """Build a manifest from a stack's current services, networks, configs and secrets."""
+    services = (service.submitted for service in view.services_of_stack(stack.name) if not service.removing)
+    objects = [record for kind in ExternalKind for record in objects_of(view, kind, stack.name) if not record.removing]
     return StackManifest(
         name=stack.name,
         owner=stack.owner,
         services=tuple(
-            ServiceManifest(name=row.name.removeprefix(f"{stack.name}_"), spec=row.spec, settings=row.settings)
-            for row in services
+            ServiceManifest(name=service.name.removeprefix(f"{stack.name}_"), spec=service.spec, settings=service.settings)
+            for service in services
         ),
-        networks=tuple(row.spec for row in objects if isinstance(row, Network)),
-        configs=tuple(file(row) for row in objects if isinstance(row, Config)),
-        secrets=tuple(replace(file(row), driver=row.driver, driver_options=row.driver_options) for row in secrets),
+        networks=tuple(network.spec for network in objects if isinstance(network, Network)),
+        configs=tuple(_file_manifest(config) for config in objects if isinstance(config, Config)),
+        secrets=tuple(_file_manifest(secret) for secret in objects if isinstance(secret, Secret)),
     )
+
+
+def _file_manifest(file: Config | Secret) -> FileManifest:
+    manifest = FileManifest(name=file.name, digest=file.digest, labels=file.labels, template=file.template)
+    if isinstance(file, Secret):
+        return replace(manifest, driver=file.driver, driver_options=file.driver_options)
+    return manifest
 
 
 def hold_stacks_of_held_sources(draft: Draft) -> None:
     """Extend each hold from below `RELEASES_LEVEL`, which names only a commit, to the stacks that its rollback has changed."""
     for source in list(draft.sources.values()):
+        if source.hold is None:
+            continue
         history = revisions_of(draft, source.name)
-        rejected = next((row for row in reversed(history) if not row.kind.is_rollback), None)
-        if source.hold is not None and rejected is not None and rejected.manifests:
-            draft.put(replace(source, held_stacks=tuple(_holds_between(draft, source.hold, rejected, history[-1]))))
+        rejected = next((revision for revision in reversed(history) if not revision.kind.is_rollback), None)
+        if rejected is not None and rejected.manifests:
+            holds = _holds_between(draft, source.hold, rejected, history[-1])
+            draft.put(replace(source, held_stacks=tuple(holds)))
 
 
 def _holds_between(view: View, hold: Hold, rejected: Revision, restored: Revision) -> Iterable[StackHold]:
-    before, after = (dict(zip(row.stacks, row.manifests, strict=False)) for row in (rejected, restored))
+    """Yield a hold for each stack whose manifest differs between the rejected and the restored revision."""
+    before = dict(zip(rejected.stacks, rejected.manifests, strict=False))
+    after = dict(zip(restored.stacks, restored.manifests, strict=False))
     changed = sorted(name for name in before | after if before.get(name) != after.get(name))
     for name, history in release_histories(view, changed).items():
-        row = view.manifests.get(before.get(name, ""))
+        manifest = view.manifests.get(before.get(name, ""))
         yield StackHold(
             stack=name,
-            definition=definition_of(view, row.stack) if row is not None else "",
-            release=max((one.number for one in history if one.manifest == before.get(name)), default=0),
+            definition=definition_of(view, manifest.stack) if manifest is not None else "",
+            release=max((release.number for release in history if release.manifest == before.get(name)), default=0),
             commit=hold.commit,
             at=hold.at,
             principal=hold.principal,
@@ -101,9 +120,13 @@ def rolled_back_before(view: View, given: DeployCommit) -> Revision | None:
     commit again. Only a user may retry that commit. From `RELEASES_LEVEL`, only the stack is held.
     """
     latest = latest_revision(view, given.source)
-    if latest is None or latest.label != given.label or not set(latest.left) <= set(given.left):
-        return None  # a stack that had to wait is still owed its change
-    return latest if has_rolled_back_service(view, latest) else None
+    if latest is None or latest.label != given.label:
+        return None
+    if set(latest.left) - set(given.left):  # a stack that had to wait gets its change only now
+        return None
+    if has_rolled_back_service(view, latest):
+        return latest
+    return None
 
 
 def store_implied_holds(draft: Draft) -> None:

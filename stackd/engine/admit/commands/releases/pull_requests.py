@@ -1,6 +1,10 @@
-"""Creates, updates and removes the sources that deploy pull requests (design/031).
+"""Creates, updates and removes the sources that deploy the previews of pull requests (design/031).
 
-They change in the same transaction as their parent, so none ever has older signers or limits, or outlives it.
+`manager.previews` reports the pull requests of a *parent* source. Each gets a source of its own, which is derived from the
+parent and deploys the pull request's branch. So signatures, approvals, builds and results need no second pipeline.
+
+A preview's source changes in the same transaction as its parent, so it never has older signers or limits than the parent,
+and never outlives the parent.
 """
 
 from __future__ import annotations
@@ -56,9 +60,16 @@ def change_source(draft: Draft, dirty: Dirty, given: PutSource | SuspendSource |
 
 
 def report_pull_requests(draft: Draft, dirty: Dirty, given: ReportPullRequests) -> Applied:
-    """Remove the previews of closed pull requests, and add those for which there is room."""
+    """Remove the previews of closed pull requests, and add previews for open pull requests up to the parent's limit.
+
+    A pull request that is merely missing from the report keeps its preview: the git host must say that it is closed.
+    """
     parent = draft.sources.get(given.source)
-    if parent is None or parent.previews is None or parent.suspension is not None or parent.location != given.location:
+    if parent is None or parent.previews is None:
+        return Applied(changed=False)
+    if parent.suspension is not None:
+        return Applied(changed=False)
+    if parent.location != given.location:  # the report is about the source's former repository
         return Applied(changed=False)
     savepoint = draft.savepoint()
     if given.error is not None:
@@ -74,35 +85,39 @@ def report_pull_requests(draft: Draft, dirty: Dirty, given: ReportPullRequests) 
         preview = preview_source(parent, number, ref, preview_id)
         if len(previews) < parent.previews.max_count and preview.name not in draft.sources:
             put_source(draft, PutSource(source=preview, principal=SYSTEM, new=True, with_credentials=True))
-            _update_preview(draft, parent, preview)  # it finds the same stack files as a parent from an earlier release
+            # The preview must find the same stack files as its parent, even if an earlier stackd has added the parent.
+            _update_preview(draft, parent, preview)
             previews[number] = preview
     return Applied(changed=bool(draft.changes_since(savepoint)))
 
 
 def _follow_parent(draft: Draft, dirty: Dirty, before: Source, principal: Principal) -> None:
+    """Update or remove the previews of a source that has just changed. `before` is the source's earlier record."""
     parent = draft.sources.get(before.name)
-    previews = [preview for _, preview in sorted(previews_of(draft, before.name).items(), reverse=True)]
-    if parent is not None and parent.kind is not SourceKind.GIT:
+    newest_first = [preview for _, preview in sorted(previews_of(draft, before.name).items(), reverse=True)]
+    if parent is not None and parent.kind is not SourceKind.GIT:  # only a git repository has pull requests
         parent = replace(parent, previews=None)
         draft.put(parent)
     if parent is None or parent.previews is None or _identity(parent) != _identity(before):
-        for preview in previews:
+        for preview in newest_first:
             _remove_preview(draft, dirty, preview, f"source {before.name} no longer has this preview", principal)
         return
-    for preview in previews[parent.previews.max_count :]:
+    for preview in newest_first[parent.previews.max_count :]:
         _remove_preview(draft, dirty, preview, "the number of previews was lowered", principal)
-    for preview in previews[: parent.previews.max_count]:
+    for preview in newest_first[: parent.previews.max_count]:
         has_own_suspension = preview.suspension not in (None, before.suspension)
-        suspension = preview.suspension if has_own_suspension else parent.suspension
-        _update_preview(draft, parent, replace(preview, suspension=suspension))
+        if not has_own_suspension:
+            preview = replace(preview, suspension=parent.suspension)
+        _update_preview(draft, parent, preview)
 
 
 def _identity(parent: Source) -> tuple[object, ...]:
-    """Return the settings after whose change the same number means other stacks."""
+    """Return the settings that determine which stacks a pull request's number stands for."""
     return parent.location, parent.path, parent.suffix, parent.previews and parent.previews.environment
 
 
 def _update_preview(draft: Draft, parent: Source, preview: Source) -> None:
+    """Derive a preview's source from its parent again, but keep the preview's own suspension, holds and approval."""
     assert preview.preview_of is not None
     updated = replace(
         preview_source(parent, preview.preview_of.number, preview.ref, preview.preview_of.id),
@@ -120,6 +135,7 @@ def _update_preview(draft: Draft, parent: Source, preview: Source) -> None:
 
 
 def _remove_preview(draft: Draft, dirty: Dirty, preview: Source, why: str, principal: Principal) -> Applied:
+    """Remove a preview's source with its stacks and its revisions."""
     for stack in list(draft.stacks.values()):
         if stack.owner.source == preview.name:
             drop_stack(draft, dirty, stack, why, principal)

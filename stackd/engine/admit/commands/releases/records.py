@@ -1,4 +1,12 @@
-"""Records the releases that a deployment brings, and those of stacks that an earlier stackd has deployed (design/061)."""
+"""Maintains each stack's list of releases (design/061).
+
+One repository holds many stacks. Each has its own history, so that its rollback targets don't depend on its neighbours. A
+release is added when a deployment changes or retries a stack's definition, and also by a rollback. Undoing a manual change
+adds no release.
+
+A deployment calls `read_outgoing` before it writes the services, to see which of their versions have worked.
+`record_releases` then stores that result with the replaced release, as `Release.served`, for later rollbacks and reverts.
+"""
 
 from __future__ import annotations
 
@@ -24,18 +32,25 @@ from stackd.engine.state.view import View
 
 
 class Outgoing(NamedTuple):
-    """The facts about a deployment's stacks from before it writes them. `fallen_back` has those that it would retry."""
+    """The state of the releases that a deployment may replace.
+
+    - `fallen_back`: the stacks in which a service has rolled back by itself, so that deploying them again is a retry.
+    - `judgements`: the versions that have worked, by stack name.
+    """
 
     fallen_back: set[str]
     judgements: dict[str, Judgement]
 
 
 def read_outgoing(view: View, given: DeployRevision) -> Outgoing:
+    """Examine the current releases of a deployment's stacks, before the deployment overwrites their services."""
     outgoing = Outgoing(set(), {})
     extents = Extents(view)
     for stack in differing_stacks(view, given, set()):
         history = view.stored_releases(stack.name)
-        if not history or history[-1].replaced_at or given.leaves(stack.name):
+        if not history or history[-1].replaced_at:  # the stack is new, or was removed
+            continue
+        if given.leaves(stack.name):
             continue
         if not history[-1].has_worked and has_fallen_back(view, stack):
             outgoing.fallen_back.add(stack.name)
@@ -45,118 +60,160 @@ def read_outgoing(view: View, given: DeployRevision) -> Outgoing:
 
 
 def _with_served(draft: Draft, release: Release, judgement: Judgement | None) -> Release:
-    """Return a release with the record of what has served, and store what that refers to, if the log entry has room."""
+    """Return a release with `served` set, and store the manifest and specs of the versions that have worked."""
     if judgement is None or not draft.supports(Served.needs_level):
         return release
-    if judgement.served.manifest not in draft.manifests and not keep_manifests(draft, [judgement.stack]):
-        return release
-    for row in judgement.specs:
-        if row.digest not in draft.specs:
-            draft.put(row)
+    if judgement.served.manifest not in draft.manifests:
+        kept = keep_manifests(draft, [judgement.stack])
+        if not kept:  # the Raft log entry is full
+            return release
+    for spec in judgement.specs:
+        if spec.digest not in draft.specs:
+            draft.put(spec)
     return replace(release, served=judgement.served)
 
 
 def record_releases(
     draft: Draft, given: DeployRevision, revision: Revision, written: Set[str], outgoing: Outgoing
 ) -> list[str]:
-    """Add a release to each stack whose definition a deployment has changed or retried, and return their names. `written` has
-    the stacks in which it has changed anything, which includes undoing a manual change.
+    """Add a release to each stack whose definition a deployment has changed or retried, and return the stacks' names.
+
+    `written` has the stacks in which the deployment has changed anything, which includes undoing a manual change.
     """
     if not draft.supports(RELEASES_LEVEL):
         return []
     stacks = [stack for stack in differing_stacks(draft, given, written) if not given.leaves(stack.name)]
-    created = {stack.name for stack in stacks if draft.former(Stack, stack.name) is None}  # no need to search the revisions
-    histories = release_histories(draft, (stack.name for stack in stacks if stack.name not in created))
-    histories |= {name: draft.stored_releases(name) for name in created}
+    histories = _histories_of(draft, stacks)
     digests = dict(zip(revision.stacks, revision.manifests, strict=False))
-    returned = {code.stack: code for code in given.returned_code} if isinstance(given, DeployCommit) else {}
+    returned_code = {}
+    if isinstance(given, DeployCommit):
+        returned_code = {code.stack: code for code in given.returned_code}
     released = []
     for stack in stacks:
         history = histories[stack.name]
         digest = digests.get(stack.name) or manifest_of(stack).digest
+        # A commit that repeats a definition only undoes manual changes, unless a service had rolled back by itself.
         may_retry = not isinstance(given, DeployCommit) or stack.name in outgoing.fallen_back
-        is_written = stack.name in written
         if not history:
             released.append(stack.name)
-            if entry_has_space(draft):  # otherwise the revision implies it until the next log entry
+            if entry_has_space(draft):  # otherwise `legacy.store_implied_releases` adds the release in a later log entry
                 history.append(next_release(draft, history, stack.name, digest, revision))
-        elif _ends_revert(draft, given, history) or _is_new(
-            draft, history[-1], stack, is_written=is_written, may_retry=may_retry
-        ):
+        elif _begins_release(draft, given, history, stack, is_written=stack.name in written, may_retry=may_retry):
             released.append(stack.name)
             end_failure_action_hold(draft, history[-1].source, stack.name)
-            history[-1] = _with_served(draft, as_replaced(history[-1], draft.now), outgoing.judgements.get(stack.name))
+            replaced = as_replaced(history[-1], draft.now)
+            history[-1] = _with_served(draft, replaced, outgoing.judgements.get(stack.name))
             added = next_release(draft, history, stack.name, digest, revision)
-            added = replace(added, returned_code=returned.get(stack.name))
+            added = replace(added, returned_code=returned_code.get(stack.name))
             history.append(_with_origin(draft, history, added, given.mixture_of(stack.name)))
-        elif digest in draft.manifests:
+        elif digest in draft.manifests:  # the release continues, with an equivalent manifest
             history[-1] = replace(history[-1], manifest=digest)
         for release in history:
             draft.put(release)
     return released
 
 
+def _histories_of(draft: Draft, stacks: Sequence[StackManifest]) -> dict[str, list[Release]]:
+    """Return each stack's releases. For a stack that was just created, skip the search for releases that revisions imply."""
+    created = {stack.name for stack in stacks if draft.former(Stack, stack.name) is None}
+    histories = release_histories(draft, (stack.name for stack in stacks if stack.name not in created))
+    return histories | {name: draft.stored_releases(name) for name in created}
+
+
 def _with_origin(view: View, history: Sequence[Release], release: Release, mixture: Mixture | None) -> Release:
-    """Let the release that a revert has put together count as a return to the one that it started from."""
-    if mixture is None or (origin := restored_release(view, history, mixture.origin)) is None:
+    """Mark a revert's mixture of versions as a return to the release from which the mixture was derived.
+
+    `stayed` lists the services that have not returned, so that a later rollback doesn't skip that earlier release.
+    """
+    if mixture is None:
+        return release
+    origin = restored_release(view, history, mixture.origin)
+    if origin is None:
         return release
     return replace(as_return_to(release, origin), stayed=tuple(sorted({*origin.stayed, *mixture.stayed})))
 
 
 def replaces_release(view: View, given: DeployRevision) -> bool:
-    """Return True if a deployment that writes nothing ends a release, as the old file does after a rollback."""
+    """Return True if a deployment that writes nothing still begins a release.
+
+    That happens when a user applies the old file after the services have already been rolled back to its versions.
+    """
     for stack in given.stacks:
         history = view.stored_releases(stack.name)
-        if _ends_revert(view, given, history):
-            return True
-        if history and _is_new(view, history[-1], stack, is_written=False, may_retry=False):
+        if history and _begins_release(view, given, history, stack, is_written=False, may_retry=False):
             return True
     return False
 
 
-def _ends_revert(view: View, given: DeployRevision, history: Sequence[Release]) -> bool:
-    """Return True for the first `apply` after a revert that `status` reports. Even the restored file ends that report."""
-    return (isinstance(given, ApplyStacks) and is_reverted_by_settings(view, history)) or ends_reinstatement(given, history)
-
-
 def ends_reinstatement(given: DeployRevision, history: Sequence[Release]) -> bool:
-    """Return True if a stack whose revert has failed is deployed anew. All its services may have that definition already."""
-    if not history or not history[-1].not_started or given.is_rollback:
+    """Return True for a stack's first deployment after a revert whose old versions didn't start (`reinstatement`).
+
+    The deployment counts as a retry even if all services have the deployed definition already.
+    """
+    if not history or not history[-1].not_started:
         return False
-    stack = history[-1].stack
-    return not (given.leaves(stack) or (isinstance(given, DeployCommit) and stack in given.held))
+    if given.is_rollback:
+        return False
+    return not given.leaves(history[-1].stack)
 
 
 def differing_stacks(view: View, given: DeployRevision, also: Set[str]) -> Sequence[StackManifest]:
-    """Return the stacks of a deployment. Of a whole source's rollback, which lists them all, return only those that differ
-    from its latest revision, and those in `also`.
+    """Return the stacks that a deployment may change.
+
+    The rollback of a whole source lists all stacks of the source. In that case, return only the stacks that differ from the
+    source's latest revision, or are named in `also`.
     """
-    is_whole = isinstance(given, RestoreStacks) and given.source and not given.is_partial
-    if not is_whole or (latest := latest_revision(view, given.source)) is None:
+    restores_whole_source = isinstance(given, RestoreStacks) and given.source and not given.is_partial
+    if not restores_whole_source:
         return given.stacks
-    present = {row.stack.name: row.stack for row in filter(None, map(view.manifests.get, latest.manifests))}
+    latest = latest_revision(view, given.source)
+    if latest is None:
+        return given.stacks
+    manifests = filter(None, map(view.manifests.get, latest.manifests))
+    present = {manifest.stack.name: manifest.stack for manifest in manifests}
     return [stack for stack in given.stacks if stack.name in also or present.get(stack.name) != stack]
 
 
-def _is_new(view: View, last: Release, stack: StackManifest, *, is_written: bool, may_retry: bool) -> bool:
-    """Return True if deploying `stack` begins a release after `last`. A retry does, and a repair of drift doesn't."""
-    if last.replaced_at or (before := view.manifests.get(last.manifest)) is None:
+def _begins_release(
+    view: View, given: DeployRevision, history: Sequence[Release], stack: StackManifest, *, is_written: bool, may_retry: bool
+) -> bool:
+    """Return True if deploying `stack` adds a release to a history that isn't empty."""
+    if isinstance(given, ApplyStacks) and is_reverted_by_settings(view, history):
+        return True  # `status` reports the revert until the next `apply`, even an `apply` of the restored file
+    if ends_reinstatement(given, history):
+        return True
+    last = history[-1]
+    if last.replaced_at:  # the stack had been removed
+        return is_written
+    before = view.manifests.get(last.manifest)
+    if before is None:
         return is_written
     if before.stack == stack:
-        return is_written and may_retry and not last.has_worked
-    return is_written or not (_runs(view, before.stack) or definition_of(view, before.stack) == definition_of(view, stack))
+        is_retry = may_retry and not last.has_worked
+        return is_written and is_retry
+    if is_written:
+        return True
+    # The manifest differs, but nothing had to be written. Either the difference has no effect, or the services had already
+    # left the last release, as after a rollback.
+    if _services_match(view, before.stack):
+        return False
+    return definition_of(view, before.stack) != definition_of(view, stack)
 
 
-def _runs(view: View, stack: StackManifest) -> bool:
-    services = ((view.service_named(f"{stack.name}_{one.name}"), one) for one in stack.services)
-    return all(row is not None and has_definition(view, row, wanted) for row, wanted in services)
+def _services_match(view: View, stack: StackManifest) -> bool:
+    """Return True if every service of a manifest exists, and has the manifest's definition."""
+    for wanted in stack.services:
+        service = view.service_named(f"{stack.name}_{wanted.name}")
+        if service is None or not has_definition(view, service, wanted):
+            return False
+    return True
 
 
 def end_releases(draft: Draft, stack: Stack) -> None:
-    """End the last release of a removed stack. Nothing returns to a preview, whose volumes are deleted with it."""
+    """End the last release of a removed stack. The history stays, so that a revert can restore the stack."""
     history = draft.stored_releases(stack.name)
     end_failure_action_hold(draft, stack.owner.source, stack.name)
-    if stack.preview is not None:
+    if stack.preview is not None:  # a preview can't be restored, because its volumes are deleted with it
         _delete(draft, history)
     elif history:
         draft.put(as_replaced(history[-1], draft.now))
@@ -165,7 +222,9 @@ def end_releases(draft: Draft, stack: Stack) -> None:
 def forget_unrelated_releases(draft: Draft, stack: StackManifest, *, is_preview: bool) -> None:
     """Keep a new stack from inheriting the releases, and with them the secrets, of another owner's stack of the same name."""
     history = draft.stored_releases(stack.name)
-    if history and (is_preview or history[-1].source != stack.owner.source):
+    if not history:
+        return
+    if is_preview or history[-1].source != stack.owner.source:
         _delete(draft, history)
 
 

@@ -1,4 +1,11 @@
-"""The states of a rehearsal. Its copy is a preview that has no revision, so it never enters the history (design/053)."""
+"""Stores the phases of `stackd rehearse`, which runs a temporary copy of a stack on restored backups (design/053).
+
+After `start_rehearsal`, `manager.rehearsal` does the work, and reports each phase to `report_rehearsal`: the copy's volumes
+are reserved, its services run, and the copy is removed. The copy is a preview, so its volumes are deleted with it. It has
+no revision, so it never enters the history.
+
+A *drill* is a rehearsal of the deployed version with the stack's own settings. Any other rehearsal is a *trial*.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +33,7 @@ _COPY_LIFETIME = Duration(DAY + HOUR)
 
 
 def start_rehearsal(draft: Draft, given: StartRehearsal) -> Applied:
+    """Record a new rehearsal. Raises Refusal if the request is invalid, or the cluster has another rehearsal in progress."""
     stack = stack_of(draft, given.stack)
     if (other := active_rehearsal(draft)) is not None:
         hint = f"wait for it, or run `stackd rehearse {other.stack} --stop`"
@@ -50,14 +58,17 @@ def start_rehearsal(draft: Draft, given: StartRehearsal) -> Applied:
 
 
 def stop_rehearsal(draft: Draft, dirty: Dirty, given: StopRehearsal) -> Applied:
-    if (rehearsal := active_rehearsal(draft)) is None or rehearsal.stack != given.stack:
+    rehearsal = active_rehearsal(draft)
+    if rehearsal is None or rehearsal.stack != given.stack:
         raise Refusal("rehearsal.refused", f"cannot stop the rehearsal of {given.stack}: none is in progress")
     _finish(draft, dirty, replace(rehearsal, state=RehearsalState.NOT_RUN, message=f"stopped by {given.principal.name}"))
     return Applied(changed=True, version=draft.next_version)
 
 
 def report_rehearsal(draft: Draft, dirty: Dirty, given: ReportRehearsal) -> Applied:
-    before, rehearsal = active_rehearsal(draft), given.rehearsal
+    """Move a rehearsal to the reported phase. A late report about an ended rehearsal is ignored."""
+    before = active_rehearsal(draft)
+    rehearsal = given.rehearsal
     if before is None or before.id != rehearsal.id:
         return Applied(changed=False)
     if given.copy is not None:
@@ -71,7 +82,7 @@ def report_rehearsal(draft: Draft, dirty: Dirty, given: ReportRehearsal) -> Appl
 
 def _reserve_copy(draft: Draft, rehearsal: Rehearsal) -> None:
     """Record the copy and its volumes before any data is written, so that they are removed however the rehearsal ends."""
-    names = tuple(rehearsal.private_name(one.name) for one in rehearsal.volumes)
+    names = tuple(rehearsal.private_name(volume.name) for volume in rehearsal.volumes)
     if rehearsal.copy in draft.stacks or any(draft.copies_of(name) for name in names):
         raise Refusal("rehearsal.refused", f"the name {rehearsal.copy} is in use")
     preview = Preview(id=rehearsal.id, expires_at=after(draft.now, _COPY_LIFETIME), volumes=names)
@@ -79,27 +90,44 @@ def _reserve_copy(draft: Draft, rehearsal: Rehearsal) -> None:
     draft.wake(preview.expires_at, PREVIEWS)
     for name in names:
         copy = blank_copy(draft, name, rehearsal.node_id)
+        # `is_scratch` is written to the node's disk, so that even a rebuilt or restored cluster deletes the volume.
         draft.put(replace(copy, since=draft.now, identity=DataIdentity(lineage=new_lineage(copy, draft.now), is_scratch=True)))
     _store(draft, rehearsal)
 
 
 def _run_copy(draft: Draft, dirty: Dirty, rehearsal: Rehearsal, manifest: StackManifest) -> None:
-    stack_of(draft, rehearsal.copy)
-    for one in () if rehearsal.restored_at else rehearsal.volumes:
-        copy = blank_copy(draft, rehearsal.private_name(one.name), rehearsal.node_id)
+    """Deploy the services of a rehearsal's copy on the restored volumes."""
+    stack_of(draft, rehearsal.copy)  # raises Refusal if the copy was removed meanwhile
+    if not rehearsal.restored_at:
+        _mark_volumes_restored(draft, rehearsal)
+        rehearsal = replace(rehearsal, restored_at=draft.now)
+    command = ApplyStacks(label=f"rehearsal of {rehearsal.stack}", stacks=(manifest,), principal=SYSTEM)
+    deployment = write_stacks(draft, dirty, command)
+    dirty.mark(deployment.services)
+    _store(draft, replace(rehearsal, state=RehearsalState.RUNNING))
+
+
+def _mark_volumes_restored(draft: Draft, rehearsal: Rehearsal) -> None:
+    """Record that the reserved volumes have their data, so that the first replica which needs each volume gets it."""
+    for volume in rehearsal.volumes:
+        copy = blank_copy(draft, rehearsal.private_name(volume.name), rehearsal.node_id)
         copy = as_next_generation(draft, copy, new_lineage(copy, draft.now))
         identity = replace(identity_of(copy), is_scratch=True)
         draft.put(replace(copy, since=draft.now, identity=identity, candidacy=Candidacy.RESTORED))
-    command = ApplyStacks(label=f"rehearsal of {rehearsal.stack}", stacks=(manifest,), principal=SYSTEM)
-    dirty.mark(write_stacks(draft, dirty, command).services)
-    _store(draft, replace(rehearsal, state=RehearsalState.RUNNING, restored_at=rehearsal.restored_at or draft.now))
 
 
 def _finish(draft: Draft, dirty: Dirty, rehearsal: Rehearsal) -> None:
-    if rehearsal.volumes and (copy := draft.stacks.get(rehearsal.copy)) is not None:
-        drop_stack(draft, dirty, copy, "the rehearsal has ended", SYSTEM)
-    _store(draft, rehearsal := replace(rehearsal, finished_at=draft.now))
-    update_stack_data(draft, rehearsal.stack, **{"drill" if rehearsal.is_drill else "trial": rehearsal})
+    """Remove a rehearsal's copy, and store the result with the original stack."""
+    if rehearsal.volumes:  # otherwise the rehearsal has ended before it reserved a copy
+        copy = draft.stacks.get(rehearsal.copy)
+        if copy is not None:
+            drop_stack(draft, dirty, copy, "the rehearsal has ended", SYSTEM)
+    rehearsal = replace(rehearsal, finished_at=draft.now)
+    _store(draft, rehearsal)
+    if rehearsal.is_drill:
+        update_stack_data(draft, rehearsal.stack, drill=rehearsal)
+    else:
+        update_stack_data(draft, rehearsal.stack, trial=rehearsal)
     draft.event("rehearsal.ended", rehearsal.stack, f"{rehearsal.state}: {rehearsal.message}", stack=rehearsal.stack)
 
 

@@ -1,6 +1,15 @@
-"""Gives a service back the version that an automatic revert has displaced, if the old one doesn't start (design/061).
+"""Handles an automatic revert after which the old version of a service doesn't start (design/061).
 
-This happens once for each service, and never after a person has asked for the old version. The stack stays held.
+For example, a release migrates the database and updates `web`, but its smoke test fails. The revert *displaces* the new
+`web`, although that version works, and the old `web` refuses the migrated schema. stackd can't foresee this, because data
+that a service reaches over the network is invisible. So a further release *reinstates* the new `web`. Undoing the whole
+revert instead would bring back the broken service, and restart the services that work.
+
+`Release.revert.displaced` lists the services that can be reinstated. A reinstated service leaves the list, so it can't
+switch back and forth. The list is emptied when a user asks for the old version. The stack stays held (`holds`), because the
+release has still failed.
+
+The engine step calls `watch_reverts` to notice a failure, and `reinstate_displaced` to act on the failure.
 """
 
 from __future__ import annotations
@@ -21,7 +30,8 @@ from stackd.engine.slots.ordering.start_order import dependencies_of, reachable
 from stackd.engine.slots.routes.public_services import serves_visitors
 from stackd.engine.state.dirty import REVERTING, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, mix_stacks
+from stackd.engine.state.model import Service
+from stackd.engine.state.model.manifest import StackManifest, mix_stacks
 from stackd.engine.state.model.outcomes import OutcomeState
 from stackd.engine.state.model.releases import Release
 from stackd.engine.state.releases.history import rejected_release, rejected_stack, restorable_manifest
@@ -31,7 +41,7 @@ from stackd.engine.state.view import View
 
 
 def watch_reverts(draft: Draft, dirty: Dirty) -> None:
-    """Have the next step look at the reverts in whose stacks a failed service has changed."""
+    """Schedule `reinstate_displaced` for the next step if this step has reconciled a failed service of a reverted stack."""
     outcomes = filter(None, map(draft.outcomes.get, dirty.services))
     failed = (outcome.key for outcome in outcomes if outcome.state is OutcomeState.FAILED)
     if any(_open_reverts(draft, failed)):
@@ -39,83 +49,112 @@ def watch_reverts(draft: Draft, dirty: Dirty) -> None:
 
 
 def reinstate_displaced(draft: Draft, dirty: Dirty) -> None:
-    """Replace each old version that has failed to start after a revert, and set timers for those that still may."""
+    """Reinstate each service whose old version has had its time to start, and set timers for the other failing services."""
     failed = (outcome.key for outcome in draft.outcomes_in(OutcomeState.FAILED))
     for release in list(_open_reverts(draft, failed)):
-        times = reinstatement_times(draft, release)
-        for at in times.values():
-            draft.wake(at, REVERTING)
-        stuck = {key for key, at in times.items() if at <= draft.now}
-        if not stuck:
+        deadlines = reinstatement_times(draft, release)
+        for deadline in deadlines.values():
+            draft.wake(deadline, REVERTING)
+        not_started = {key for key, deadline in deadlines.items() if deadline <= draft.now}
+        if not not_started:
             continue
         latest = latest_revision(draft, release.source)
         if latest is not None and latest.created_at == draft.now:
-            draft.wake(after(draft.now, MILLISECOND), REVERTING)  # only their times order the revisions of a source
+            # The revisions of a source are ordered only by time, so the next revision needs a later timestamp.
+            draft.wake(after(draft.now, MILLISECOND), REVERTING)
             continue
-        savepoint = draft.savepoint()
-        try:
-            _reinstate(draft, dirty, release, stuck)
-        except Refusal as refusal:
-            draft.rollback(savepoint)
-            settle_revert(draft, release.stack)
-            message = f"cannot give {', '.join(sorted(stuck))} the version from before the revert: {refusal.reply.message}"
-            draft.event("revision.stays", release.label, message, stack=release.stack, revision=release.revision)
+        _try_reinstate(draft, dirty, release, not_started)
 
 
-def _open_reverts(view: View, services: Iterable[str]) -> Iterator[Release]:
-    stacks = {service.stack for service in filter(None, map(view.services.get, services))}
-    for stack in sorted(stacks):
-        yield from (release for release in view.stored_releases(stack)[-1:] if release.may_reinstate)
+def _open_reverts(view: View, service_ids: Iterable[str]) -> Iterator[Release]:
+    """Yield the current releases of the services' stacks that are unfinished reverts with displaced services."""
+    services = filter(None, map(view.services.get, service_ids))
+    for stack in sorted({service.stack for service in services}):
+        history = view.stored_releases(stack)
+        if history and history[-1].may_reinstate:
+            yield history[-1]
 
 
-def _reinstate(draft: Draft, dirty: Dirty, release: Release, stuck: Set[str]) -> None:
+def _try_reinstate(draft: Draft, dirty: Dirty, release: Release, not_started: Set[str]) -> None:
+    """Reinstate services. If admission refuses the deployment, report the reason and keep the old versions for good."""
+    savepoint = draft.savepoint()
+    try:
+        _reinstate(draft, dirty, release, not_started)
+    except Refusal as refusal:
+        draft.rollback(savepoint)
+        settle_revert(draft, release.stack)
+        message = f"cannot give {', '.join(sorted(not_started))} the version from before the revert: {refusal.reply.message}"
+        draft.event("revision.stays", release.label, message, stack=release.stack, revision=release.revision)
+
+
+def _reinstate(draft: Draft, dirty: Dirty, release: Release, not_started: Set[str]) -> None:
+    """Deploy the revert `release` again, but with the new versions of the `not_started` services. Raises Refusal."""
     revert = release.revert
-    failed = rejected_release(draft.stored_releases(release.stack))
-    rejected = rejected_stack(draft, release.stack)
-    present = restorable_manifest(draft, release.manifest, release)
-    if revert is None or failed is None or rejected is None or present is None:
+    failed_release = rejected_release(draft.stored_releases(release.stack))
+    new_stack = rejected_stack(draft, release.stack)
+    old_stack = restorable_manifest(draft, release.manifest, release)
+    if revert is None or failed_release is None or new_stack is None or old_stack is None:
         raise Refusal("revision.gone", "its definition is no longer stored")
-    keys = _with_companions(draft, present, rejected, stuck, set(revert.displaced))
-    services = [_as_it_is(draft, present, old) for old in present.services if old.name not in keys]
-    services += (wanted for wanted in rejected.services if wanted.name in keys)
-    source = present.owner.source
+
+    reinstated = _services_to_reinstate(draft, old_stack, new_stack, not_started, set(revert.displaced))
+    mixed_stack = _mix_versions(draft, old_stack, new_stack, reinstated)
+    source = old_stack.owner.source
     latest = latest_revision(draft, source) if source else None
     command = RestoreStacks(
-        label=(latest or release).label,
+        label=(latest or release).label,  # a source stays at its current commit
         source=source,
-        stacks=(mix_stacks(present, rejected, sorted(services, key=lambda service: service.name)),),
+        stacks=(mixed_stack,),
         principal=SYSTEM,
-        subject=f"{', '.join(sorted(stuck))} of {release.stack} back on release {failed.number}",
-        back_from=failed.label,
+        subject=f"{', '.join(sorted(not_started))} of {release.stack} back on release {failed_release.number}",
+        back_from=failed_release.label,
         reverts=latest is not None and latest.reverts,
         is_partial=bool(source),
-        mixtures=(Mixture(origin=present, stayed=tuple(sorted(keys))),),
+        mixtures=(Mixture(origin=old_stack, stayed=tuple(sorted(reinstated))),),
         reinstates=True,
     )
     applied = restore_stacks(draft, dirty, command)
-    displaced = tuple(key for key in revert.displaced if key not in keys)
-    revert = replace(revert, displaced=displaced, not_started=(*revert.not_started, *sorted(stuck)))
+
+    # The old versions of the other displaced services may still fail, so the added release inherits the rest of the list.
+    still_displaced = tuple(key for key in revert.displaced if key not in reinstated)
+    revert = replace(revert, displaced=still_displaced, not_started=(*revert.not_started, *sorted(not_started)))
     record_revert(draft, release.stack, applied.revision, revert)
 
 
-def _with_companions(
-    view: View, present: StackManifest, rejected: StackManifest, stuck: Set[str], displaced: Set[str]
+def _services_to_reinstate(
+    view: View, old_stack: StackManifest, new_stack: StackManifest, not_started: Set[str], displaced: Set[str]
 ) -> set[str]:
-    """Add to the `stuck` services their successors after a rename, and the dependencies with which they have worked.
-
-    A worker takes no dependency away from the services that visitors use.
-    """
-    keys = set(stuck)
-    if not stuck <= displaced:
-        keys |= displaced - {old.name for old in present.services}
-    for service in filter(None, (view.service_named(f"{present.name}_{key}") for key in stuck)):
+    """Return the keys of the `not_started` services, and of the dependencies with which their new versions have worked."""
+    keys = set(not_started)
+    if not_started - displaced:
+        # The failed release lacked this service, and may have renamed it. Any service that the revert has removed may be
+        # the successor.
+        old_keys = {service.name for service in old_stack.services}
+        keys |= displaced - old_keys
+    for key in not_started:
+        service = view.service_named(f"{old_stack.name}_{key}")
+        if service is None:
+            continue
         for dependency in reachable(service, partial(dependencies_of, view)):
-            key = dependency.name.removeprefix(f"{present.name}_")
-            if key in displaced and (serves_visitors(view, service) or not serves_visitors(view, dependency)):
-                keys.add(key)
-    return keys | missing_dependencies(rejected, keys, present)
+            dependency_key = dependency.name.removeprefix(f"{old_stack.name}_")
+            if dependency_key in displaced and _may_change_dependency(view, service, dependency):
+                keys.add(dependency_key)
+    return keys | missing_dependencies(new_stack, keys, old_stack)
 
 
-def _as_it_is(view: View, stack: StackManifest, defined: ServiceManifest) -> ServiceManifest:
-    service = view.service_named(f"{stack.name}_{defined.name}")
-    return defined if service is None else with_manual_changes(view, service, defined)
+def _may_change_dependency(view: View, service: Service, dependency: Service) -> bool:
+    """Return False if reinstating a background worker would change a dependency on which the site's visitors rely."""
+    return serves_visitors(view, service) or not serves_visitors(view, dependency)
+
+
+def _mix_versions(view: View, old_stack: StackManifest, new_stack: StackManifest, reinstated: Set[str]) -> StackManifest:
+    """Return the old stack with the new versions of the `reinstated` services. Other services keep their manual changes."""
+    definitions = []
+    for definition in old_stack.services:
+        if definition.name in reinstated:
+            continue
+        service = view.service_named(f"{old_stack.name}_{definition.name}")
+        if service is not None:
+            definition = with_manual_changes(view, service, definition)
+        definitions.append(definition)
+    definitions.extend(definition for definition in new_stack.services if definition.name in reinstated)
+    return mix_stacks(old_stack, new_stack, sorted(definitions, key=lambda definition: definition.name))

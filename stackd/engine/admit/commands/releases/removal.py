@@ -1,8 +1,11 @@
-"""Removal of stacks and services. A removed service frees its name at once; its record is deleted after its last task."""
+"""Removes stacks and services, for `stackd stack rm` and `stackd service rm`. Pruning and previews also call `drop_stack`.
+
+A removed service frees its name at once, and its record is deleted after its last task.
+"""
 
 from __future__ import annotations
 
-import msgspec
+from msgspec.structs import replace
 
 from stackd.engine.admit.commands.releases.records import end_releases
 from stackd.engine.admit.commands.services.stack_objects import drop_objects_of
@@ -18,13 +21,15 @@ from stackd.engine.state.values import Principal
 def remove_stack(draft: Draft, dirty: Dirty, given: RemoveStack) -> Applied:
     """Remove a stack with all its services, including the jobs that a deployment has removed and left to finish."""
     check_not_owned(draft, given.name, override=given.override)
-    finishing = [row for row in draft.services_of_stack(given.name) if row.iteration and row.keeps_serving]
+    finishing = [service for service in draft.services_of_stack(given.name) if service.iteration and service.keeps_serving]
     for job in finishing:
         dirty.mark([job.id])
-        dirty.mark_dependents(draft, job.id)  # its successor is found only while it still waits
-        draft.put(msgspec.structs.replace(job, keeps_serving=False))
+        dirty.mark_dependents(draft, job.id)  # the job's successor can be found only while `keeps_serving` is set
+        draft.put(replace(job, keeps_serving=False))
         draft.event("job.stopping", job.name, "its stack was removed manually", stack=job.stack, principal=given.principal)
-    if given.name in draft.stacks or not finishing:
+    # A pruned stack has no record any more, although its migration may still run. Stopping that job is no error.
+    has_only_jobs_left = bool(finishing) and given.name not in draft.stacks
+    if not has_only_jobs_left:
         drop_stack(draft, dirty, stack_of(draft, given.name), "removed manually", given.principal)
     return Applied(changed=True, version=draft.next_version)
 
@@ -42,19 +47,23 @@ def remove_service(draft: Draft, dirty: Dirty, given: RemoveService) -> Applied:
     draft.event("service.removing", service.name, "removed manually", stack=service.stack, principal=given.principal)
     stack = draft.stacks.get(service.stack)
     is_empty = all(other.removing for other in draft.services_of_stack(service.stack))
-    if stack is not None and is_empty and not stack.owner.source and not given.keeps_objects:
-        drop_objects_of(draft, dirty, stack.name)
+    is_manual = stack is not None and not stack.owner.source
+    if is_empty and is_manual and not given.keeps_objects:
+        drop_objects_of(draft, dirty, service.stack)
     return Applied(changed=True, version=draft.next_version)
 
 
 def drop_stack(draft: Draft, dirty: Dirty, stack: Stack, why: str, principal: Principal) -> None:
+    """Remove a stack with its services, networks, configs and secrets. Only a preview also loses its named volumes."""
     for service in (*draft.services_of_stack(stack.name), *draft.one_offs_of_stack(stack.name)):
         if not service.removing:
             drop_service(draft, dirty, service, why)
     drop_objects_of(draft, dirty, stack.name)
-    for copy in [copy for name in (stack.preview.volumes if stack.preview else ()) for copy in draft.copies_of(name)]:
-        draft.put(msgspec.structs.replace(copy, discarded=True))
-        dirty.garbage = True
+    if stack.preview is not None:
+        copies = [copy for name in stack.preview.volumes for copy in draft.copies_of(name)]
+        for copy in copies:
+            draft.put(replace(copy, discarded=True))
+            dirty.garbage = True
     end_releases(draft, stack)
     draft.delete(Stack, stack.name)
     draft.event("stack.removed", stack.name, why, stack=stack.name, principal=principal)

@@ -1,4 +1,7 @@
-"""Admission of a repair, which undoes manual changes. It needs no approval, and is no new entry in the history."""
+"""Admits a repair, with which a source undoes manual changes (drift) to its stacks.
+
+A repair writes definitions that are already deployed, so it needs no approval, and adds no entry to the history.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from stackd.engine.state.draft import Draft
 
 
 def repair_stacks(draft: Draft, dirty: Dirty, given: RepairStacks) -> Applied:
-    """Write stacks of a source's latest revision again. Raises Refusal if it has a newer one by now."""
+    """Write stacks of a source's latest revision again. Raises Refusal if the source has a newer revision by now."""
     check_not_suspended(draft.sources.get(given.source))
     latest = latest_revision(draft, given.source)
     if latest is None or latest.id != given.revision:

@@ -1,7 +1,8 @@
-"""Retries failed deployments in place, when a user deploys the same files again (design/063).
+"""Retries a failed deployment in place, when a user repeats `apply` or `sync` with the same files (design/063).
 
-A failure before a program has started says nothing about the release, so any such command retries it. A release that has run
-and failed needs `--retry`.
+A failure before the program has started, such as a missing image, says nothing about the release, so every repeated command
+retries it. A release that has run and failed needs `--retry`, which sets `even_if_started`. `manager.deploy.retries`
+submits the command.
 """
 
 from __future__ import annotations
@@ -27,14 +28,19 @@ from stackd.engine.state.view import View
 
 
 def is_retryable(view: View, service: Service, *, even_if_started: bool = False) -> bool:
-    """Return True if a service's latest change has failed because its nodes couldn't prepare its tasks, or in any way with
-    `even_if_started`.
+    """Return True if a service's latest change has failed, and can be tried again.
+
+    Without `even_if_started`, the change must have failed because nodes couldn't prepare its tasks.
     """
     outcome = view.outcomes.get(service.id)
     rollout = current_rollout(view, service)
     if outcome is None or outcome.state is not OutcomeState.FAILED:
         return False
-    if service.frozen or service.next is not None or service.current_stop is not None or service.is_triggered:
+    if service.frozen or service.current_stop is not None:
+        return False
+    if service.next is not None:  # the latest change is still queued
+        return False
+    if service.is_triggered:  # a schedule or a user starts this job, and no deployment does
         return False
     if even_if_started:
         return True
@@ -44,50 +50,75 @@ def is_retryable(view: View, service: Service, *, even_if_started: bool = False)
 
 
 def _is_unprepared(view: View, service: Service, slot: Slot) -> bool:
-    """Return True if the last news of a slot is that its task was rejected, or lacks its image."""
-    own = (task for task in reversed(slot.tasks) if (task.spec, task.iteration) == (service.spec, service.iteration))
-    for status in (view.status_of(task.id) for task in own):
-        if status.lacks_image or status.state >= TaskState.STARTING:
-            return status.lacks_image or status.state is TaskState.REJECTED
+    """Return True if a slot's latest attempt to start the current version was rejected by its node, or lacks its image."""
+    for task in reversed(slot.tasks):
+        if (task.spec, task.iteration) != (service.spec, service.iteration):
+            continue
+        status = view.status_of(task.id)
+        if status.lacks_image:
+            return True
+        if status.state >= TaskState.STARTING:  # a task in an earlier state has no result yet
+            return status.state is TaskState.REJECTED
     return False
 
 
 def retry_services(draft: Draft, dirty: Dirty, given: RetryServices) -> Applied:
+    """Retry the named services, and skip any service that isn't retryable."""
     named = filter(None, map(draft.service_named, given.names))
     services = [service for service in named if is_retryable(draft, service, even_if_started=given.even_if_started)]
     for service in services:
         _retry(draft, dirty, service, given)
+    _reopen_results(draft, services)
+    return Applied(changed=bool(services), version=draft.next_version)
+
+
+def _reopen_results(draft: Draft, services: Sequence[Service]) -> None:
+    """Set the failed revisions and releases of retried services back to `ROLLING`, so that they are judged again."""
     stacks = {service.stack for service in services}
     names = {service.name for service in services}
     for revision in open_revisions(draft, stacks):
-        if revision.state is RevisionState.FAILED and revision.cause is not None and revision.cause.service in names:
+        if revision.state is not RevisionState.FAILED:
+            continue
+        if revision.cause is not None and revision.cause.service in names:
             draft.put(
                 replace(revision, state=RevisionState.ROLLING, cause=None, finished_at=Instant(0), message="", evidence=())
             )
     for release in open_releases(draft, sorted(stacks)):
         if release.state is RevisionState.FAILED:
             draft.put(replace(release, state=RevisionState.ROLLING, cause=None, finished_at=Instant(0)))
-    return Applied(changed=bool(services), version=draft.next_version)
 
 
 def _retry(draft: Draft, dirty: Dirty, service: Service, given: RetryServices) -> None:
-    principal = given.principal
+    """Restart a service's progress deadline, resume its paused update, and remove its failed tasks."""
     reason = "retrying the failed deployment" if given.even_if_started else "retrying the tasks that never started"
-    draft.event("service.retried", service.name, reason, stack=service.stack, principal=principal)
-    draft.put(service := replace(service, updated_at=draft.now))  # earlier rejections no longer count
+    draft.event("service.retried", service.name, reason, stack=service.stack, principal=given.principal)
+    service = replace(service, updated_at=draft.now)  # earlier rejections no longer count
+    draft.put(service)
     if (outcome := draft.outcomes.get(service.id)) is not None:
         draft.put(replace(outcome, since=draft.now, deadline=Deadline()))
     dirty.mark([service.id])
-    if (rollout := current_rollout(draft, service)) is not None and rollout.state in PAUSED:
-        pause_service(draft, dirty, PauseService(name=service.name, principal=principal, resume=True))
+    rollout = current_rollout(draft, service)
+    if rollout is not None and rollout.state in PAUSED:
+        pause_service(draft, dirty, PauseService(name=service.name, principal=given.principal, resume=True))
     slots = SlotSet(draft, service, None)
-    for slot in slots:  # forget the attempts of the slots that the restart policy has given up
-        own = [task for task in slot.tasks if task.spec == service.spec]
-        if any(map(is_live, own)):
-            continue
-        if _is_unprepared(draft, service, slot) or (given.even_if_started and _has_failed(draft, own)):
-            for task in own if slot.live else slot.tasks:
-                slots.remove(task, reason)
+    for slot in slots:
+        for task in _attempts_to_forget(draft, service, slot, even_if_started=given.even_if_started):
+            slots.remove(task, reason)
+
+
+def _attempts_to_forget(view: View, service: Service, slot: Slot, *, even_if_started: bool) -> Sequence[Task]:
+    """Return the tasks to remove from a slot that the restart policy has given up, so that the slot starts afresh."""
+    attempts = [task for task in slot.tasks if task.spec == service.spec]
+    if any(map(is_live, attempts)):
+        return ()
+    needs_retry = _is_unprepared(view, service, slot)
+    if even_if_started and not needs_retry:
+        needs_retry = _has_failed(view, attempts)
+    if not needs_retry:
+        return ()
+    if slot.live:  # a task of another version still runs, and must stay
+        return attempts
+    return slot.tasks
 
 
 def _has_failed(view: View, tasks: Sequence[Task]) -> bool:

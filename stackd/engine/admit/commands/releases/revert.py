@@ -1,8 +1,18 @@
-"""Automatic revert of a failed revision (`--on-failure revert`): each service of the failed group returns to what worked
-just before, and its stack is held there (`holds`). If only its services ask for that, some may stay (`revert_plan`).
+"""Rolls back a failed deployment automatically (design/061).
 
-The revert runs in the engine step after the failure was detected, and is checked again after a leader change. If an old
-version doesn't start, `reinstatement` takes over.
+The engine calls `revert_failed` in the step after a failure, and again after a change of leader. A revert:
+
+1. finds the failed *group*, which is the stacks that one push has changed. They may depend on each other, so they are
+   reverted together, except for the stacks that were deployed again since;
+2. chooses for each service the version that worked just before;
+3. checks that the deployment is to blame, because otherwise the old versions would repair nothing;
+4. deploys the old versions like a user's rollback, which also keeps the source from deploying the failed versions again
+   (`holds`).
+
+With `on_failure: revert`, every service returns. With `revert-unless-data`, some may stay (`revert_plan`). If an old
+version doesn't start, `reinstatement` takes over. A revert never restores data, because that would discard writes.
+
+`Revision.changed` is None in a revision from below `RELEASES_LEVEL`. Such a revision is reverted as a whole.
 """
 
 from __future__ import annotations
@@ -45,29 +55,39 @@ FAILED_TO_REVERT = "revision.stays"
 _NO_TARGET = "no earlier revision was deployed successfully"
 
 _Choice = Callable[[View, Sequence[Release]], ManifestDigest | None]
-"""Chooses what a stack with these releases returns to."""
+"""A function that takes a stack's releases, and chooses the manifest to revert to."""
 
 
 def revert_failed(draft: Draft, dirty: Dirty) -> None:
-    """Undo every failed group of stacks that has automatic revert enabled, as far as nothing has replaced it."""
+    """Revert every failed group of stacks that has automatic revert enabled, or report why the group can't be reverted."""
     for failed in list(_failed_groups(draft)):
-        if not _is_in_effect(draft, failed):
+        if not _is_still_deployed(draft, failed):
             continue
-        latest = latest_revision(draft, failed.source)
-        if failed.source and latest is not None and latest.kind.is_rollback and latest.created_at == draft.now:
-            draft.wake(after(draft.now, MILLISECOND), REVERTING)  # only their times order the revisions of a source
+        if _was_just_rolled_back(draft, failed.source):
+            # The revisions of a source are ordered only by time, so a second revert needs a later timestamp.
+            draft.wake(after(draft.now, MILLISECOND), REVERTING)
             continue
         refusal = _try_revert(draft, dirty, failed, _last_served)
-        if refusal is not None and refusal.reply.code != UNRELATED:  # versions of several releases may conflict
+        if refusal is not None and refusal.reply.code != UNRELATED:
+            # The services' last working versions can come from different releases, and conflict with each other.
             refusal = _try_revert(draft, dirty, failed, _last_whole_release)
         if refusal is not None:
             _emit_event_once(draft, failed, refusal.reply.message)
 
 
+def _was_just_rolled_back(draft: Draft, source: str) -> bool:
+    """Return True if a source's latest revision is a rollback with the current timestamp."""
+    latest = latest_revision(draft, source)
+    if not source or latest is None:
+        return False
+    return latest.kind.is_rollback and latest.created_at == draft.now
+
+
 def _try_revert(draft: Draft, dirty: Dirty, failed: Revision, choose: _Choice) -> Refusal | None:
+    """Deploy the manifests that `choose` selects. If the revert is refused, write nothing and return the refusal."""
     savepoint = draft.savepoint()
     try:
-        command = _revert_deployment(draft, failed, choose)
+        command = _build_revert(draft, failed, choose)
         reverts = dict(_describe_reverts(draft, command))
         applied = restore_stacks(draft, dirty, command)
     except Refusal as refusal:
@@ -79,6 +99,7 @@ def _try_revert(draft: Draft, dirty: Dirty, failed: Revision, choose: _Choice) -
 
 
 def _describe_reverts(view: View, command: RestoreStacks) -> Iterator[tuple[str, Revert]]:
+    """Yield each stack's name with the working services that the command is about to replace, for `reinstatement`."""
     for target in command.stacks:
         release = current_release(view, target.name)
         present = current_manifest(view, target.name)
@@ -87,15 +108,21 @@ def _describe_reverts(view: View, command: RestoreStacks) -> Iterator[tuple[str,
 
 
 def _last_served(view: View, history: Sequence[Release]) -> ManifestDigest | None:
+    """Choose the manifest with the last working version of each service, including versions that were set by hand."""
     return next((served.manifest for _, served in revert_targets(view, history)), None)
 
 
 def _last_whole_release(view: View, history: Sequence[Release]) -> ManifestDigest | None:
+    """Choose the manifest of the last release in which all services worked together."""
     return next((release.manifest for release in rollback_targets(view, history) if release.has_worked), None)
 
 
 def _failed_groups(view: View) -> Iterator[Revision]:
-    """Yield the failed revisions that are to be reverted. One that has several groups is narrowed to each that has failed."""
+    """Yield the failed revisions that have automatic revert enabled.
+
+    One revision deploys several groups if their pushes have waited for the same window or approval. Each failed group is
+    then yielded as a copy of the revision whose `changed` has only the group's stacks.
+    """
     for revision in view.revisions.values():
         if not revision.may_revert:
             continue
@@ -107,54 +134,84 @@ def _failed_groups(view: View) -> Iterator[Revision]:
                 yield replace(part, state=failure.state, finished_at=failure.finished_at)
 
 
-def _failure_of(view: View, part: Revision) -> Release | Revision | None:
-    """Return the record of a group's failure: that of a release, or of a service elsewhere that uses its config or secret."""
-    for history in _unreplaced(view, part).values():
-        if history[-1].revision == part.id and history[-1].state in FAILURES:
-            return history[-1]
-    if part.cause is None or (service := view.service_named(part.cause.service)) is None:
+def _failure_of(view: View, group: Revision) -> Release | Revision | None:
+    """Return the record with the state and time of a group's failure, or None if the group hasn't failed."""
+    for history in _unreplaced_histories(view, group).values():
+        release = history[-1]
+        if release.revision == group.id and release.state in FAILURES:
+            return release
+    # The group may also have broken a service of another stack, through a shared config or secret.
+    if group.cause is None:
         return None
-    return part if service.stack in affected_stacks(view, part) else None
+    service = view.service_named(group.cause.service)
+    if service is not None and service.stack in affected_stacks(view, group):
+        return group
+    return None
 
 
-def _is_in_effect(view: View, failed: Revision) -> bool:
+def _is_still_deployed(view: View, failed: Revision) -> bool:
     """Return True if a revision was neither reverted nor replaced. Commits for other stacks don't replace it."""
     if failed.changed is not None:
-        later = (row for row in view.revisions.values() if row.source == failed.source and row.created_at >= failed.finished_at)
-        reverts = (row for row in later if row.undoes(failed.label) and row.principal == SYSTEM)
-        return bool(_unreplaced(view, failed)) and all(set(failed.changed).isdisjoint(row.changed or ()) for row in reverts)
+        return bool(_unreplaced_histories(view, failed)) and not _was_reverted(view, failed)
+    # A revision from below `RELEASES_LEVEL` counts only while no part of it has been replaced.
     if failed.source:
         return latest_revision(view, failed.source) == failed
     stacks = [view.stacks.get(name) for name in failed.stacks]
     return bool(stacks) and all(stack is not None and stack.revision == failed.id for stack in stacks)
 
 
-def _unreplaced(view: View, failed: Revision) -> dict[str, list[Release]]:
-    """Return the releases of the stacks that are still as a revision has deployed or removed them."""
+def _was_reverted(view: View, failed: Revision) -> bool:
+    """Return True if an automatic revert has changed any stack of a group since the group failed."""
+    stacks = set(failed.changed or ())
+    for revision in view.revisions.values():
+        if revision.source != failed.source:
+            continue
+        if revision.created_at < failed.finished_at:
+            continue
+        is_revert = revision.undoes(failed.label) and revision.principal == SYSTEM
+        if is_revert and stacks.intersection(revision.changed or ()):
+            return True
+    return False
 
-    def is_unreplaced(last: Release) -> bool:
-        if (stack := view.stacks.get(last.stack)) is None:
-            return last.stack not in failed.stacks and last.replaced_at == failed.created_at and failed.source in view.sources
-        return last.revision == failed.id and stack.owner.source == failed.source
 
-    histories = release_histories(view, failed.stacks if failed.changed is None else failed.changed)
-    return {name: history for name, history in histories.items() if history and is_unreplaced(history[-1])}
+def _unreplaced_histories(view: View, failed: Revision) -> dict[str, list[Release]]:
+    """Return the release history of each stack that is still as the failed revision has left it, by stack name."""
+    names = failed.changed
+    if names is None:
+        names = failed.stacks
+    histories = release_histories(view, names)
+    return {name: history for name, history in histories.items() if history and _is_last_change(view, failed, history[-1])}
 
 
-def _revert_deployment(view: View, failed: Revision, choose: _Choice) -> RestoreStacks:
+def _is_last_change(view: View, failed: Revision, last_release: Release) -> bool:
+    """Return True if the failed revision was the last to deploy or remove a stack, and its source is still in charge."""
+    stack = view.stacks.get(last_release.stack)
+    if stack is not None:
+        return last_release.revision == failed.id and stack.owner.source == failed.source
+    # A removal adds no release. It only ends the last release, at the time of the revision.
+    was_pruned = last_release.stack not in failed.stacks and last_release.replaced_at == failed.created_at
+    return was_pruned and failed.source in view.sources
+
+
+def _build_revert(view: View, failed: Revision, choose: _Choice) -> RestoreStacks:
+    """Build the command that reverts a failed group. Raises Refusal if no revert is possible, or none would help."""
     if failed.source and failed.changed is None:
-        command = _revert_source(view, failed)
-        _blame(view, failed, command.stacks)
+        command = _build_legacy_revert(view, failed)
+        _require_blamed_services(view, failed, command.stacks)
         return command
     plan = _plan_revert(view, failed, choose)
-    blamed = _blame(view, failed, plan.targets.values())
-    if not failed.reverts:
+    blamed = _require_blamed_services(view, failed, plan.targets.values())
+    if not failed.reverts:  # only single services ask for the revert, with `revert-unless-data`
         plan = limit_to_returning(view, failed, plan, blamed)
     failed_stacks = {service.stack for service in blamed}.intersection(failed.changed or ())
-    return replace(_revert_stacks(view, failed, plan), failed=tuple(sorted(failed_stacks)), mixtures=plan.mixtures)
+    return replace(_command_for_plan(view, failed, plan), failed=tuple(sorted(failed_stacks)), mixtures=plan.mixtures)
 
 
-def _blame(view: View, failed: Revision, targets: Iterable[StackManifest]) -> list[Service]:
+def _require_blamed_services(view: View, failed: Revision, targets: Iterable[StackManifest]) -> list[Service]:
+    """Return the failed services for which a revision is to blame.
+
+    Raises Refusal if the failure has another cause, such as a lost node, or an unchanged service that was already broken.
+    """
     blamed = blamed_services(view, failed, targets)
     if failed.state is RevisionState.FAILED and not blamed:
         raise Refusal(UNRELATED, "the failure does not come from a change since the last successful revision")
@@ -162,30 +219,56 @@ def _blame(view: View, failed: Revision, targets: Iterable[StackManifest]) -> li
 
 
 def _plan_revert(view: View, failed: Revision, choose: _Choice) -> RevertPlan:
-    """Return each changed stack to what worked before, and remove those that a commit has added. A source's first stacks
-    stay, so that their failure can be examined.
-    """
-    histories = _unreplaced(view, failed)
+    """Choose an earlier manifest for each changed stack, and list the stacks that the commit has added for removal."""
+    histories = _unreplaced_histories(view, failed)
     targets: dict[Release, StackManifest] = {}
     created = tuple(name for name in _stacks_created_by(view, failed) if name in histories)
     for name, history in sorted(histories.items()):
-        target = choose(view, history) if name in view.stacks else history[-1].manifest
-        if target is not None and name not in created and (stack := restorable_manifest(view, target, history[-1])):
-            targets[restored_release(view, history, stack) or history[-1]] = stack
-    earlier = (one for one in view.releases.values() if one.source == failed.source and one.created_at < failed.created_at)
-    if not targets and not (created and any(one.has_worked for one in earlier)):
-        raise Refusal("revision.gone", _NO_TARGET)
-    return RevertPlan(targets, created)
+        if name in created:
+            continue
+        manifest = _target_manifest(view, history, choose)
+        if manifest is not None:
+            release = restored_release(view, history, manifest) or history[-1]
+            targets[release] = manifest
+    if targets:
+        return RevertPlan(targets, created)
+    # A source's first stacks are not removed, so that the user can examine their failure.
+    if created and _has_source_worked_before(view, failed):
+        return RevertPlan({}, created)
+    raise Refusal("revision.gone", _NO_TARGET)
 
 
-def _revert_stacks(view: View, failed: Revision, plan: RevertPlan) -> RestoreStacks:
+def _target_manifest(view: View, history: Sequence[Release], choose: _Choice) -> StackManifest | None:
+    """Return the manifest to which a stack is reverted, or None if no suitable manifest is stored."""
+    last_release = history[-1]
+    if last_release.stack not in view.stacks:  # the failed commit has removed the stack
+        return restorable_manifest(view, last_release.manifest, last_release)
+    digest = choose(view, history)
+    if digest is None:
+        return None
+    return restorable_manifest(view, digest, last_release)
+
+
+def _has_source_worked_before(view: View, failed: Revision) -> bool:
+    releases = (release for release in view.releases.values() if release.source == failed.source)
+    return any(release.has_worked for release in releases if release.created_at < failed.created_at)
+
+
+def _command_for_plan(view: View, failed: Revision, plan: RevertPlan) -> RestoreStacks:
+    """Turn a plan into a command, and choose the commit under which the revert appears in the history."""
     stacks = tuple(plan.targets.values())
-    if not failed.source:
-        return _command(failed, max(plan.targets, key=lambda release: release.created_at), stacks, ())
+    if not failed.source:  # a manual `apply`
+        newest_target = max(plan.targets, key=lambda release: release.created_at)
+        return _command(failed, newest_target, stacks, ())
     latest = latest_revision(view, failed.source) or failed
-    if latest == failed and (restored := _restored_revision(view, failed, stacks, plan.prune)) is not None:
-        return _command(failed, restored, stacks, plan.prune)
-    subject = f"revert of {', '.join(sorted({*plan.prune, *(stack.name for stack in stacks)}))}"
+    if latest == failed:
+        restored = _restored_revision(view, failed, stacks, plan.prune)
+        if restored is not None:
+            # The result equals an earlier commit, so the whole source returns to that commit, as older clients expect.
+            return _command(failed, restored, stacks, plan.prune)
+    # Any other revert is partial: the source stays at its latest commit, and only these stacks differ from the commit.
+    names = {*plan.prune, *(stack.name for stack in stacks)}
+    subject = f"revert of {', '.join(sorted(names))}"
     command = _command(failed, latest, stacks, plan.prune)
     return replace(command, author="", subject=subject, reverts=latest.reverts, is_partial=True)
 
@@ -193,25 +276,28 @@ def _revert_stacks(view: View, failed: Revision, plan: RevertPlan) -> RestoreSta
 def _restored_revision(
     view: View, failed: Revision, stacks: tuple[StackManifest, ...], prune: tuple[str, ...]
 ) -> Revision | None:
-    """Return the earlier commit at which a source can be held as a whole after a revert. There is none if the result is a
-    mixture of commits, or if other stacks still wait for the failed one.
-    """
-    if failed.left or not failed.kind.moves_source:
+    """Return the revision of an earlier commit with exactly the manifests that the source has after a revert, or None."""
+    if failed.left:  # other stacks still wait for their changes from the failed commit
         return None
-    after = dict(zip(failed.stacks, failed.manifests, strict=False)) | {one.name: manifest_of(one).digest for one in stacks}
-    digests = {digest for name, digest in after.items() if name not in prune}
-    earlier = (
-        row for row in reversed(revisions_of(view, failed.source)) if row.label != failed.label and row.kind.moves_source
-    )
-    return next((row for row in earlier if set(row.manifests) == digests), None)
+    if not failed.kind.moves_source:  # only a retry of single stacks has failed
+        return None
+    digests = dict(zip(failed.stacks, failed.manifests, strict=False))
+    digests |= {stack.name: manifest_of(stack).digest for stack in stacks}
+    remaining = {digest for name, digest in digests.items() if name not in prune}
+    for revision in reversed(revisions_of(view, failed.source)):
+        is_other_commit = revision.label != failed.label and revision.kind.moves_source
+        if is_other_commit and set(revision.manifests) == remaining:
+            return revision
+    return None
 
 
-def _revert_source(view: View, failed: Revision) -> RestoreStacks:
+def _build_legacy_revert(view: View, failed: Revision) -> RestoreStacks:
     """Build the revert of a commit from below `RELEASES_LEVEL`, which was judged as a whole."""
     if (good := last_good_revision(view, failed.source)) is None:
         raise Refusal("revision.gone", _NO_TARGET)
-    stacks = tuple(row.stack for row in filter(None, map(view.manifests.get, good.manifests)))
-    return _command(failed, good, stacks, tuple(name for name in _stacks_created_by(view, failed) if name not in good.stacks))
+    stacks = tuple(stored.stack for stored in filter(None, map(view.manifests.get, good.manifests)))
+    prune = tuple(name for name in _stacks_created_by(view, failed) if name not in good.stacks)
+    return _command(failed, good, stacks, prune)
 
 
 def _command(
@@ -231,12 +317,15 @@ def _command(
 
 def _stacks_created_by(view: View, failed: Revision) -> Iterator[str]:
     """Yield the stacks that a failed commit has added to its source."""
-    for stack in filter(None, map(view.stacks.get, failed.stacks if failed.source else ())):
+    if not failed.source:
+        return
+    for stack in filter(None, map(view.stacks.get, failed.stacks)):
         if stack.owner.source == failed.source and stack.created_at >= failed.created_at:
             yield stack.name
 
 
 def _emit_event_once(draft: Draft, failed: Revision, why: str) -> None:
+    """Report why a revision isn't reverted. Each `revert_failed` meets the same refusal, so an existing event is enough."""
     known = any(
         (event.kind, event.subject, event.message) == (FAILED_TO_REVERT, failed.label, why) for event in draft.events.values()
     )

@@ -1,4 +1,10 @@
-"""The stacks that a revert changes, and its limits if only their services ask for it (`on_failure: revert-unless-data`)."""
+"""Limits an automatic revert for `on_failure: revert-unless-data`. `revert` calls `limit_to_returning` with its full plan.
+
+Old code must not start on data that newer code may have changed, so a service whose new version has opened its data *stays*
+on the failed release. The other services *return*. The result is a mixture of versions that has never run. So if only a
+background worker has failed while the new release serves visitors, the new release is the safer choice, and only the broken
+services return (`outcome.revert_extent`).
+"""
 
 from __future__ import annotations
 
@@ -22,7 +28,12 @@ UNRELATED = "revision.unrelated"
 
 
 class RevertPlan(NamedTuple):
-    """The definition that each stack gets, by the release that this restores, and the stacks to remove."""
+    """The changes that a revert makes.
+
+    - `targets`: the manifest that each stack gets, by the release that the manifest restores.
+    - `prune`: the stacks to remove.
+    - `mixtures`: an entry for each stack in which some services stay on the failed release.
+    """
 
     targets: dict[Release, StackManifest]
     prune: tuple[str, ...] = ()
@@ -34,37 +45,44 @@ def limit_to_returning(view: View, failed: Revision, plan: RevertPlan, blamed: S
 
     Raises Refusal if the rest would repair none of the failures of the `blamed` services.
     """
-    targets: dict[Release, StackManifest] = {}
-    mixtures = []
     is_whole = revert_extent(view, failed, failed.changed or ()) is Extent.WHOLE
     waiting = (service for service, cause in failures_of(view, failed) if cause.kind is CauseKind.DEPENDENCY)
     broken = {service.name for service in (*blamed, *waiting)}
+    # New stacks stay, and a new stack may be a removed stack under another name.
+    restores_removed_stacks = is_whole and not plan.prune
+
+    targets: dict[Release, StackManifest] = {}
+    mixtures = []
     for release, target in plan.targets.items():
         present = current_manifest(view, target.name)
         if present is None:
-            if is_whole and target.returns_on_failure and not plan.prune:  # a new stack may be this one under another name
+            if restores_removed_stacks and target.returns_on_failure:
                 targets[release] = target
             continue
         if not present.returns_on_failure:
             continue
+
         staying = find_staying(view, present, target)
-        if not is_whole:
-            keys = {wanted.name for wanted in present.services if f"{present.name}_{wanted.name}" in broken}
-            staying |= find_bystanders(view, present, target, keys)
-        if any(_cannot_return(view, service, present, target, staying) for service in blamed if service.stack == target.name):
+        if not is_whole:  # only the broken services return
+            broken_keys = {service.name for service in present.services if f"{present.name}_{service.name}" in broken}
+            staying |= find_bystanders(view, present, target, broken_keys)
+        blamed_in_stack = (service for service in blamed if service.stack == target.name)
+        if any(_cannot_return(view, service, present, target, staying) for service in blamed_in_stack):
             continue
+
         mixed = keep_staying(view, present, target, staying)
-        if set(mixed.services) == set(present.services):
+        if set(mixed.services) == set(present.services):  # every changed service stays
             continue
-        if not is_whole:  # the configs and secrets stay too, which other stacks may use
+        if not is_whole:  # the new configs and secrets stay too, because other stacks may use them
             mixed = mix_stacks(present, target, mixed.services)
         targets[release] = mixed
         if staying:
             mixtures.append(Mixture(origin=target, stayed=tuple(sorted(staying))))
+
     reverted = {stack.name for stack in targets.values()}
     if not targets or not any(_is_repaired(failed, service, reverted) for service in blamed):
         raise Refusal(UNRELATED, "the service that has failed stays on its new version, for its data or its settings")
-    return RevertPlan(targets, (), tuple(mixtures))
+    return RevertPlan(targets, prune=(), mixtures=tuple(mixtures))
 
 
 def _cannot_return(view: View, service: Service, present: StackManifest, target: StackManifest, staying: Set[str]) -> bool:
@@ -74,12 +92,14 @@ def _cannot_return(view: View, service: Service, present: StackManifest, target:
         return True
     if any(wanted.name == key and not wanted.settings.returns_with_release for wanted in present.services):
         return True
+    # A failed migration may have left its data half changed.
     old = next((old for old in target.services if old.name == key), None)
     return service.is_deployed_job and has_opened_data(view, service, old)
 
 
 def _is_repaired(failed: Revision, service: Service, reverted: Set[str]) -> bool:
-    """Return True if a failed service returns with its stack, or gets back the config or secret of a stack that does."""
+    """Return True if reverting the `reverted` stacks undoes the change that has made a service fail."""
     if service.stack in (failed.changed or ()):
         return service.stack in reverted
+    # The service's own stack is unchanged, so the service has failed through another stack's config or secret.
     return service.settings.returns_with_release
