@@ -1,4 +1,8 @@
-"""Decides which host folders are backed up (`backup.folders`), and which tasks must hold still for that."""
+"""Decides which host folders are backed up, and which tasks a folder's backup or restore affects.
+
+A service's backups cover its named volumes, but a bind mount only if `backup.folders` lists the mount. Such a folder is
+*protected*: `task_data` counts the folder as data for every service of the stack that writes to it.
+"""
 
 from __future__ import annotations
 
@@ -11,13 +15,19 @@ from stackd.spec.stack import BackupSettings, ServiceSettings, TaskSpec
 
 
 def backup_folders(spec: TaskSpec, settings: BackupSettings | None) -> tuple[str, ...]:
-    """Return the host paths of the writable bind mounts that backup settings name."""
+    """Return the host paths of the writable bind mounts that `backup.folders` lists, by host path or by container path."""
     if settings is None or not settings.folders:
         return ()
-    folders = writable_folders(spec).items()
-    entries = set(map(normalize_name, settings.folders))
-    named = (path for path, mount in folders if path in entries or normalize_name(mount.target) in entries)
-    return tuple(path for path in named if "{{" not in path and "@" not in path)  # @ separates the node in a snapshot's label
+    listed = set(map(normalize_name, settings.folders))
+    paths = []
+    for path, mount in writable_folders(spec).items():
+        if "{{" in path:  # only the node can expand a template
+            continue
+        if "@" in path:  # in a snapshot's label, @ separates the name from the node
+            continue
+        if path in listed or normalize_name(mount.target) in listed:
+            paths.append(path)
+    return tuple(paths)
 
 
 def backed_up_data(view: View, service: str, spec: TaskSpec, settings: ServiceSettings) -> tuple[str, ...]:
@@ -26,19 +36,33 @@ def backed_up_data(view: View, service: str, spec: TaskSpec, settings: ServiceSe
 
 
 def backup_folders_of(view: View, service: Service) -> tuple[str, ...]:
-    return backup_folders(row.spec, service.settings.backup) if (row := view.specs.get(service.spec)) is not None else ()
+    stored = view.specs.get(service.spec)
+    if stored is None:
+        return ()
+    return backup_folders(stored.spec, service.settings.backup)
 
 
 def protected_folders(view: View, service: Service, spec: TaskSpec) -> list[str]:
     """Return the folders of a spec that any service of its stack backs up. All their users wait while one is restored."""
-    if not spec.container.mounts or not (paths := writable_folders(spec)):
+    paths = writable_folders(spec)
+    if not paths:
         return []
-    owners = (one.submitted for one in view.services_of_stack(service.stack) if one.submitted.settings.backup is not None)
-    protected = {path for one in owners for path in backup_folders_of(view, one)}
+    protected: set[str] = set()
+    for sibling in view.services_of_stack(service.stack):
+        submitted = sibling.submitted
+        if submitted.settings.backup is not None:
+            protected.update(backup_folders_of(view, submitted))
     return [path for path in paths if path in protected]
 
 
 def reaches_folder(spec: TaskSpec, name: str) -> bool:
-    """Return True if `name` is a host folder, and a task mounts it, a part of it, or a writable folder around it."""
-    sources = ((normalize_name(one.source), one.read_only) for one in (host_folders(spec) if is_folder(name) else ()))
-    return any(is_within(path, name) or (is_within(name, path) and not read_only) for path, read_only in sources)
+    """Return True if `name` is a host folder, and a task mounts that folder, a subfolder, or a writable parent folder."""
+    if not is_folder(name):
+        return False
+    for mount in host_folders(spec):
+        path = normalize_name(mount.source)
+        if is_within(path, name):
+            return True
+        if is_within(name, path) and not mount.read_only:
+            return True
+    return False

@@ -6,10 +6,9 @@ the volume's name and is stored with the cluster, because it must outlive each c
 
 from __future__ import annotations
 
-import msgspec
+from msgspec.structs import replace
 
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupPause, PauseReason
 from stackd.engine.state.view import View
@@ -17,29 +16,32 @@ from stackd.engine.state.view import View
 
 def backup_pause(view: View, volume: str) -> BackupPause | None:
     """Return the pause of a volume's scheduled backups, or None."""
-    pauses = view.cluster.paused_backups if view.cluster is not None else ()
-    return next((one for one in pauses if one.volume == volume), None)
+    if view.cluster is None:
+        return None
+    return next((pause for pause in view.cluster.paused_backups if pause.volume == volume), None)
 
 
 def pause_backups(draft: Draft, volume: str, reason: PauseReason) -> None:
-    """Pause a volume's scheduled backups. An existing pause is kept, unless it belongs to a restore that is still in
-    progress.
-    """
-    known = backup_pause(draft, volume)
-    if (
-        known is None
-        or known.reason is PauseReason.RESTORING
-        or (known.reason, reason) == (PauseReason.FOREIGN, PauseReason.RESTORED)
-    ):
+    """Pause a volume's scheduled backups. An existing pause is kept, unless its reason is out of date."""
+    existing = backup_pause(draft, volume)
+    if existing is None or _supersedes(reason, existing.reason):
         _replace_pause(draft, volume, (BackupPause(volume=volume, reason=reason, at=draft.now),))
+
+
+def _supersedes(new: PauseReason, old: PauseReason) -> bool:
+    if old is PauseReason.RESTORING:  # this reason lasts only while the restore is in progress
+        return True
+    # The volume had started empty although another cluster's backup existed, and has now been restored.
+    return old is PauseReason.FOREIGN and new is PauseReason.RESTORED
 
 
 def pause_after_release(draft: Draft, copy: Volume) -> None:
     """Pause a volume's scheduled backups after its data on one node (`copy`) was abandoned, if the volume has a backup or a
     backup schedule.
     """
-    services: list[Service | None] = [draft.service_named(holder.service) for holder in copy.holders]
-    if copy.backup is not None or any(one is not None and one.settings.backup is not None for one in services):
+    services = [draft.service_named(holder.service) for holder in copy.holders]
+    has_schedule = any(service.settings.backup is not None for service in services if service is not None)
+    if copy.backup is not None or has_schedule:
         pause_backups(draft, copy.name, PauseReason.RELEASED)
 
 
@@ -49,5 +51,5 @@ def end_pause(draft: Draft, volume: str) -> None:
 
 def _replace_pause(draft: Draft, volume: str, new: tuple[BackupPause, ...]) -> None:
     if (cluster := draft.cluster) is not None:
-        others = tuple(one for one in cluster.paused_backups if one.volume != volume)
-        draft.put(msgspec.structs.replace(cluster, paused_backups=(*others, *new)))
+        others = tuple(pause for pause in cluster.paused_backups if pause.volume != volume)
+        draft.put(replace(cluster, paused_backups=(*others, *new)))

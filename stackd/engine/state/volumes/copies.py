@@ -1,4 +1,18 @@
-"""Pure rules for the copies of a volume: their identity, what their nodes are told, and which of them a replica may use."""
+"""Decides whether a node's copy of a volume has the data that the cluster expects (design/068).
+
+After a restore, a rebuild or a cloned disk, two volumes of the same name can have different data. So each copy has an
+identity. Its *lineage* is chosen when the volume starts empty, and survives moves and restores. Its *generation* rises
+whenever one copy takes the place of another.
+
+1. The dispatcher sends each node its `expected_copies`.
+2. The node writes the identity beside the volume, as a *mark*, and reports the marks on its disk (`Volume.found`).
+3. A reported mark that agrees with the record becomes `Volume.confirmed`.
+4. If a later report contradicts the confirmed mark, the copy is *disputed*, and no task starts on the copy until a user
+   chooses the data. stackd doesn't pick the highest generation itself, because both copies may have been written to.
+
+A node overwrites a mark only if the mark matches, or if none is confirmed. Clearing `confirmed` is therefore how a user's
+choice reaches the disk. A host folder belongs to the user and gets no mark, so its filesystem is compared instead.
+"""
 
 from __future__ import annotations
 
@@ -47,8 +61,13 @@ def copy_on(view: View, name: str, node_id: NodeId) -> Volume:
 
 
 def blank_copy(view: View, name: str, node_id: NodeId) -> Volume:
+    """Return a new record for a copy without data or holders."""
+    return Volume(name=name, node_id=node_id, hostname=_hostname_of(view, node_id))
+
+
+def _hostname_of(view: View, node_id: NodeId) -> str:
     status = view.node_statuses.get(node_id)
-    return Volume(name=name, node_id=node_id, hostname=status.description.hostname if status is not None else "")
+    return status.description.hostname if status is not None else ""
 
 
 def new_lineage(copy: Volume, at: Instant) -> str:
@@ -57,23 +76,32 @@ def new_lineage(copy: Volume, at: Instant) -> str:
 
 
 def identity_of(copy: Volume) -> DataIdentity:
-    """Return a copy's identity. One that has none yet, as during an upgrade, already has the lineage that it will get."""
+    """Return a copy's identity. If none is stored yet, as during an upgrade, derive the identity that the copy will get."""
     return copy.identity or DataIdentity(lineage=new_lineage(copy, copy.since))
 
 
 def lineage_on_disk(copy: Volume, now: Instant) -> str:
-    """Return the lineage of what a copy really holds, which is a new one if the recorded data is gone."""
+    """Return the lineage of the data that is really on a copy's disk, which may differ from the recorded lineage."""
     if copy.found is None or mismatch_of(copy) is None:
         return identity_of(copy).lineage
-    return copy.found.mark.lineage if copy.found.mark is not None else new_lineage(copy, now)
+    if copy.found.mark is None:  # the recorded data is gone
+        return new_lineage(copy, now)
+    return copy.found.mark.lineage
 
 
 def as_next_generation(view: View, copy: Volume, lineage: str, after: int = 0) -> Volume:
-    """Return a copy with a generation above `after` and those of all other copies. Its node replaces its mark."""
-    marks = (mark for one in view.copies_of(copy.name) for mark in (identity_of(one), one.found and one.found.mark) if mark)
-    generation = 1 + max((after, *(mark.generation for mark in marks)))
-    identity = DataIdentity(lineage=lineage, generation=generation)
-    target = max((one.target for one in view.copies_of(copy.name)), default="")
+    """Return a copy with a generation above `after`, and above every recorded or reported generation of the volume.
+
+    The result has no confirmed mark, so the node overwrites the mark on its disk.
+    """
+    generations = [after]
+    for other in view.copies_of(copy.name):
+        generations.append(identity_of(other).generation)
+        if other.found is not None and other.found.mark is not None:
+            generations.append(other.found.mark.generation)
+    identity = DataIdentity(lineage=lineage, generation=max(generations) + 1)
+    # The copy of an anonymous volume inherits the mount path. For other data, `target` is empty.
+    target = max((other.target for other in view.copies_of(copy.name)), default="")
     return replace(
         copy,
         identity=identity,
@@ -94,23 +122,34 @@ def is_stale(copy: Volume) -> bool:
 def is_gone(copy: Volume) -> bool:
     """Return True if a copy's node has reported that it has no data under that name."""
     is_absent = copy.found is not None and copy.found.state is DiskState.ABSENT
-    return (is_absent and is_stale(copy)) or mismatch_of(copy) is Mismatch.MISSING
+    if is_absent and is_stale(copy):
+        return True
+    return mismatch_of(copy) is Mismatch.MISSING
 
 
 def expectation_of(copy: Volume) -> ExpectedCopy:
-    """Return what a copy's node must find on its disk, and the mark that it should write."""
-    mark = copy.identity and replace(copy.identity, is_retired=is_stale(copy))
+    """Return the mark that a copy's node must find on its disk, and the mark that the node should write."""
+    mark = copy.identity
+    if mark is not None:
+        # A replaced copy is marked as retired, so that it is recognized even if the node of its successor is gone.
+        mark = replace(mark, is_retired=is_stale(copy))
     return ExpectedCopy(name=copy.name, mark=mark, confirmed=copy.confirmed, filesystem=copy.filesystem)
 
 
 def mismatch_of(copy: Volume) -> Mismatch | None:
-    """Return how the last report of a copy's node contradicts the record. A node that has said nothing contradicts nothing."""
-    return find_mismatch(expectation_of(copy), copy.found) if copy.found is not None and copy.since else None
+    """Return the way in which the last report of a copy's node contradicts the record, or None."""
+    if copy.found is None:  # nodes report an absent volume explicitly, so an older agent's silence means nothing
+        return None
+    if not copy.since:  # the copy has no data yet
+        return None
+    return find_mismatch(expectation_of(copy), copy.found)
 
 
 def is_disputed(copy: Volume) -> bool:
     """Return True if no task may start on a copy before a user has chosen the data to use."""
-    return copy.candidacy is Candidacy.DISPUTED or (bool(copy.holders) and mismatch_of(copy) is not None)
+    if copy.candidacy is Candidacy.DISPUTED:  # the copy has a later generation than the copy in use
+        return True
+    return bool(copy.holders) and mismatch_of(copy) is not None
 
 
 def describe_dispute(copy: Volume) -> str:
@@ -127,28 +166,41 @@ def describe_dispute(copy: Volume) -> str:
 
 def find_dispute(view: View, name: str, node_id: NodeId) -> Volume | None:
     """Return the disputed copy that prevents the use of a volume on a node, or None."""
-    copies = sorted(view.copies_of(name), key=lambda copy: copy.key)
-    return next((copy for copy in copies if is_disputed(copy) and (not copy.holders or copy.node_id == node_id)), None)
+    for copy in sorted(view.copies_of(name), key=lambda copy: copy.key):
+        if not is_disputed(copy):
+            continue
+        # A disputed copy without holders may be newer than the copy in use, so it concerns every node.
+        if not copy.holders or copy.node_id == node_id:
+            return copy
+    return None
 
 
 def expected_copies(view: View, node_id: NodeId) -> tuple[ExpectedCopy, ...]:
-    """Return the copies with data that a node must check and mark. A name template stands for volumes that only the node
-    knows, and is left out.
-    """
-    copies = sorted(view.volumes_on(node_id), key=lambda copy: copy.name) if tracks_identity(view) else ()
-    copies = [copy for copy in copies if not is_folder(copy.name) or reports_data(view, node_id)]
-    return tuple(
-        replace(_expectation_for_node(view, copy), feature_level=view.feature_level)
-        for copy in copies
-        if copy.since and not copy.removing and "{{" not in copy.name
-    )
+    """Return the copies with data that a node must check and mark."""
+    if not tracks_identity(view):
+        return ()
+    expected = []
+    for copy in sorted(view.volumes_on(node_id), key=lambda copy: copy.name):
+        if is_folder(copy.name) and not reports_data(view, node_id):
+            continue
+        if not copy.since or copy.removing:
+            continue
+        if "{{" in copy.name:  # a template stands for volumes that only the node knows
+            continue
+        # A node answers each changed expectation with a report. With the feature level in the expectation, an upgraded
+        # cluster gets the fields that it couldn't store before.
+        expected.append(replace(_expectation_for_node(view, copy), feature_level=view.feature_level))
+    return tuple(expected)
 
 
 def _expectation_for_node(view: View, copy: Volume) -> ExpectedCopy:
     if is_disposable(view, copy):
+        # Logs and caches must not keep a task from starting. Without a confirmed mark, even an older agent accepts any
+        # disk.
         return expectation_of(accepting_any_disk(copy))
     return replace(
         expectation_of(copy),
+        # A node keeps the tasks that run on a disputed copy, but must still stop the services that a user has stopped.
         is_disputed=is_disputed(copy) and not _are_users_stopped(view, copy.name),
         accepts_blank_disk=accepts_blank_disk(view, copy),
     )
@@ -160,9 +212,10 @@ def accepting_any_disk(copy: Volume) -> Volume:
 
 
 def _are_users_stopped(view: View, name: str) -> bool:
-    holders = (holder for copy in view.copies_of(name) for holder in copy.holders)
-    services = [service for one in holders if (service := view.service_named(one.service))]
-    return bool(services) and all(one.stop for one in services)
+    """Return True if services hold copies of a volume, and all those services are stopped."""
+    service_names = (holder.service for copy in view.copies_of(name) for holder in copy.holders)
+    services = list(filter(None, map(view.service_named, service_names)))
+    return bool(services) and all(service.stop for service in services)
 
 
 def unclaimed_copies(view: View, name: str) -> list[Volume]:
@@ -172,21 +225,31 @@ def unclaimed_copies(view: View, name: str) -> list[Volume]:
 
 
 def replaced_copies(view: View, name: str, node_id: NodeId, lineage: str) -> list[Volume]:
-    """Return the copies whose replicas go to a node once it has data of `lineage`: those of the same lineage, or else all."""
-    held = sorted((one for one in view.copies_of(name) if one.holders and one.node_id != node_id), key=lambda one: one.key)
-    return [copy for copy in held if identity_of(copy).lineage == lineage] or held
+    """Return the copies whose replicas move to a node once the node has data of `lineage`.
+
+    These are the other nodes' copies of the same lineage. If there are none, the data replaces all their copies in use.
+    """
+    in_use = [copy for copy in view.copies_of(name) if copy.holders and copy.node_id != node_id]
+    in_use.sort(key=lambda copy: copy.key)
+    same_lineage = [copy for copy in in_use if identity_of(copy).lineage == lineage]
+    return same_lineage or in_use
 
 
 def node_argument(view: View, node_id: NodeId) -> str:
     """Return the word that selects a node in a command: its host name, or its ID if another node has that name too."""
-    status = view.node_statuses.get(node_id)
-    name = status.description.hostname if status is not None else ""
-    return name if name and sum(one.description.hostname == name for one in view.node_statuses.values()) == 1 else node_id
+    hostname = _hostname_of(view, node_id)
+    if not hostname:
+        return node_id
+    nodes_with_name = sum(status.description.hostname == hostname for status in view.node_statuses.values())
+    return hostname if nodes_with_name == 1 else node_id
 
 
 def copy_arguments(view: View, copy: Volume) -> str:
     """Return the words that select a copy in a `stackd volume` command: its name and, if others are in use too, its node."""
-    others = [one for one in view.copies_of(copy.name) if one.key != copy.key]
-    is_unique = copy.hostname and all(one.hostname != copy.hostname for one in others)
-    node = f" --node {copy.hostname if is_unique else copy.node_id}"
-    return shlex.quote(copy.name) + node * any(one.holders for one in others)
+    name = shlex.quote(copy.name)
+    others = [other for other in view.copies_of(copy.name) if other.key != copy.key]
+    if not any(other.holders for other in others):
+        return name
+    if copy.hostname and all(other.hostname != copy.hostname for other in others):
+        return f"{name} --node {copy.hostname}"
+    return f"{name} --node {copy.node_id}"

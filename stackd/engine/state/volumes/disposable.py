@@ -1,6 +1,10 @@
-"""Decides which of a task's mounts are disposable: logs and caches, without which it may start (design/068).
+"""Decides which of a task's mounts are disposable: logs and caches, without which the task may start (design/068).
 
-They are recorded like data and never deleted, but nothing waits for them.
+Only the exact paths in `LOG_AND_CACHE_TARGETS` qualify. Matching "log" or "cache" in a path would be unsafe, because Kafka,
+BIND and MySQL keep data under such names.
+
+A disposable copy is never deleted. It is recorded like other data, so that a user can list, remove or pin the copy without
+a restart. But `task_data.pinning_data` leaves the copy out, so its node is only a preference for the scheduler.
 """
 
 from __future__ import annotations
@@ -20,20 +24,21 @@ from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, holds_datab
 
 
 def disposable_targets(view: View, service: Service, spec: TaskSpec, slot: int | None = None) -> set[str]:
-    """Return the paths in the container at which a replica, or any, has only logs or a cache."""
+    """Return the paths in the container at which a replica has only logs or a cache. Without `slot`, cover all replicas."""
     mounts = _with_image_volumes(view, service, spec, slot)
-    listed = [mount for mount in mounts if mount.target in LOG_AND_CACHE_TARGETS]
-    if not listed:
+    candidates = [mount for mount in mounts if mount.target in LOG_AND_CACHE_TARGETS]
+    if not candidates:
         return set()
-    if service.one_off is not None:
+    if service.one_off is not None:  # `stackd run` follows the settings of the original service
         service = view.service_named(service.one_off.service) or service
     if service.settings.logs_and_caches is LogsAndCaches.DATA:
         return set()
     if any(holds_database(spec.container, mount.target) for mount in mounts if not mount.read_only):
         return set()  # a database may need its logs to recover
-    protected = {normalize_name(mount.source) for mount in mounts if mount.source and mount not in listed}
+    # A volume or folder is data after all if it is also mounted at an ordinary path. So is a folder that is backed up.
+    protected = {normalize_name(mount.source) for mount in mounts if mount.source and mount not in candidates}
     protected.update(protected_folders(view, service, spec))
-    unprotected = (mount for mount in listed if normalize_name(mount.source) not in protected)
+    unprotected = (mount for mount in candidates if normalize_name(mount.source) not in protected)
     return {mount.target for mount in unprotected if _may_lose(service.settings, mount)}
 
 
@@ -47,40 +52,48 @@ def writes_only_disposable(view: View, service: Service, spec: TaskSpec) -> bool
 
 
 def disposable_data(view: View, service: Service, spec: TaskSpec, slot: int) -> set[str]:
-    """Return the names of a replica's disposable data. A named volume keeps its users together, so all of them must agree."""
+    """Return the names of a replica's disposable volumes and host folders."""
     names = _disposable_names(view, service, spec, slot)
     if not names:
         return names
-    for name in names.intersection(with_slot(template, service.name, slot) for template in persistent_volumes(spec)):
+    # A named volume keeps its users on one node, so it is disposable only if the other services can lose it too.
+    named_volumes = (with_slot(template, service.name, slot) for template in persistent_volumes(spec))
+    for name in names.intersection(named_volumes):
         others = (holder for holder in _holders_of(view, name) if holder.service != service.name)
-        if not all(_verdicts(view, name, others)):
+        if not all(_disposable_for_each_service(view, name, others)):
             names.remove(name)
     return names
 
 
 def is_disposable(view: View, copy: Volume) -> bool:
-    """Return True if a copy has users, and all can do without it. A stale one is judged by the users of the other copies."""
-    verdicts = _verdicts(view, copy.name, copy.holders or _holders_of(view, copy.name))
-    return bool(verdicts) and all(verdicts)
+    """Return True if services use a copy, and it is disposable for all of them."""
+    holders = copy.holders or _holders_of(view, copy.name)  # a stale copy is judged by the users of the other copies
+    answers = _disposable_for_each_service(view, copy.name, holders)
+    return bool(answers) and all(answers)
 
 
 def _holders_of(view: View, name: str) -> list[Holder]:
     return [holder for copy in view.copies_of(name) for holder in copy.holders]
 
 
-def _verdicts(view: View, name: str, holders: Iterable[Holder]) -> list[bool]:
-    """Return, for each of the holders' services that still mounts the named data, whether it can do without it."""
-    verdicts = []
-    for service_name, slot in {holder.service: holder.slot for holder in holders}.items():
+def _disposable_for_each_service(view: View, name: str, holders: Iterable[Holder]) -> list[bool]:
+    """Return an answer for each of the holders' services that still mounts the named data: True if it can lose the data."""
+    answers = []
+    slot_by_service = {holder.service: holder.slot for holder in holders}
+    for service_name, slot in slot_by_service.items():
         service = view.service_named(service_name)
-        if service is None or (row := view.specs.get(service.spec)) is None:
+        if service is None:
             continue
-        if name in _names_by_target(view, service, row.spec, slot).values():
-            verdicts.append(name in _disposable_names(view, service, row.spec, slot))
-    return verdicts
+        stored = view.specs.get(service.spec)
+        if stored is None:
+            continue
+        if name in _names_by_target(view, service, stored.spec, slot).values():
+            answers.append(name in _disposable_names(view, service, stored.spec, slot))
+    return answers
 
 
 def _disposable_names(view: View, service: Service, spec: TaskSpec, slot: int) -> set[str]:
+    """Return the names of the data at a replica's `disposable_targets`, whether or not other services need the data."""
     targets = disposable_targets(view, service, spec, slot)
     if not targets:
         return set()
@@ -108,8 +121,10 @@ def _may_lose(settings: ServiceSettings, mount: Mount) -> bool:
     """Return True unless a service's settings pin or back up a mount of this kind."""
     kind = mount_kind(mount)
     if kind in HOST_PATHS or kind is MountKind.PACKED_FILES:
-        is_exempt = settings.logs_and_caches in (LogsAndCaches.DISPOSABLE, LogsAndCaches.SHARED)
-        return is_exempt or settings.host_folders is not HostFolders.LOCAL
-    if mount.source:
+        if settings.logs_and_caches in (LogsAndCaches.DISPOSABLE, LogsAndCaches.SHARED):
+            return True
+        return settings.host_folders is not HostFolders.LOCAL
+    if mount.source:  # a named volume
         return settings.when_lost is WhenLost.EMPTY and settings.backup is None
+    # An anonymous volume is backed up only for `when_lost: restore`.
     return settings.when_lost is not WhenLost.RESTORE

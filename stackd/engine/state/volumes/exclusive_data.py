@@ -1,7 +1,11 @@
 """Finds the data that two versions of a service can't share (design/068).
 
-It keeps them from running at once, and keeps an old version from returning unasked. The rest is still data for placement
-and backups (`task_data`).
+Exclusive data keeps a start-first update from running both versions at once, and keeps an automatic rollback from starting
+old code on newer files. All data is exclusive except for the paths in `volumes.shared` and, with `logs_and_caches: shared`,
+logs and caches. `shared: true` exempts nothing, because replicas of one version that share files say nothing about old code
+on newer files.
+
+A mount that two versions can share still counts as data for placement and backups (`task_data`).
 """
 
 from __future__ import annotations
@@ -19,9 +23,10 @@ def exclusive_data(view: View, service: Service, spec: TaskSpec) -> list[str]:
     """Return the paths in the container at which a service writes data that another of its versions must not use."""
     targets = {mount.target for mount in writable_folders(spec).values()}
     lasting = LASTING_VOLUMES
-    if spec.lifecycle:
+    if spec.lifecycle:  # under Compose's rules, unlike Swarm's, the next task gets the same anonymous volumes
         lasting = lasting | {MountKind.ANONYMOUS_VOLUME}
     targets.update(mount.target for mount in spec.container.mounts if writes_to(mount, lasting))
+    # The spec lacks the image's `VOLUME` paths, which only the nodes report.
     targets.update(copy.target for copy in kept_copies(view, service, spec))
     return sorted(target for target in targets if not is_shareable(service.settings, spec.container, target))
 
@@ -33,13 +38,13 @@ def exclusive_sources(view: View, service: Service, spec: TaskSpec) -> set[str]:
 
 
 def keeps_exclusive_volume(view: View, service: Service, spec: TaskSpec, slot: int | None = None) -> bool:
-    """Return True if nodes keep an anonymous volume that two versions can't share, for one replica or any."""
+    """Return True if a replica keeps an anonymous volume that two versions can't share. Without `slot`, check all replicas."""
     copies = kept_copies(view, service, spec, slot)
     return any(not is_shareable(service.settings, spec.container, copy.target) for copy in copies)
 
 
 def exclusive_volume_targets(settings: ServiceSettings, spec: TaskSpec) -> list[str]:
-    """Return the paths of the named volumes on the node that two versions can't share. Read-only ones count too."""
+    """Return the container paths of the local named volumes that two versions can't share, including read-only mounts."""
     names = persistent_volumes(spec)
     targets = (mount.target for mount in spec.container.mounts if mount.source in names)
     return [target for target in targets if not is_shareable(settings, spec.container, target)]

@@ -1,4 +1,11 @@
-"""Decides whose writable layers nodes look at, and which of their reports still matter (design/082)."""
+"""Decides which files in a container's writable layer deserve a warning (design/082).
+
+A program that stores data outside any volume loses the data when its container is replaced. Nodes look for such folders,
+and send a `LayerReport`. The dispatcher asks `layer_owner` which tasks the nodes should examine. Warnings and the scheduler
+read `wanted_folders`, and `stackd cp` reads `rescuable_folders`.
+
+A report's *owner* is the creation time of its stack, which tells the stack from a later stack of the same name.
+"""
 
 from __future__ import annotations
 
@@ -9,23 +16,25 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import writable_mounts
 from stackd.engine.state.volumes.stack_data import is_rehearsal_copy
 
-_NOBODY = Instant(0)
+_NO_OWNER = Instant(0)
 
 
 def layer_owner(view: View, service: Service) -> Instant:
     """Return the `LayerReport.owner` for a service's tasks, or 0 if their files aren't meant to last."""
-    if service.iteration or service.runs is not None:
-        return _NOBODY
+    if service.iteration or service.runs is not None:  # a job
+        return _NO_OWNER
     return _owner(view, service.stack, service.name)
 
 
 def _owner(view: View, stack_name: str, service_name: str) -> Instant:
     if not stack_name:
         service = view.service_named(service_name)
-        return _NOBODY if service is None else service.created_at
+        return _NO_OWNER if service is None else service.created_at
     stack = view.stacks.get(stack_name)
-    if stack is None or stack.preview is not None or is_rehearsal_copy(view, stack_name):
-        return _NOBODY
+    if stack is None:
+        return _NO_OWNER
+    if stack.preview is not None or is_rehearsal_copy(view, stack_name):  # the stack is temporary
+        return _NO_OWNER
     return stack.created_at
 
 
@@ -34,7 +43,7 @@ def wanted_folders(view: View, layer: LayerReport) -> list[DataFolder]:
     if layer.owner != _owner(view, layer.stack, layer.service):
         return []
     service = view.service_named(layer.service)
-    if service is None:  # it may have been renamed
+    if service is None:  # the service may only have been renamed, so its files still matter
         return list(layer.folders)
     return [folder for folder in layer.folders if not is_in_any(folder.path, service.settings.disposable_paths)]
 
@@ -42,16 +51,23 @@ def wanted_folders(view: View, layer: LayerReport) -> list[DataFolder]:
 def mounted_paths(view: View, service_name: str) -> list[str]:
     """Return the paths at which a service's next task or one-off command can keep files."""
     service = view.service_named(service_name)
-    if service is None or (row := view.specs.get(service.spec)) is None:
+    if service is None:
         return []
-    return [mount.target for mount in writable_mounts(row.spec)]
+    stored = view.specs.get(service.spec)
+    if stored is None:
+        return []
+    return [mount.target for mount in writable_mounts(stored.spec)]
 
 
 def rescuable_folders(view: View, layer: LayerReport) -> tuple[str, ...]:
-    """Return the folders whose warning a copy would end now. One that comes before the volume must not."""
+    """Return the folders whose warning ends if a user copies them out of the container now.
+
+    While the service has no mount that could take the files, the warning must stay.
+    """
     if view.service_named(layer.service) is None:
         return tuple(folder.path for folder in layer.folders)
     mounted = mounted_paths(view, layer.service)
     if not mounted:
         return ()
+    # A volume on a folder with the image's code would hide later releases, so any other mount will do for such a folder.
     return tuple(folder.path for folder in layer.folders if folder.has_program or is_in_any(folder.path, mounted))

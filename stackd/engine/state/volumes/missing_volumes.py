@@ -1,4 +1,8 @@
-"""Decides which volumes with `when_missing: restore` have yet to get their data."""
+"""Decides which volumes with `when_missing: restore` have yet to get their data, as in a rebuilt cluster.
+
+While a volume `is_missing`, its tasks wait. The scheduler chooses a node and records an `AwaitedRestore`, which
+`manager.volumes.missing_restores` carries out. If the backup target has no snapshot, the volume starts empty.
+"""
 
 from __future__ import annotations
 
@@ -11,28 +15,47 @@ from stackd.engine.state.volumes.restore_history import data_history, is_new
 
 
 def restoring_service(view: View, volume: str) -> Service | None:
-    """Return the service that wants a volume restored, unless the volume has data or a user has chosen an empty start."""
-    if "{{" in volume or not is_new(view, volume) or unclaimed_copies(view, volume) or volume in data_history(view).decided:
+    """Return the service that asks for a volume to be restored, or None if the volume needs no restore."""
+    if "{{" in volume:  # only the node can expand a template
         return None
-    for service in (one.submitted for one in view.restoring_services() if not one.removing):
-        if (
-            service.settings.restores_missing
-            and (row := view.specs.get(service.spec))
-            and volume in backed_up_data(view, service.name, row.spec, service.settings)
-        ):
-            return service
+    if not is_new(view, volume):
+        return None
+    if unclaimed_copies(view, volume):  # the data was already restored, or found on a disk
+        return None
+    if volume in data_history(view).decided:  # a user has chosen the data, or an empty start
+        return None
+    for service in view.restoring_services():
+        if not service.removing and _restores_volume(view, service.submitted, volume):
+            return service.submitted
     return None
 
 
+def _restores_volume(view: View, service: Service, volume: str) -> bool:
+    """Return True if a service has `when_missing: restore`, and its backups cover the volume."""
+    if not service.settings.restores_missing:
+        return False
+    stored = view.specs.get(service.spec)
+    if stored is None:
+        return False
+    return volume in backed_up_data(view, service.name, stored.spec, service.settings)
+
+
 def awaited_restore(view: View, volume: str) -> AwaitedRestore | None:
-    return next((one for one in data_history(view).awaited_restores if one.volume == volume), None)
+    return next((restore for restore in data_history(view).awaited_restores if restore.volume == volume), None)
 
 
 def is_missing(view: View, volume: str) -> bool:
-    """Return True if no task may use a volume yet. An answer of its target counts until its service changes."""
-    service, awaited = restoring_service(view, volume), awaited_restore(view, volume)
-    return service is not None and (awaited is None or awaited.absent_at < service.updated_at)
+    """Return True if no task may use a volume before it is restored."""
+    service = restoring_service(view, volume)
+    awaited = awaited_restore(view, volume)
+    if service is None:
+        return False
+    if awaited is None:
+        return True
+    # `absent_at` is set if the backup target had no snapshot. That answer counts until the service changes.
+    return awaited.absent_at < service.updated_at
 
 
 def open_restores(view: View) -> list[AwaitedRestore]:
-    return [one for one in data_history(view).awaited_restores if is_missing(view, one.volume)]
+    """Return the restores that the scheduler has asked for, and that are still needed."""
+    return [restore for restore in data_history(view).awaited_restores if is_missing(view, restore.volume)]

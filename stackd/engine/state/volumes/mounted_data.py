@@ -1,4 +1,8 @@
-"""The volume or host directory behind a mount, by which environments are compared."""
+"""Names the volume or host directory behind a mount.
+
+`admit.policy.environments` and `gitops.conflicts.environment_claims` compare these names, to keep two environments, such as
+staging and production, from sharing data.
+"""
 
 from __future__ import annotations
 
@@ -29,10 +33,29 @@ def data_of(mount: Mount, service: str) -> Iterator[MountedData]:
     """Yield the volume or host directory that a mount gives access to. A volume with the option `device` is a directory of the
     host or of a file server.
     """
-    if mount.type in (MountType.VOLUME, MountType.CLUSTER) and mount.source and ".Task.ID" not in mount.source:
-        yield MountedData(True, expand_volume_name(mount.source, service), not mount.read_only)
+    is_written = not mount.read_only
+    is_named_volume = mount.type in (MountType.VOLUME, MountType.CLUSTER) and bool(mount.source)
+    if is_named_volume and ".Task.ID" not in mount.source:  # a volume that is named after one task can't be shared
+        yield MountedData(is_volume=True, name=expand_volume_name(mount.source, service), is_written=is_written)
     options = dict(mount.driver_options)
-    path = mount.source if mount_kind(mount) in HOST_PATHS else options.get("device", "")
-    if "/" in path and not is_socket_name(path) and not is_within(path, "/dev"):
-        server = next((one for one in options.get("o", "").split(",") if one.startswith("addr=")), "")
-        yield MountedData(False, server.removeprefix("addr=") + posixpath.normpath(path), not mount.read_only)
+    path = options.get("device", "")
+    if mount_kind(mount) in HOST_PATHS:
+        path = mount.source
+    if _is_data_path(path):
+        server = _server_address(options.get("o", ""))
+        yield MountedData(is_volume=False, name=server + posixpath.normpath(path), is_written=is_written)
+
+
+def _is_data_path(path: str) -> bool:
+    """Return False for a socket, a device file, and a `device` option that is no path, such as "tmpfs"."""
+    if "/" not in path:
+        return False
+    return not is_socket_name(path) and not is_within(path, "/dev")
+
+
+def _server_address(mount_options: str) -> str:
+    """Return the file server in mount options such as "addr=10.0.0.5,rw", or an empty string."""
+    for option in mount_options.split(","):
+        if option.startswith("addr="):
+            return option.removeprefix("addr=")
+    return ""

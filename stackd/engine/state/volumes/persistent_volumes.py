@@ -1,4 +1,8 @@
-"""Decides from a spec alone which mounts may keep data on a node. `task_data` adds what the nodes have found."""
+"""Decides from a task spec alone which mounts may keep data on a node, and under which names the data is recorded.
+
+The spec can't give the whole answer: a bind mount may be a single file or lie on NFS, and the image may declare further
+volumes. `task_data` adds the facts that nodes have reported.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +45,7 @@ def host_folders(spec: TaskSpec) -> list[Mount]:
 def writable_folders(spec: TaskSpec) -> dict[str, Mount]:
     """Return the bind mounts that are data if their node finds a directory on its own disk there, by normalized path."""
     if not spec.container.mounts:
-        return {}  # each forecast asks this of all services
+        return {}  # a fast path, because each forecast calls this function for every service
     folders = (mount for mount in spec.container.mounts if mount_kind(mount) is MountKind.DATA_FOLDER)
     return {normalize_name(mount.source): mount for mount in folders if not mount.read_only and is_folder(mount.source)}
 

@@ -1,4 +1,12 @@
-"""Reads and updates what the cluster knows about restores of its state, and about other clusters' backups."""
+"""Keeps a new volume from starting empty while its backup target has data for the volume (design/069).
+
+A rebuilt cluster has no volumes, but its backup target still has the snapshots of the lost cluster. So a controller lists
+each target, and stores a *survey* with the *foreign* backups, which other clusters have made. `schedule.data_gate` lets the
+tasks of a new volume wait first for the survey (`awaits_survey`), and then for a restore (`awaited_backup`) or for a user's
+decision (`record_decision`).
+
+These facts are stored in `Cluster.data_history`, together with the time at which the cluster's own state was restored.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +41,8 @@ def update_data_history(draft: Draft, **changes: Any) -> None:
 
 def record_decision(draft: Draft, volume: str) -> None:
     """Record that a user has said which data a volume should have, so that it no longer waits for data from elsewhere."""
-    if volume not in (decided := data_history(draft).decided):
+    decided = data_history(draft).decided
+    if volume not in decided:
         update_data_history(draft, decided=(*decided, volume)[-DECIDED_MAX:])
 
 
@@ -43,21 +52,27 @@ def is_image_lost(view: View, image: PushedImage) -> bool:
 
 
 def survey_of(view: View, target: str) -> TargetSurvey | None:
-    return next((one for one in data_history(view).surveys if one.target == target), None)
+    return next((survey for survey in data_history(view).surveys if survey.target == target), None)
 
 
 def foreign_backup(view: View, volume: str, target: str) -> ForeignBackup | None:
-    """Return what a target holds of other clusters under a volume's name, unless a user has already decided about it."""
+    """Return another cluster's backup of a volume in a target, unless a user has already chosen the volume's data."""
     survey = survey_of(view, target)
     if survey is None or volume in data_history(view).decided:
         return None
-    return next((one for one in survey.foreign if one.volume == volume), None)
+    return next((backup for backup in survey.foreign if backup.volume == volume), None)
 
 
 def target_name(view: View, settings: BackupSettings) -> str:
     """Return the name of the existing target that a backup schedule writes to, or ""."""
-    names = [one.name for one in (view.cluster.backup_targets if view.cluster else ()) if settings.to in ("", one.name)]
-    return names[0] if len(names) == 1 else ""
+    if view.cluster is None:
+        return ""
+    names = [target.name for target in view.cluster.backup_targets]
+    if settings.to:
+        names = [name for name in names if name == settings.to]
+    if len(names) != 1:  # a schedule can omit `to` only if the cluster has a single target
+        return ""
+    return names[0]
 
 
 class ScheduledVolume(NamedTuple):
@@ -70,18 +85,26 @@ class ScheduledVolume(NamedTuple):
 
 def undecided_volumes(view: View) -> Iterator[ScheduledVolume]:
     """Yield the volumes with a backup schedule about whose data no user has decided."""
-    if view.cluster is None or not view.cluster.backup_targets or not tracks_identity(view):
+    if view.cluster is None or not view.cluster.backup_targets:
+        return
+    if not tracks_identity(view):
         return
     decided = set(data_history(view).decided)
-    for service in (one.submitted for one in view.services.values() if not one.removing):
-        settings = service.settings.backup
-        if settings is not None and (row := view.specs.get(service.spec)) and (target := target_name(view, settings)):
-            names = (
-                name
-                for name in backed_up_data(view, service.name, row.spec, service.settings)
-                if name not in decided and "{{" not in name
-            )
-            yield from (ScheduledVolume(name, service, target) for name in names)
+    for service in view.services.values():
+        if service.removing:
+            continue
+        service = service.submitted
+        if service.settings.backup is None:
+            continue
+        stored = view.specs.get(service.spec)
+        if stored is None:
+            continue
+        target = target_name(view, service.settings.backup)
+        if not target:
+            continue
+        for name in backed_up_data(view, service.name, stored.spec, service.settings):
+            if name not in decided and "{{" not in name:
+                yield ScheduledVolume(name, service, target)
 
 
 def is_new(view: View, volume: str) -> bool:
@@ -90,30 +113,45 @@ def is_new(view: View, volume: str) -> bool:
 
 
 def awaited_backup(view: View, volume: ScheduledVolume) -> ForeignBackup | None:
-    """Return the other cluster's backup that a new volume waits for. Each replica that had its own copy needs a restore."""
-    foreign, settings = foreign_backup(view, volume.name, volume.target), volume.service.settings
+    """Return the other cluster's backup for whose restore a new volume waits, or None."""
+    foreign = foreign_backup(view, volume.name, volume.target)
     if foreign is None or not is_new(view, volume.name):
         return None
-    replicas = len(view.nodes) if settings.mode in GLOBAL_MODES else max(1, settings.replicas)
+    # Each replica that had its own copy needs its own restore.
+    needed = min(foreign.copies, _replica_count(view, volume.service))
     usable = sum(_is_up_to_date(copy, foreign) for copy in unclaimed_copies(view, volume.name))
-    return foreign if usable < min(foreign.copies, replicas) else None
+    if usable >= needed:
+        return None
+    return foreign
+
+
+def _replica_count(view: View, service: Service) -> int:
+    if service.settings.mode in GLOBAL_MODES:
+        return len(view.nodes)
+    return max(1, service.settings.replicas)
 
 
 def _is_up_to_date(copy: Volume, backup: ForeignBackup) -> bool:
     """Return True if a copy was restored, or was found on a disk with at least the data of the backup."""
-    own = identity_of(copy)
-    return copy.candidacy is Candidacy.RESTORED or any(
-        one.lineage == own.lineage and not one.follows(own) for one in backup.latest
-    )
+    if copy.candidacy is Candidacy.RESTORED:
+        return True
+    on_disk = identity_of(copy)
+    same_lineage = (snapshot for snapshot in backup.latest if snapshot.lineage == on_disk.lineage)
+    return any(not snapshot.follows(on_disk) for snapshot in same_lineage)
 
 
 def awaits_survey(view: View, volume: ScheduledVolume) -> bool:
     """Return True if a volume is new, and its target hasn't been listed since its service was deployed."""
     survey = survey_of(view, volume.target)
-    return is_new(view, volume.name) and (survey is None or survey.at < volume.service.updated_at)
+    if not is_new(view, volume.name):
+        return False
+    return survey is None or survey.at < volume.service.updated_at
 
 
 def lacks_first_backup(view: View, copy: Volume) -> bool:
-    """Return True if a copy in use has never been backed up. One from before the upgrade doesn't count: it is adopted."""
-    is_adopted = 0 < copy.since < data_history(view).tagged_since
-    return bool(copy.holders) and not is_adopted and (copy.backup is None or not copy.backup.at)
+    """Return True if a copy is in use, and has never been backed up."""
+    if 0 < copy.since < data_history(view).tagged_since:
+        return False  # a copy from before the upgrade that introduced identities is adopted as it is
+    if not copy.holders:
+        return False
+    return copy.backup is None or not copy.backup.at

@@ -1,4 +1,9 @@
-"""Decides which host folders may come back on a blank disk, as a cloud's instance storage does after a stop (design/068)."""
+"""Decides which host folders may come back on a blank disk, as a cloud's instance storage does after a stop (design/068).
+
+A folder that is both empty and on another filesystem normally counts as lost data, and its node refuses to start the task.
+A folder that is mounted at `/tmp` or `/var/tmp` needs its disk, but not its content. `copies.expected_copies` tells the
+node so in advance, because a task that the node has refused once might never be restarted.
+"""
 
 from __future__ import annotations
 
@@ -27,17 +32,19 @@ def accepts_blank_disk(view: View, copy: Volume) -> bool:
 
 
 def _is_scratch_for(view: View, service: Service, path: str) -> bool:
-    row = view.specs.get(service.spec)
-    if row is None or path in protected_folders(view, service, row.spec):
+    """Return True if a service can do without the content of a host folder. A folder with backups is always needed."""
+    stored = view.specs.get(service.spec)
+    if stored is None or path in protected_folders(view, service, stored.spec):
         return False
     if service.settings.when_lost is WhenLost.EMPTY:
         return True
-    mounts = (mount for mount in row.spec.container.mounts if normalize_name(mount.source) == path)
+    mounts = (mount for mount in stored.spec.container.mounts if normalize_name(mount.source) == path)
     targets = {posixpath.normpath(mount.target) for mount in mounts}
     return targets <= SCRATCH_TARGETS and not _is_pinned_by_file(view, service)
 
 
 def _is_pinned_by_file(view: View, service: Service) -> bool:
+    """Return True if the stack file itself sets `host_folders: local`. A value from the `defaults` line doesn't count."""
     if service.settings.host_folders is not HostFolders.LOCAL:
         return False
     stack = view.stacks.get(service.stack)

@@ -1,4 +1,10 @@
-"""Finds the volumes of each replica. It expands `{{.Task.Slot}}` in names, so that those are ordinary volumes (design/070)."""
+"""Finds the names of each replica's volumes (design/070).
+
+A name such as `data-{{.Task.Slot}}` gives each replica its own volume. Managers expand that template here, so that the rest
+of the code sees ordinary volumes. Slots are numbered from 1; the tasks of a global service have slot 0.
+
+Under Compose's rules, a replica also *keeps* its anonymous volumes from one task to the next, as `SERVICE.SLOT.DIGEST`.
+"""
 
 from __future__ import annotations
 
@@ -19,26 +25,27 @@ if TYPE_CHECKING:  # workers import this module, and have no store
     from stackd.engine.state.draft import Draft
 
 MEMBERS_LEVEL = 8
-"""Cluster feature level from which members wait for each other."""
+"""Cluster feature level from which slot templates are expanded, and replicas with their own data (members) stop in turn."""
 
 _FIELD = re.compile(r"\{\{\s*\.(Task\.Slot|Service\.Name)\s*\}\}")
 
 _ANY_SLOT = 10**18
-"""A placeholder that no name contains."""
+"""A slot number that no real name contains. It marks the places of the slot in an expanded template."""
 
 
 def with_slot(template: str, service: str, slot: int) -> str:
-    """Return the name that a template with the slot number has for one replica. Any other name is returned unchanged, and so is
-    a template with fields that only the node can fill in.
-    """
+    """Expand a name with `{{.Task.Slot}}` for one replica. Any other name is returned unchanged."""
     if not slot or ".Task.Slot" not in template:
         return template
-    name = _FIELD.sub(lambda field: str(slot) if field[1] == "Task.Slot" else service, template)
-    return template if "{{" in name else name
+    values = {"Task.Slot": str(slot), "Service.Name": service}
+    name = _FIELD.sub(lambda field: values[field[1]], template)
+    if "{{" in name:  # the template has further fields, which only the node can fill in
+        return template
+    return name
 
 
 def is_slot_of(name: str, template: str, service: str) -> bool:
-    """Return True if `name` is what a slot template, or a plain name, stands for in some replica of a service."""
+    """Return True if `template` expands to `name` for some replica of a service. A plain name matches only itself."""
     parts = with_slot(template, service, _ANY_SLOT).split(str(_ANY_SLOT))
     return re.fullmatch(r"[1-9]\d*".join(map(re.escape, parts)), name) is not None
 
@@ -46,59 +53,91 @@ def is_slot_of(name: str, template: str, service: str) -> bool:
 def replica_volumes(view: View, service: str, spec: TaskSpec, slot: int) -> tuple[str, ...]:
     """Return the names under which the cluster records the named volumes of one replica."""
     names = persistent_volumes(spec)
-    return tuple(with_slot(name, service, slot) for name in names) if _expands(view, names) else names
+    if not _needs_expansion(view, names):
+        return names
+    return tuple(with_slot(name, service, slot) for name in names)
 
 
 def task_volumes(view: View, task: Task) -> tuple[str, ...]:
-    service, row = view.services.get(task.service_id), view.specs.get(task.spec)
-    return replica_volumes(view, service.name, row.spec, task.slot) if service is not None and row is not None else ()
+    """Return the names under which the cluster records the named volumes of a task."""
+    service = view.services.get(task.service_id)
+    stored = view.specs.get(task.spec)
+    if service is None or stored is None:
+        return ()
+    return replica_volumes(view, service.name, stored.spec, task.slot)
 
 
 def service_volumes(view: View, service: str, spec: TaskSpec, replicas: int) -> tuple[str, ...]:
-    """Return the names of the volumes of all replicas. Scaling down under version 1.1 may have left gaps in their numbers."""
-    if not _expands(view, names := persistent_volumes(spec)):
+    """Return the names of the named volumes of all replicas."""
+    names = persistent_volumes(spec)
+    if not _needs_expansion(view, names):
         return names
-    tasks = view.each_task_of_service(row.id) if (row := view.service_named(service)) is not None else ()
-    filled = sorted({task.slot for task in tasks if task.desired is not TaskState.REMOVE})
-    slots = list(dict.fromkeys((*filled, *range(1, replicas + 1))))[:replicas] or [0]
+    slots = _slot_numbers(view, service, replicas)
+    if not slots:
+        return names
     return tuple(dict.fromkeys(with_slot(name, service, slot) for slot in slots for name in names))
 
 
+def _slot_numbers(view: View, service_name: str, replicas: int) -> list[int]:
+    """Return the slots of a service's replicas: first the slots that have tasks, and then the lowest free numbers.
+
+    Counting from 1 isn't enough, because scaling down under stackd 1.1 may have left gaps.
+    """
+    filled: set[int] = set()
+    service = view.service_named(service_name)
+    if service is not None:
+        filled = {task.slot for task in view.each_task_of_service(service.id) if task.desired is not TaskState.REMOVE}
+    free = [slot for slot in range(1, replicas + 1) if slot not in filled]
+    return [*sorted(filled), *free][:replicas]
+
+
 def kept_copies(view: View, service: Service, spec: TaskSpec, slot: int | None = None) -> list[Volume]:
-    """Return the copies of the recorded anonymous volumes that one replica, or any, gets again with `spec`."""
-    if not spec.lifecycle:
+    """Return the copies of the anonymous volumes that a replica gets again with `spec`. Without `slot`, cover all replicas."""
+    if not spec.lifecycle:  # under Swarm's rules, each task gets new anonymous volumes
         return []
+    # The spec may mount something else at the path of a former anonymous volume.
     covered = {mount.target for mount in spec.container.mounts if mount_kind(mount) is not MountKind.ANONYMOUS_VOLUME}
     return [copy for copy in own_anonymous_volumes(view, service, slot) if copy.target not in covered]
 
 
 def own_anonymous_volumes(view: View, service: Service, slot: int | None = None) -> list[Volume]:
     """Return the copies of a service's kept anonymous volumes, without those of an earlier service of its name."""
-    return [
-        copy
-        for copy in view.anonymous_volumes(service.name, slot)
-        if copy.name == kept_volume_name(service.id, service.name, int(copy.name.split(".")[-2]), copy.target)
-    ]
+    copies = []
+    for copy in view.anonymous_volumes(service.name, slot):
+        copy_slot = int(copy.name.split(".")[-2])  # the name is SERVICE.SLOT.DIGEST
+        if copy.name == kept_volume_name(service.id, service.name, copy_slot, copy.target):
+            copies.append(copy)
+    return copies
 
 
-def _expands(view: View, names: tuple[str, ...]) -> bool:
+def _needs_expansion(view: View, names: tuple[str, ...]) -> bool:
     has_template = any(".Task.Slot" in name for name in names)
     return has_template and view.supports(MEMBERS_LEVEL)
 
 
 def expand_recorded_templates(draft: Draft) -> None:
-    """Split the records that earlier versions have kept under a slot template into one for each replica. No disk changes."""
-    recorded = [one for one in draft.volumes.values() if _expands(draft, (one.name,)) and not is_folder(one.name)]
-    for copy in recorded:
-        holders = {one: with_slot(copy.name, one.service, one.slot) for one in copy.holders}
-        # A stale record doesn't say whose old data its node has, so every replica must keep avoiding that node.
-        users = copy.holders or [holder for other in recorded if other.name == copy.name for holder in other.holders]
-        names = {with_slot(copy.name, one.service, one.slot) for one in users}
-        if names <= {copy.name}:
+    """Split each record that an earlier stackd has kept under a slot template into one record for each replica.
+
+    Nothing changes on the nodes' disks.
+    """
+    templates = [copy for copy in draft.volumes.values() if _needs_expansion(draft, (copy.name,)) and not is_folder(copy.name)]
+    for copy in templates:
+        users = list(copy.holders)
+        if not users:
+            # A stale record doesn't say whose old data its node has, so every replica must keep avoiding that node.
+            users = [holder for other in templates if other.name == copy.name for holder in other.holders]
+        names = {with_slot(copy.name, holder.service, holder.slot) for holder in users}
+        if names <= {copy.name}:  # no replica is known, or only the node can expand the template
             continue
         draft.delete(Volume, copy.key)
         for name in sorted(names):
-            own = [holder for holder in holders if holders[holder] == name]
-            blank = replace(copy, name=name, holders=(), backup=None, identity=None)
-            known = draft.volumes.get(blank.key) or blank
-            draft.put(replace(known, holders=tuple(sorted({*known.holders, *own}, key=lambda one: (one.service, one.slot)))))
+            _put_expanded_copy(draft, copy, name)
+
+
+def _put_expanded_copy(draft: Draft, template: Volume, name: str) -> None:
+    """Record the volume `name` on the node of a template's record, with the holders for which the template has that name."""
+    blank = replace(template, name=name, holders=(), backup=None, identity=None)
+    copy = draft.volumes.get(blank.key) or blank
+    holders = set(copy.holders)
+    holders.update(holder for holder in template.holders if with_slot(template.name, holder.service, holder.slot) == name)
+    draft.put(replace(copy, holders=tuple(sorted(holders, key=lambda holder: (holder.service, holder.slot)))))

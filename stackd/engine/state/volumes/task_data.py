@@ -1,7 +1,11 @@
-"""A task's data: whatever it would lose by moving to another node (design/068).
+"""Finds a task's data, which is everything that the task would lose by moving to another node (design/068).
 
-Each kind is recorded as a `Volume`, and then follows the same rules. A named volume is known from the spec. A host folder or
-a kept anonymous volume is known once a node has reported it (`TaskStatus.data`).
+Named volumes, writable host folders and kept anonymous volumes are all recorded as `Volume`, and then follow the same
+rules. A named volume is known from the spec. The other two are known once a node has reported them (`TaskStatus.data`),
+because only a node knows an image's `VOLUME` paths, and whether a path is a directory on a local filesystem.
+
+`data_of_slot` lists all data of a replica, and `pinning_data` the part that ties the replica to its node. A folder is
+recorded even if it doesn't pin, so that a failover is reported, and setting `host_folders: local` needs no restart.
 """
 
 from __future__ import annotations
@@ -29,12 +33,19 @@ class DataKind(enum.StrEnum):
 
 
 def kind_of(copy: Volume) -> DataKind:
-    return DataKind.FOLDER if is_folder(copy.name) else DataKind.ANONYMOUS if copy.target else DataKind.VOLUME
+    if is_folder(copy.name):
+        return DataKind.FOLDER
+    if copy.target:
+        return DataKind.ANONYMOUS
+    return DataKind.VOLUME
 
 
 def describe_data(copy: Volume) -> str:
     """Return a copy's kind and name for a message, such as "host folder /srv/db"."""
-    return f"{kind_of(copy)} {copy.name}" + (f" ({copy.target})" if copy.target else "")
+    description = f"{kind_of(copy)} {copy.name}"
+    if copy.target:
+        description += f" ({copy.target})"
+    return description
 
 
 def holder_of(service: Service, task: Task) -> Holder:
@@ -48,83 +59,112 @@ def holder_of(service: Service, task: Task) -> Holder:
 
 def data_of_task(view: View, task: Task) -> tuple[str, ...]:
     """Return the names of the data that a task mounts, or is about to mount."""
-    service, row = view.services.get(task.service_id), view.specs.get(task.spec)
-    return data_of_slot(view, service, row.spec, task.slot) if service is not None and row is not None else ()
+    service = view.services.get(task.service_id)
+    stored = view.specs.get(task.spec)
+    if service is None or stored is None:
+        return ()
+    return data_of_slot(view, service, stored.spec, task.slot)
 
 
 def data_of_slot(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
     """Return the names of all data that a replica mounts with `spec`."""
-    folders = dict.fromkeys((*_known_folders(view, spec, slot), *(protected_folders(view, service, spec) if slot else ())))
-    return (*replica_volumes(view, service.name, spec, slot), *folders, *kept_volumes(view, service, spec, slot))
+    folders = []
+    if slot:  # a global service has no slots, and its folders describe their hosts
+        folders = _reported_folders(view, spec) + protected_folders(view, service, spec)
+    return _with_volumes(view, service, spec, slot, folders)
+
+
+def _with_volumes(view: View, service: Service, spec: TaskSpec, slot: int, folders: list[str]) -> tuple[str, ...]:
+    """Return the names of a replica's named volumes, of the distinct `folders`, and of its kept anonymous volumes."""
+    named = replica_volumes(view, service.name, spec, slot)
+    anonymous = kept_volumes(view, service, spec, slot)
+    return (*named, *dict.fromkeys(folders), *anonymous)
 
 
 def copies_of_service(view: View, service: Service) -> list[Volume]:
     """Return the copies of all data that a service's replicas mount, on any node."""
-    row = view.specs.get(service.spec)
-    if row is None:
+    stored = view.specs.get(service.spec)
+    if stored is None:
         return []
-    names = (*service_volumes(view, service.name, row.spec, service.settings.replicas), *writable_folders(row.spec))
-    return [*kept_copies(view, service, row.spec), *(copy for name in names for copy in view.copies_of(name))]
+    names = (*service_volumes(view, service.name, stored.spec, service.settings.replicas), *writable_folders(stored.spec))
+    return [*kept_copies(view, service, stored.spec), *(copy for name in names for copy in view.copies_of(name))]
 
 
 def pinning_data(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
     """Return the names of the data without which a replica must not start."""
-    names = _awaited_kinds(view, service, spec, slot)
+    names = _pinning_candidates(view, service, spec, slot)
     if not names:
         return ()
     disposable = disposable_data(view, service, spec, slot)
     return tuple(name for name in names if name not in disposable)
 
 
-def _awaited_kinds(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
-    """Return the names of a replica's data of the kinds for which its settings make it wait."""
+def _pinning_candidates(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
+    """Return the names of the data that pins a replica unless it is disposable."""
+    # Only named volumes can pin a global service, or a service that may start empty.
     if not slot or service.settings.when_lost is WhenLost.EMPTY:
         return replica_volumes(view, service.name, spec, slot)
-    known = (
-        path
-        for path in _known_folders(view, spec, slot)
-        if _folders_pin(view, service, spec) or _awaits_disk(view, service, slot, path)
-    )
-    folders = dict.fromkeys((*known, *protected_folders(view, service, spec)))
-    return (*replica_volumes(view, service.name, spec, slot), *folders, *kept_volumes(view, service, spec, slot))
+    folders = _reported_folders(view, spec)
+    if folders and not _folders_pin(view, service, spec):
+        # Whatever its settings, a replica must not start on the bare mount point of a missing disk.
+        folders = [path for path in folders if _awaits_disk(view, service, slot, path)]
+    folders += protected_folders(view, service, spec)
+    return _with_volumes(view, service, spec, slot, folders)
 
 
 def is_pinned(view: View, task: Task) -> bool:
     """Return True if a task has data without which it must not start on another node."""
-    service, row = view.services.get(task.service_id), view.specs.get(task.spec)
-    return service is not None and row is not None and bool(pinning_data(view, service, row.spec, task.slot))
+    service = view.services.get(task.service_id)
+    stored = view.specs.get(task.spec)
+    if service is None or stored is None:
+        return False
+    return bool(pinning_data(view, service, stored.spec, task.slot))
 
 
 def users_of(view: View, copy: Volume, *, pinned: bool = False) -> list[Holder]:
-    """Return the holders of a copy whose services still mount it or, with `pinned`, can't go elsewhere without it."""
-    return [
-        holder
-        for holder in copy.holders
-        if (service := view.service_named(holder.service)) is not None and (row := view.specs.get(service.spec)) is not None
-        if copy.name in (pinning_data if pinned else data_of_slot)(view, service, row.spec, holder.slot)
-    ]
+    """Return the holders whose services still mount a copy. With `pinned`, return only the holders that the copy pins."""
+    find_data = pinning_data if pinned else data_of_slot
+    users = []
+    for holder in copy.holders:
+        service = view.service_named(holder.service)
+        if service is None:
+            continue
+        stored = view.specs.get(service.spec)
+        if stored is None:
+            continue
+        if copy.name in find_data(view, service, stored.spec, holder.slot):
+            users.append(holder)
+    return users
 
 
 def kept_volumes(view: View, service: Service, spec: TaskSpec, slot: int | None = None) -> tuple[str, ...]:
-    """Return the names of the recorded anonymous volumes that one replica, or any, gets again with `spec`."""
+    """Return the names of the anonymous volumes that a replica gets again with `spec`. Without `slot`, cover all replicas."""
     return tuple(sorted({copy.name for copy in kept_copies(view, service, spec, slot)}))
 
 
-def _known_folders(view: View, spec: TaskSpec, slot: int) -> list[str]:
-    """Return the writable host folders that some node has on its own disk. Those of global services describe their hosts."""
-    return [path for path in writable_folders(spec) if view.copies_of(path)] if slot and spec.container.mounts else []
+def _reported_folders(view: View, spec: TaskSpec) -> list[str]:
+    """Return the writable host folders of a spec that some node has reported on its own disk."""
+    if not spec.container.mounts:
+        return []
+    return [path for path in writable_folders(spec) if view.copies_of(path)]
 
 
 def _awaits_disk(view: View, service: Service, slot: int, path: str) -> bool:
-    """Return True if a replica's own folder is a bare mount point, which no dialect may start on."""
+    """Return True if a node has reported an empty directory in place of the filesystem with a replica's folder."""
     holder = Holder(service=service.name, slot=slot)
     return any(copy.lacks_disk and holder in copy.holders for copy in view.copies_of(path))
 
 
 def _folders_pin(view: View, service: Service, spec: TaskSpec) -> bool:
-    """Apply the dialect's default: under Swarm, people fail over between folders that they keep in step themselves."""
-    origin = service.one_off and view.service_named(service.one_off.service)
-    if origin and (row := view.specs.get(origin.spec)) is not None:
-        service, spec = origin, row.spec
-    chosen = service.settings.host_folders
-    return chosen is HostFolders.LOCAL if chosen else bool(spec.lifecycle)
+    """Return True if a service's host folders tie its replicas to their nodes."""
+    if service.one_off is not None:  # `stackd run` follows the settings of the original service
+        original = view.service_named(service.one_off.service)
+        if original is not None:
+            stored = view.specs.get(original.spec)
+            if stored is not None:
+                service = original
+                spec = stored.spec
+    if service.settings.host_folders:
+        return service.settings.host_folders is HostFolders.LOCAL
+    # By default, folders pin only under Compose's rules. Swarm users fail over between folders that they keep in sync.
+    return bool(spec.lifecycle)

@@ -1,4 +1,8 @@
-"""Names the directories that a task writes to, so that two writers on one of them can be found (design/068)."""
+"""Names the directories that a task writes to, so that two tasks on the same directory can be found (design/068).
+
+`schedule.writer_gate` keeps a new replica from becoming the second writer of a database's directory, and
+`manager.views.volumes.shared_writers` reports the writers that already share a directory.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ _FILE_SERVERS = ("nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs")
 
 
 class Directory(NamedTuple):
-    """A volume, a `subpath` of one, or a host folder. `node_id` is "" if all nodes have the same one."""
+    """A volume, a `subpath` of a volume, or a host folder. `node_id` is "" if all nodes reach the same directory."""
 
     name: str
     subpath: str
@@ -31,13 +35,29 @@ class Directory(NamedTuple):
 
 
 def written_directories(service: Service, spec: TaskSpec, node_id: NodeId) -> Iterator[tuple[Directory, Mount]]:
-    """Yield what a task on a node writes to, unless a template gives each replica its own. A bind mount may be a mere file."""
+    """Yield each directory that a task on a node writes to, with its mount. A bind mount may turn out to be a single file."""
     for path, mount in writable_folders(spec).items():
-        if ".Task" not in path:
-            yield Directory(expand_volume_name(path, service.name, service.id), "", node_id), mount
+        if not _is_per_replica(path):
+            name = expand_volume_name(path, service.name, service.id)
+            yield Directory(name, "", node_id), mount
     for mount in spec.container.mounts:
-        if writes_to(mount, LASTING_VOLUMES) and ".Task" not in mount.source:
-            options = dict(mount.driver_options)
-            is_everywhere = options.get("type") in _FILE_SERVERS and "{{" not in options.get("device", "")
-            name = expand_volume_name(mount.source, service.name, service.id)
-            yield Directory(name, mount.subpath, NodeId("") if is_everywhere else node_id), mount
+        if not writes_to(mount, LASTING_VOLUMES):
+            continue
+        if _is_per_replica(mount.source):
+            continue
+        name = expand_volume_name(mount.source, service.name, service.id)
+        if _is_same_on_all_nodes(mount):
+            yield Directory(name, mount.subpath, NodeId("")), mount
+        else:
+            yield Directory(name, mount.subpath, node_id), mount
+
+
+def _is_per_replica(name: str) -> bool:
+    """Return True if a template such as `{{.Task.Slot}}` gives each replica its own directory."""
+    return ".Task" in name
+
+
+def _is_same_on_all_nodes(mount: Mount) -> bool:
+    """Return True if a volume is on a file server, at a path that no template varies."""
+    options = dict(mount.driver_options)
+    return options.get("type") in _FILE_SERVERS and "{{" not in options.get("device", "")
