@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import click
+import pytest
 
 from stackd.cli.main import cli
 from tests.support.transcripts import steps
@@ -66,6 +67,29 @@ def unknown(line: str) -> str:
 
 def test_every_documentation_link_resolves() -> None:
     assert [link for page in PAGES for link in broken_links(page)] == []
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        # `stackd doctor` prints these paths.
+        "docs/operations/firewalls.md",
+        "docs/reference/limits.md#ipv6",
+        # `stackd explain` prints this page's file name.
+        "docs/reference/stack-file.md",
+        # The installed list of error codes, stackd/cli/errors.md, names these pages in its text.
+        "docs/guides/deploy-from-git.md",
+        "docs/guides/secrets-and-configs.md",
+        "docs/guides/volumes-and-backups.md",
+        "docs/reference/commands.md",
+    ],
+)
+def test_an_address_that_released_versions_print_still_exists(address: str) -> None:
+    """Installed programs can't be corrected, so don't update this list when a page moves. Keep the page."""
+    path, _, anchor = address.partition("#")
+    assert (ROOT / path).is_file()
+    if anchor:
+        assert anchor in anchors(ROOT / path)
 
 
 def test_every_command_in_the_documentation_exists() -> None:
