@@ -30,7 +30,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "fence",
         kinds.FLAG,
-        "`true` stops the tasks on a node that is cut off, so that [none runs twice](../specification/semantics.md#17-agent).",
+        "With `true`, a node that loses contact with the managers stops the service's tasks, so that [no task runs beside"
+        " its replacement](../specification/semantics.md#17-agent).",
         Stored("fence", record=TaskSpec, shown_as="fence"),
         scope=Scope.BOTH,
         default=False,
@@ -38,17 +39,18 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "hold_connections",
         kinds.FLAG,
-        "New TCP connections [wait](../specification/routes.md#requests-wait-for-the-next-task) for the next task. With"
-        " `true`, they also wait while an [inner tier](../specification/releases.md#inner-tiers) loads. `false` refuses them"
-        " while no task serves.",
+        "While a service's only task is replaced, new TCP connections"
+        " [wait](../specification/routes.md#requests-wait-for-the-next-task) for the next task. With `true`, connections to a"
+        " [service without a route or published port](../specification/releases.md#inner-tiers) also wait until its new"
+        " program listens. With `false`, connections are refused while no task serves.",
         Stored("holds_connections"),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "on_failure",
         kinds.member_of(OnFailure),
-        "With `revert-unless-data`, the service [returns](../specification/releases.md#automatic-reverts) when a release of"
-        " its stack fails, unless its new version may have changed its data.",
+        "With `revert-unless-data`, the service is [rolled back](../specification/releases.md#automatic-reverts) when a"
+        " release of its stack fails, unless its new version may have changed its data.",
         Stored("on_failure"),
         scope=Scope.BOTH,
         default="keep",
@@ -90,8 +92,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "unhealthy",
         kinds.member_of(WhenUnhealthy),
-        "`replace` replaces a task whose health check fails. `keep` only withdraws its traffic, unless all of the service's"
-        " tasks are unhealthy. Compose's dialect alone leaves it its traffic.",
+        "What happens to a task whose health check fails. `replace` replaces the task. `keep` leaves it running without"
+        " traffic, unless all of the service's tasks are unhealthy. Without this key, Swarm's dialect replaces the task, and"
+        " Compose's dialect keeps it running with traffic.",
         Stored("unhealthy", record=TaskSpec),
         scope=Scope.BOTH,
         default_text="by dialect",
@@ -127,9 +130,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.host_folders",
         kinds.member_of(HostFolders),
-        "`local` keeps a task on the node of its writable [host"
-        " folders](../specification/volumes.md#host-folders-and-anonymous-volumes), as Compose's dialect does. `synced` lets"
-        " it fail over, because you keep them in step.",
+        "`local` keeps a task on the node that has its writable [bind"
+        " mounts](../specification/volumes.md#host-folders-and-anonymous-volumes), as Compose's dialect does. `synced` lets"
+        " the task move to another node, and means that you synchronize those folders yourself.",
         Stored("host_folders"),
         scope=Scope.BOTH,
         default_text="by dialect",
@@ -137,26 +140,28 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.disposable",
         structured.ABSOLUTE_PATHS,
-        "Folders or files in the container that may be lost with it. They give no warning about [files outside"
-        " volumes](../specification/volumes.md#files-outside-volumes), and no container is kept for them.",
+        "Paths in the container whose files may be lost when the task is replaced. stackd doesn't warn that these [files are"
+        " outside volumes](../specification/volumes.md#files-outside-volumes), and doesn't keep the old container to save"
+        " them.",
         Stored("disposable_paths", to_agent=ToAgent.OPTIONAL_COPY),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "volumes.logs_and_caches",
         kinds.member_of(LogsAndCaches),
-        "`data` protects [logs and caches](../specification/volumes.md#logs-and-caches) like any other mount. `disposable`"
-        " exempts them even from `host_folders: local`. `shared` also makes them [safe for two"
-        " versions](../specification/volumes.md#mounts-that-two-versions-share).",
+        "How to treat mounts at well-known [log and cache paths](../specification/volumes.md#logs-and-caches). `data`"
+        " protects them like any other mount. `disposable` lets a task move without them, even with `host_folders: local`."
+        " `shared` does the same, and also lets [the old and the new version use them at"
+        " once](../specification/volumes.md#mounts-that-two-versions-share).",
         Stored("logs_and_caches"),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "volumes.shared",
         structured.SHARED,
-        "`true` declares that several tasks may [write to one directory](../specification/volumes.md#several-writers). A list"
-        " of paths in the container names the mounts that are [safe for two"
-        " versions](../specification/volumes.md#mounts-that-two-versions-share).",
+        "`true` declares that several tasks may [write to one directory](../specification/volumes.md#several-writers). A"
+        " list of paths in the container, such as an uploads folder, names the mounts that [the old and the new version may"
+        " use at once](../specification/volumes.md#mounts-that-two-versions-share).",
         Stored("shares_data"),
         Stored("shared_mounts", lambda service: structured.shared_paths(service.extension)),
         scope=Scope.BOTH,
@@ -165,8 +170,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.per_node",
         structured.ABSOLUTE_PATHS,
-        "The paths in `shared` at which replicas may have [separate"
-        " copies](../specification/volumes.md#replicas-that-share-files).",
+        "The paths of `volumes.shared` for which replicas on different nodes may have [separate"
+        " copies](../specification/volumes.md#replicas-that-share-files) of the files.",
         Stored("per_node_mounts"),
         scope=Scope.BOTH,
     ),
@@ -197,8 +202,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.max_crashes",
         kinds.COUNT,
-        "A first deployment fails at this crash of a replica, counted from when the services in `depends_on` have converged."
-        " Restarts go on.",
+        "A service's first deployment fails once a replica has crashed this many times. Crashes count only after the"
+        " services in `depends_on` have converged. The replica is still restarted afterwards.",
         Stored("max_crashes"),
         default=0,
         default_text="`0`: no limit",
@@ -206,26 +211,28 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.switch_at_once",
         kinds.FLAG,
-        "With start-first, a task that has answered gets"
-        " [all new requests of its predecessor](../specification/routes.md#two-versions-during-a-release)."
-        " Otherwise the two share them. The `defaults` line sets it.",
+        "With `true`, the new task of a start-first update takes over [all new requests from the old"
+        " task](../specification/routes.md#two-versions-during-a-release) once it has answered a request. With `false`, the"
+        " two tasks share the requests.",
         Stored("switches_at_once"),
         default=False,
     ),
     ExtensionKey(
         "update.wait_for_ports",
         kinds.FLAG,
-        "`false` makes a new task [ready](../specification/releases.md#when-a-task-is-ready) without listening where its"
-        " predecessor did. `true` rules out the [handover to a"
-        " standby](../specification/releases.md#a-standby-that-waits-for-a-lock), and makes an [inner"
-        " tier](../specification/releases.md#inner-tiers) owe its ports in `expose`.",
+        "Normally, a new task is [ready](../specification/releases.md#when-a-task-is-ready) once it listens on the old"
+        " task's ports. `false` turns that wait off. With `true`, stackd never [stops the old task to free a"
+        " lock](../specification/releases.md#a-standby-that-waits-for-a-lock) for the new task, and the release of a [service"
+        " without a route or published port](../specification/releases.md#inner-tiers) fails if it stops listening on its"
+        " `expose` ports.",
         Stored("wait_for_ports"),
     ),
     ExtensionKey(
         "update.unless_data",
         kinds.subset_of(tuple(UnlessData)),
-        "Those of `update_config.order`, `rollback_config.order` and `update_config.failure_action` that don't apply if"
-        " nodes keep an anonymous volume for the service, such as its image's `VOLUME`.",
+        "A list of settings to ignore if the service turns out to keep data in an anonymous volume, such as its image's"
+        " `VOLUME`. It may name `update_config.order`, `rollback_config.order` and `update_config.failure_action`. The"
+        " `defaults` line fills it in.",
         Stored("unless_data"),
         default=[],
     ),
@@ -240,25 +247,27 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.unless_silent",
         kinds.subset_of(ORDER_KEYS),
-        "Those of `update_config.order` and `rollback_config.order` that don't apply to a replica that listens on no port,"
-        " such as a worker.",
+        "A list of settings to ignore for a replica that listens on no port, such as a worker, which then stops first. It"
+        " may name `update_config.order` and `rollback_config.order`. The `defaults` line fills it in.",
         Stored("unless_silent"),
         default=[],
     ),
     ExtensionKey(
         "update.members",
         kinds.member_of(Membership),
-        "`never`: the replicas don't wait for each other, whatever their data or group. `with-data`: their group applies"
-        " only if they write more than [logs and caches](../specification/volumes.md#logs-and-caches).",
+        "Whether replicas wait for each other before they stop, as the members of a replicated database do. With `never`,"
+        " they don't wait, whatever their data or `update.group`. With `with-data`, `update.group` applies only if they write"
+        " more than [logs and caches](../specification/volumes.md#logs-and-caches).",
         Stored("members"),
     ),
     ExtensionKey(
         "run",
         structured.RUN,
-        "For a job, `each-deploy` also runs it whenever another service of the stack changes. With `by-hand`, or a mapping"
-        " with `schedule`, `time_zone` and `timeout`, no deployment runs it: see [Scheduled jobs](../specification/jobs.md)."
-        " The exception is a `schedule` of `on-change` or `each-deploy`, which gives such a job a"
-        " [`timeout`](../specification/releases.md#while-a-migration-runs).",
+        "When a job runs. `on-change` runs it when its definition changes, and `each-deploy` also when another service of"
+        " the stack changes. `by-hand` leaves it to `stackd run`. A mapping with `schedule`, `time_zone` and `timeout` runs"
+        " it [on a schedule](../specification/jobs.md) instead. To [limit a migration's"
+        " time](../specification/releases.md#while-a-migration-runs), write `{schedule: on-change, timeout: 15m}`, or the"
+        " same with `each-deploy`.",
         Stored("run"),
         Stored("each_deploy", lambda service: runs_on_each_deploy(service.extension.run)),
         Stored("job_timeout_ns", lambda service: deployed_job_timeout(service.extension.run), shown_as="x-stackd.run.timeout"),
@@ -302,8 +311,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "stops_before",
         kinds.NAMES,
-        "Direct or indirect dependencies that [wait for this"
-        " service](../specification/releases.md#a-dependent-stops-before-its-database) if both stop.",
+        "A list of this service's direct or indirect dependencies, such as its database. If both have to stop, the"
+        " dependency [waits until this service has"
+        " stopped](../specification/releases.md#a-dependent-stops-before-its-database).",
         Stored("stops_before"),
         default=[],
     ),
@@ -351,8 +361,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "rehearse",
         structured.REHEARSAL,
-        "The [settings and schedule of rehearsals](../specification/volumes.md#rehearsals). A stack has one: its own, or else"
-        " an included file's.",
+        "The [settings and schedule of rehearsals](../specification/volumes.md#rehearsals), which run a copy of the stack on"
+        " its backups. An included file's `rehearse` applies only if the stack has none of its own.",
         Stored("rehearse", structured.rehearsal_of_backup),
         scope=Scope.STACK,
     ),
