@@ -66,7 +66,7 @@ def test_a_failed_release_is_rolled_back_except_for_services_with_data(tmp_path)
         shop.release("4", manage=CRASH, code=6)
         assert user.images("shop_web") == user.images("shop_worker") == ["shop:3"]
 
-        services["db"]["environment"] = {"TUNED": "yes"}
+        services["db"]["environment"] = {"TUNED": "yes"}  # `web` sleeps, so that it crashes after this `db` has started
         shop.release("5", script=f"sleep 8; touch /uploads/new; {CRASH}", manage=IDLE, code=6)
         assert user.images("shop_web") == user.images("shop_worker") == ["shop:3"]
         assert "TUNED" in user.type("stackd exec shop_db env")
