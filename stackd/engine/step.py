@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import assert_never
 
 import msgspec
 
@@ -27,61 +26,37 @@ from stackd.engine.admit.commands.releases.previews import delete_discarded_volu
 from stackd.engine.admit.commands.releases.reinstatement import reinstate_displaced, watch_reverts
 from stackd.engine.admit.commands.releases.revert import revert_failed
 from stackd.engine.admit.commands.routes.handover import finish_handovers
-from stackd.engine.admit.commands.services.one_offs import remove_if_expired, retire_if_finished
-from stackd.engine.admit.commands.services.queued_updates import apply_pending_version
 from stackd.engine.admit.commands.sources.candidates import track_candidates
 from stackd.engine.admit.commands.sources.promotion import track_health
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
 from stackd.engine.admit.references import collect_objects, release_replaced_networks
 from stackd.engine.allocate.allocator import allocate, release_unused
 from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
-from stackd.engine.orchestrate import deployed_jobs, global_service, jobs, replicated, stopped, triggered_jobs
-from stackd.engine.orchestrate.lifecycle import advance_slot
-from stackd.engine.orchestrate.member_waits import mark_waiting_peers, record_awaited
+from stackd.engine.orchestrate.member_waits import mark_waiting_peers
 from stackd.engine.orchestrate.path_verdicts import record_blocked_paths
 from stackd.engine.orchestrate.served_ports import inherit_served_ports
 from stackd.engine.orchestrate.stop_order import mark_waiting_stops
-from stackd.engine.orchestrate.suspension import review_ordered_stops, suspend_for_databases
-from stackd.engine.orchestrate.unhealthy import withdraw_unhealthy
-from stackd.engine.outcome.deadlines import enforce_deadline, extend_deadlines, watch_deadline
+from stackd.engine.orchestrate.suspension import review_ordered_stops
+from stackd.engine.outcome.deadlines import extend_deadlines
 from stackd.engine.outcome.revision_results import finish_revisions
 from stackd.engine.outcome.revisions import needed_revisions, trim_revisions
 from stackd.engine.outcome.service_outcomes import record_outcomes
-from stackd.engine.outcome.write_checks import begin_write_check, review_write_check
+from stackd.engine.reconcile import finalize_service, mark_changed_slots, reconcile_service
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import assign
-from stackd.engine.schedule.stuck_tasks import has_no_suitable_node
 from stackd.engine.slots import reaper
-from stackd.engine.slots.canary_state import stable_version, unfinished_canary
-from stackd.engine.slots.crash_loops import schedule_crash_loop_check
-from stackd.engine.slots.nodes.orphans import orphan_lost
 from stackd.engine.slots.nodes.silent_peers import review_release_waits
 from stackd.engine.slots.nodes.stranded import review_stranded
-from stackd.engine.slots.ordering.restart_order import is_restart_due, restarting_dependencies
-from stackd.engine.slots.ordering.start_order import has_started, waits_for_dependencies
-from stackd.engine.slots.ordering.stop_order import databases_holding_update, is_update_due
-from stackd.engine.slots.ordering.update_order import is_update_blocked, still_waits
-from stackd.engine.slots.readiness import schedule_stability_check
-from stackd.engine.slots.releases.port_waits import find_port_wait
-from stackd.engine.slots.slot_set import SlotSet
-from stackd.engine.slots.volumes.locations import reconcile_volumes
-from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty, slot_key
+from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty
 from stackd.engine.state.draft import Draft, drafting
 from stackd.engine.state.faults import FAULT, describe_fault
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.status import Rollout
 from stackd.engine.state.store import Tables, Transaction
-from stackd.engine.state.task_state import TaskState
-from stackd.engine.update.canary import check_canary, fill_canary
 from stackd.engine.update.check_opening import open_checks
 from stackd.engine.update.early_checks import grant_early_checks
-from stackd.engine.update.first_start import watch_first_tasks
 from stackd.engine.update.redirect_holds import hold_redirects
 from stackd.engine.update.release_check import advance_checks, follow_outcomes
-from stackd.engine.update.rollout import count_failures
-from stackd.engine.update.rollout_messages import update_rollout_message
-from stackd.engine.update.updater import follow_placements, suspend_update, update
-from stackd.spec.stack import ServiceMode
+from stackd.engine.update.updater import follow_placements
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +110,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
         if draft.full:
             draft.more[service_id] = None
         else:
-            guard(service_id, partial(_reconcile, draft, dirty, service_id))
+            guard(service_id, partial(reconcile_service, draft, dirty, service_id))
             run_stage("dependents", partial(_add_dependents, draft, dirty, service_id, services))
     run_stage("rebalance", partial(rebalance, draft, dirty, guard))
     run_stage("allocate", partial(allocate, draft, dirty, guard))
@@ -146,9 +121,9 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     run_stage("silent peers", partial(review_release_waits, draft))
     run_stage("served ports", partial(inherit_served_ports, draft))
     run_stage("early checks", partial(grant_early_checks, draft))
-    run_stage("changes", partial(_mark_changed, draft, dirty))
+    run_stage("changes", partial(mark_changed_slots, draft, dirty))
     for service_id in services:
-        guard(service_id, partial(_finalize_service, draft, dirty, service_id))
+        guard(service_id, partial(finalize_service, draft, dirty, service_id))
     run_stage("handovers", partial(finish_handovers, draft, dirty))
     run_stage("release checks", partial(advance_checks, draft, dirty))
     run_stage("redirects", partial(hold_redirects, draft, dirty))
@@ -201,191 +176,6 @@ def _deferred_work(draft: Draft) -> Wake | None:
     if not draft.more and not draft.unfilled:
         return None
     return Wake(services=tuple(draft.more), unfilled=tuple(draft.unfilled))
-
-
-def _reconcile(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
-    """Run the restart logic, orchestrator and updater for one service. Scheduling and reaping come later."""
-    service = draft.services.get(service_id)
-    if service is None:
-        return
-    if service.next is not None and not service.removing:
-        service = apply_pending_version(draft, dirty, service)
-        if service.next is not None and not service.is_triggered:
-            dirty.waiting.add(service_id)
-    service = review_write_check(draft, service)
-    if service.stop is not None and not (service.is_shutting_down or service.is_triggered):
-        stopped.reconcile(SlotSet(draft, service, dirty.services[service_id]))
-        return
-    if not service.is_shutting_down and (check_canary(draft, service) or enforce_deadline(draft, service)):
-        service = draft.services.get(service_id) or service  # the failure may have rolled it back
-        dirty.mark([service_id])
-    if not service.is_shutting_down and unfinished_canary(draft, service) is not None:
-        _reconcile_beside_canary(draft, dirty, service)
-        if unfinished_canary(draft, service) is not None:
-            return
-    if service.iteration:
-        service = _with_current_run(draft, dirty, service)
-    slots = SlotSet(draft, service, dirty.services[service_id])
-    reconcile_volumes(slots)
-    if service.is_shutting_down:
-        reaper.remove_all(slots)
-        return
-    if service.iteration:
-        jobs.end_earlier_iterations(slots)
-    if deployed_jobs.is_winding_down(service):
-        deployed_jobs.wind_down(slots)
-        orphan_lost(slots)
-        return
-    count_failures(slots)
-    present = begin_write_check(draft, draft.services.get(service_id) or service)
-    if present != service:
-        slots = SlotSet(draft, present, None)  # a failed update has rolled the service back, or holds its restarts
-    suspend_for_databases(slots)
-    for slot in draft.budgeted(service_id, slots):
-        advance_slot(slots, slot)
-    orphan_lost(slots)
-    if present.is_triggered:
-        _advance_run(slots, dirty)
-        return
-    if _may_have_tasks(slots, dirty, present):
-        had_tasks = has_started(draft, present)
-        _orchestrate(slots)
-        _update_in_turn(slots, dirty)
-        if not had_tasks or present.data_at_stop:
-            watch_first_tasks(slots)
-
-
-def _update_in_turn(slots: SlotSet, dirty: Dirty) -> None:
-    """Advance a service's rolling update, unless it has to wait before it begins."""
-    draft = slots.draft
-    service = slots.service
-    if _update_waits(draft, dirty, service):
-        return
-    if is_restart_due(draft, service) or (service.settings.stops_before and is_update_due(draft, service)):
-        slots.widen()
-    update(slots)
-
-
-def _update_waits(draft: Draft, dirty: Dirty, service: Service) -> bool:
-    """Return True if a service's update may not begin yet, and mark it as waiting then."""
-    if waits := _is_update_held(draft, service):
-        dirty.held_updates.add(service.id)
-    return waits
-
-
-def _is_update_held(draft: Draft, service: Service) -> bool:
-    """Return True if a restart waits for the service's dependencies, or any update for its databases."""
-    return bool(restarting_dependencies(draft, service) or databases_holding_update(draft, service))
-
-
-def _with_current_run(draft: Draft, dirty: Dirty, job: Service) -> Service:
-    """Bring the record of a job's run up to date with its settings and the time, and return the job."""
-    iteration = job.iteration
-    if job.is_triggered or job.runs is not None:
-        job = triggered_jobs.with_current_version(draft, triggered_jobs.with_current_schedule(draft, job))
-    if job.iteration != iteration:
-        dirty.mark([job.id])
-    if job.one_off is not None:
-        return remove_if_expired(draft, dirty, job)
-    return deployed_jobs.enforce_timeout(draft, dirty, job)
-
-
-def _may_have_tasks(slots: SlotSet, dirty: Dirty, service: Service) -> bool:
-    """Return False if a service has no tasks and must wait for its dependencies, and mark it as waiting then."""
-    if not has_started(slots.draft, service):
-        if find_port_wait(slots.draft, service):  # only a task can end that wait
-            service = msgspec.structs.replace(service, next=None)
-        if waits_for_dependencies(slots.draft, service) or is_update_blocked(slots.draft, service):
-            dirty.waiting.add(service.id)
-            return False
-        slots.widen()  # the service gets its first tasks, so all slots are needed
-    elif service.data_at_stop:
-        slots.widen()  # some replicas may still wait for their first task
-    return True
-
-
-def _reconcile_beside_canary(draft: Draft, dirty: Dirty, service: Service) -> None:
-    """Reconcile a service during a canary: its regular replicas keep the previous spec, and its canary tasks run the new
-    one.
-    """
-    slots = SlotSet(draft, stable_version(service), dirty.services[service.id], hides_canaries=True)
-    reconcile_volumes(slots)
-    suspend_for_databases(slots)
-    for slot in draft.budgeted(service.id, slots):
-        advance_slot(slots, slot)
-    orphan_lost(slots)
-    if may_create := _may_have_tasks(slots, dirty, service):
-        _orchestrate(slots)
-    suspend_update(slots)
-    fill_canary(draft, service, may_create=may_create and not _update_waits(draft, dirty, service))
-
-
-def _advance_run(slots: SlotSet, dirty: Dirty) -> None:
-    """Advance the current run of a scheduled or manually started job. When the run ends, reconcile the job again if a new
-    version of it has been waiting.
-    """
-    draft, service_id = slots.draft, slots.service.id
-    triggered_jobs.reconcile(slots)
-    service = draft.services.get(service_id) or slots.service
-    run = triggered_jobs.current_run(service)
-    if service.one_off is not None:
-        retire_if_finished(draft, dirty, service)
-    elif service.next is not None and not triggered_jobs.is_mid_run(draft, service):
-        draft.more[service_id] = None
-    elif run is not None and run.result is None and service.settings.depends_on and not has_started(draft, service):
-        dirty.waiting.update([service_id] if still_waits(draft, service) else ())
-
-
-def _orchestrate(slots: SlotSet) -> None:
-    match slots.service.settings.mode:
-        case ServiceMode.REPLICATED:
-            replicated.reconcile(slots)
-        case ServiceMode.GLOBAL:
-            global_service.reconcile(slots)
-        case ServiceMode.REPLICATED_JOB:
-            jobs.reconcile_replicated(slots)
-        case ServiceMode.GLOBAL_JOB:
-            jobs.reconcile_global(slots)
-        case other:
-            assert_never(other)
-
-
-def _mark_changed(draft: Draft, dirty: Dirty) -> None:
-    """Mark the replica slots whose tasks have uncommitted changes, so that the task reaper and the convergence checks look at
-    them. A slot that only got its first task is skipped, unless no node is suitable for that task.
-    """
-    for key in draft.changed_tasks():
-        task = draft.tasks.get(key)
-        if task is None or task.service_id not in dirty.services:
-            continue
-        slot = slot_key(task)
-        is_first = task.desired <= TaskState.COMPLETE and (task.service_id, *slot) in draft.opened
-        if not is_first or has_no_suitable_node(draft.status_of(task.id)):
-            dirty.mark_slot(task.service_id, slot)
-    for key in draft.changed(Rollout):
-        before, now = draft.former(Rollout, key), draft.rollouts.get(key)
-        if now is not None and (before is None or before.state is not now.state) and now.service_id in dirty.services:
-            dirty.mark([now.service_id])  # the rollout state affects how failures in all slots are judged
-
-
-def _finalize_service(draft: Draft, dirty: Dirty, service_id: ServiceId) -> None:
-    service = draft.services.get(service_id)
-    if service is None:
-        return
-    record_awaited(draft, service)
-    withdraw_unhealthy(draft, service)
-    update_rollout_message(draft, service)
-    scope = None if service_id in dirty.stability_due else reaper.with_removed_slots(draft, service, dirty.services[service_id])
-    slots = SlotSet(draft, service, scope)
-    schedule_stability_check(slots)
-    schedule_crash_loop_check(slots)
-    watch_deadline(draft, service)
-    reaper.reap(slots)
-    dirty.garbage = dirty.garbage or service_id not in draft.services
-    if service_id in dirty.held_updates and not _is_update_held(draft, service):
-        draft.more[service_id] = None
-    if service_id in dirty.waiting and not still_waits(draft, service):
-        draft.more[service_id] = None
 
 
 def _run_stage(draft: Draft, faults: dict[str, str], stage: str, work: Callable[[], None]) -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from stackd.engine import step
+from stackd.engine import reconcile, step
 from stackd.engine.admit.inputs import FullPass, ReportTasks, ScaleService
 from stackd.engine.allocate import allocator
 from stackd.engine.orchestrate import global_service, jobs, lifecycle, replicated
@@ -33,18 +33,18 @@ MODES = {
 }
 
 STAGES = [
-    ("replicated", step, "count_failures"),
-    ("replicated", step, "advance_slot"),
+    ("replicated", reconcile, "count_failures"),
+    ("replicated", reconcile, "advance_slot"),
     ("replicated", lifecycle, "_restart_ended"),
     ("replicated", lifecycle, "_start_due"),
     ("replicated", replicated, "reconcile"),
     ("global", global_service, "reconcile"),
     ("replicated job", jobs, "reconcile_replicated"),
     ("global job", jobs, "reconcile_global"),
-    ("dependent", step, "waits_for_dependencies"),
+    ("dependent", reconcile, "waits_for_dependencies"),
     ("dependent", dependencies, "_unmet_condition"),
-    ("replicated", step, "update"),
-    ("replicated", step, "update_rollout_message"),
+    ("replicated", reconcile, "update"),
+    ("replicated", reconcile, "update_rollout_message"),
     ("replicated", reaper, "reap"),
     ("replicated", scheduler, "_assign_group"),
     ("replicated", allocator, "_allocate_service"),
