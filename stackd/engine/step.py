@@ -1,37 +1,39 @@
 """The engine's entry point: computes the next state changes from the state, the incoming commands and reports, and the time.
 
-One such computation is a step. It first applies the commands and reports. For each affected service it then counts update
-failures, advances the tasks in each replica slot, and runs the orchestrator and the rolling updater. Finally it allocates and
-schedules new tasks, reaps old ones and records the results of deployments. Every stage is level-triggered and sees the writes
-of earlier stages, so repeating a step after its changes are committed changes nothing.
+One such computation is a *step*, and becomes one Raft log entry. Its six phases consist of *stages*, which correspond to the
+controllers of Swarm or Kubernetes, but run one after another. They share three things:
 
-If a stage fails for one service, its writes are undone and only that service stops being reconciled (it is frozen), with the
-error as the reason. If a stage fails as a whole, it is skipped. No stored or received data can make a step raise.
+- `draft` is the state with this step's writes so far, so each stage sees the work of the earlier stages.
+- `dirty` is the work queue of this step. To *mark* a service is to add it there.
+- `draft.more` is the work queue of the next step. A stage *requeues* a service there if an earlier stage must see it again.
+
+Nothing polls, so a step must finish its work, requeue it, or set a timer. If a stage ran before one whose writes it reads, its
+work would be left until some unrelated change. The comments below name these dependencies.
+
+No stored or received data can make a step raise (`engine.stages`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
-
-import msgspec
 
 from stackd.base.ids import Entropy, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.admit.admission import admit
-from stackd.engine.admit.commands.releases.holds import free_recovered_groups
-from stackd.engine.admit.commands.releases.legacy import store_implied_releases
+from stackd.engine.admit.commands.releases.holds import redeploy_recovered_stacks
+from stackd.engine.admit.commands.releases.legacy import migrate_legacy_releases
 from stackd.engine.admit.commands.releases.previews import delete_discarded_volumes, expire_previews
-from stackd.engine.admit.commands.releases.reinstatement import reinstate_displaced, watch_reverts
-from stackd.engine.admit.commands.releases.revert import revert_failed
-from stackd.engine.admit.commands.routes.handover import finish_handovers
-from stackd.engine.admit.commands.sources.candidates import track_candidates
-from stackd.engine.admit.commands.sources.promotion import track_health
+from stackd.engine.admit.commands.releases.reinstatement import requeue_failed_reverts, undo_failed_reverts
+from stackd.engine.admit.commands.releases.revert import revert_failed_releases
+from stackd.engine.admit.commands.routes.handover import stop_replaced_services
+from stackd.engine.admit.commands.sources.candidates import track_promotion_candidates
+from stackd.engine.admit.commands.sources.promotion import track_promotion_health
 from stackd.engine.admit.inputs import FullPass, Input, Reply, Wake
-from stackd.engine.admit.references import collect_objects, release_replaced_networks
-from stackd.engine.allocate.allocator import allocate, release_unused
-from stackd.engine.allocate.proxy_endpoints import reconcile_proxy_endpoints
+from stackd.engine.admit.references import collect_unused_objects, delete_replaced_networks
+from stackd.engine.allocate.allocator import allocate_addresses, free_unused_subnets
+from stackd.engine.allocate.proxy_endpoints import allocate_proxy_addresses
 from stackd.engine.orchestrate.member_waits import mark_waiting_peers
 from stackd.engine.orchestrate.path_verdicts import record_blocked_paths
 from stackd.engine.orchestrate.served_ports import inherit_served_ports
@@ -43,20 +45,20 @@ from stackd.engine.outcome.revisions import needed_revisions, trim_revisions
 from stackd.engine.outcome.service_outcomes import record_outcomes
 from stackd.engine.reconcile import finalize_service, mark_changed_slots, reconcile_service
 from stackd.engine.schedule.rebalance import rebalance
-from stackd.engine.schedule.scheduler import assign
+from stackd.engine.schedule.scheduler import schedule_tasks
 from stackd.engine.slots import reaper
-from stackd.engine.slots.nodes.silent_peers import review_release_waits
-from stackd.engine.slots.nodes.stranded import review_stranded
+from stackd.engine.slots.nodes.silent_peers import requeue_for_disconnected_nodes
+from stackd.engine.slots.nodes.stranded import review_tasks_on_down_nodes
+from stackd.engine.stages import StageRunner, unfreeze_services
 from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty
 from stackd.engine.state.draft import Draft, drafting
-from stackd.engine.state.faults import FAULT, describe_fault
-from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.model import Revision
 from stackd.engine.state.store import Tables, Transaction
-from stackd.engine.update.check_opening import open_checks
-from stackd.engine.update.early_checks import grant_early_checks
+from stackd.engine.update.check_opening import begin_release_checks
+from stackd.engine.update.early_checks import grant_early_health_checks
 from stackd.engine.update.redirect_holds import hold_redirects
-from stackd.engine.update.release_check import advance_checks, follow_outcomes
-from stackd.engine.update.updater import follow_placements
+from stackd.engine.update.release_check import advance_release_checks, requeue_release_checks
+from stackd.engine.update.updater import requeue_after_scheduling
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +66,7 @@ class Decision:
     """The engine's result for one batch of commands and reports: the state changes to commit, and the replies.
 
     `transaction` is None if nothing changes. `replies` has one reply per command or report, in order. `wakeups` lists when to
-    reconcile services again. `rest` is the work that did not fit into the Raft log entry and must be passed to the engine next.
+    reconcile services again. `rest` is the requeued work, which the caller must pass to the next step.
     `reasons` explains the changes by record key. `faults` has the name and the error of each stage that failed as a whole.
     """
 
@@ -82,77 +84,158 @@ def step(state: Tables, inputs: Sequence[Input], now: Instant, entropy: Entropy)
     If `now` is before the state's time, that time is used.
     """
     with drafting(state, max(state.now, now), entropy) as draft:
-        return _decide(draft, inputs)
+        dirty = Dirty()
+        run = StageRunner(draft)
+        replies = _admit_inputs(draft, dirty, run, inputs)
+        _mark_affected_services(draft, dirty, run)
+        services = _reconcile_services(draft, dirty, run)
+        _schedule(draft, dirty, run)
+        _record_results(draft, dirty, run, services)
+        _collect_garbage(draft, dirty, run)
+        return _decision(draft, dirty, inputs, replies, run.faults)
 
 
-def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
-    faults: dict[str, str] = {}
-    dirty, run_stage = Dirty(), partial(_run_stage, draft, faults)
-    replies = tuple(admit(draft, dirty, one) for one in inputs)
+def _admit_inputs(draft: Draft, dirty: Dirty, run: StageRunner, inputs: Sequence[Input]) -> tuple[Reply, ...]:
+    """Phase 1: store the commands and reports, and make the engine's own changes to the desired state."""
+    replies = tuple(admit(draft, dirty, given) for given in inputs)
     if dirty.capacity_changed:
         dirty.mark_waiting(task.service_id for task in draft.waiting_tasks())
-    if any(isinstance(one, FullPass) for one in inputs):
-        _unfreeze(draft)
+    if any(isinstance(given, FullPass) for given in inputs):  # a new leader has none of the old leader's timers
+        unfreeze_services(draft)
         dirty.mark([REVERTING, PREVIEWS])
+
+    # These stages redefine services as a command does, so they must precede phase 3. Their timers use reserved service IDs.
     if PREVIEWS in dirty.services:
-        run_stage("previews", partial(expire_previews, draft, dirty))
+        run(expire_previews, draft, dirty)
     if REVERTING in dirty.services:
-        run_stage("revert", partial(revert_failed, draft, dirty))
-        run_stage("reinstatement", partial(reinstate_displaced, draft, dirty))
-    run_stage("new release checks", partial(open_checks, draft, dirty))
-    run_stage("paths", partial(record_blocked_paths, draft, dirty))
-    run_stage("deadlines", partial(extend_deadlines, draft))
-    run_stage("stops", partial(mark_waiting_stops, draft, dirty))
-    run_stage("groups", partial(mark_waiting_peers, draft, dirty))
-    guard = _Guard(draft)
+        run(revert_failed_releases, draft, dirty)
+        run(undo_failed_reverts, draft, dirty)
+    # After the reverts, which end the check of the release that they undo. Before phase 3, because the old tasks must answer
+    # the request of `x-stackd.ready` before they are stopped.
+    run(begin_release_checks, draft, dirty)
+    return replies
+
+
+def _mark_affected_services(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
+    """Phase 2: find the services that the inputs concern indirectly. Phase 3 looks only at marked services."""
+    # Before the updater, which must not replace a reachable task by one behind a blocked network path.
+    run(record_blocked_paths, draft, dirty)
+    # Before phase 3 enforces the progress deadlines: the loss of a node is no failure of a release.
+    run(extend_deadlines, draft)
+    # A drain may wait for a migration, and one database member's update for another member. No input names the waiting service.
+    run(mark_waiting_stops, draft, dirty)
+    run(mark_waiting_peers, draft, dirty)
+
+
+def _reconcile_services(draft: Draft, dirty: Dirty, run: StageRunner) -> list[ServiceId]:
+    """Phase 3: restart, scale and update the marked services and their dependents. Return all of them."""
     services = list(dirty.services)
-    for service_id in services:  # the list grows: dependents are reconciled after their dependency
-        if draft.full:
+    for service_id in services:  # the list grows, so that a dependent can start in the step in which its dependency is ready
+        if draft.full:  # a log entry has a size limit
             draft.more[service_id] = None
-        else:
-            guard(service_id, partial(reconcile_service, draft, dirty, service_id))
-            run_stage("dependents", partial(_add_dependents, draft, dirty, service_id, services))
-    run_stage("rebalance", partial(rebalance, draft, dirty, guard))
-    run_stage("allocate", partial(allocate, draft, dirty, guard))
-    run_stage("doorways", partial(reconcile_proxy_endpoints, draft, dirty))
-    run_stage("assign", partial(assign, draft, dirty, guard))
-    run_stage("placements", partial(follow_placements, draft))
-    run_stage("stranded", partial(review_stranded, draft, dirty))
-    run_stage("silent peers", partial(review_release_waits, draft))
-    run_stage("served ports", partial(inherit_served_ports, draft))
-    run_stage("early checks", partial(grant_early_checks, draft))
-    run_stage("changes", partial(mark_changed_slots, draft, dirty))
+            continue
+        run.for_service(service_id, partial(reconcile_service, draft, dirty, service_id))
+        run(_add_dependents, draft, dirty, service_id, services)
+    return services
+
+
+def _add_dependents(draft: Draft, dirty: Dirty, service_id: ServiceId, services: list[ServiceId]) -> None:
+    services.extend(dirty.mark_dependents(draft, service_id))
+
+
+def _schedule(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
+    """Phase 4: give the new tasks their addresses and nodes, and the conditions under which they become ready."""
+    # After phase 3, where a move that ends makes room for the next move. Before the rest, because a move creates a task.
+    run(rebalance, draft, dirty, run.for_service)
+    # Before the scheduler: a task that gets no address must get no node.
+    run(allocate_addresses, draft, dirty, run.for_service)
+    # After the allocator, which gives a new network the subnet that these addresses come from.
+    run(allocate_proxy_addresses, draft, dirty)
+    run(schedule_tasks, draft, dirty, run.for_service)
+
+    # After the scheduler: the updater has yet to learn which new tasks have found no node.
+    run(requeue_after_scheduling, draft)
+    # After the scheduler: a task on a down node may have to give up its traffic as soon as its replacement has a node.
+    run(review_tasks_on_down_nodes, draft, dirty)
+    run(requeue_for_disconnected_nodes, draft)
+    # After phase 3, which creates the tasks that must listen where their predecessors did.
+    run(inherit_served_ports, draft)
+    # After the scheduler: only some nodes can run a health check early.
+    run(grant_early_health_checks, draft)
+
+
+def _record_results(draft: Draft, dirty: Dirty, run: StageRunner, services: Sequence[ServiceId]) -> None:
+    """Phase 5: derive the result of each service from its tasks, and the result of each deployment from its services."""
+    # First, because the rest reads only marked slots, and phases 3 and 4 have changed other slots too.
+    run(mark_changed_slots, draft, dirty)
     for service_id in services:
-        guard(service_id, partial(finalize_service, draft, dirty, service_id))
-    run_stage("handovers", partial(finish_handovers, draft, dirty))
-    run_stage("release checks", partial(advance_checks, draft, dirty))
-    run_stage("redirects", partial(hold_redirects, draft, dirty))
-    run_stage("outcomes", partial(record_outcomes, draft, dirty, guard))
-    run_stage("checked tiers", partial(follow_outcomes, draft))
-    run_stage("ordered stops", partial(review_ordered_stops, draft, dirty))
-    run_stage("revisions", partial(finish_revisions, draft, dirty))
-    run_stage("failed reverts", partial(watch_reverts, draft, dirty))
-    run_stage("holds", partial(free_recovered_groups, draft))
-    run_stage("health", partial(track_health, draft, dirty))
-    run_stage("candidates", partial(track_candidates, draft, dirty))
-    if dirty.garbage or CONTENT in dirty.services:
-        run_stage("objects", partial(collect_objects, draft))
-        run_stage("volumes", partial(delete_discarded_volumes, draft))
-        releases = len(draft.releases)
-        run_stage("releases", partial(store_implied_releases, draft))
-        has_new_releases = len(draft.releases) > releases
-        run_stage("content", lambda: reaper.collect_content(draft, needed_revisions(draft)))
-        rolling = (row for row in map(draft.revisions.get, draft.changed(Revision)) if row and not row.finished_at)
-        if has_new_releases or any(not row.manifests for row in rolling):  # losing its definitions may end a revision
-            run_stage("revisions", partial(finish_revisions, draft, dirty))
-        run_stage("history", partial(trim_revisions, draft))
-    run_stage("replaced networks", partial(release_replaced_networks, draft))
-    run_stage("networks", partial(release_unused, draft))
-    transaction, rest = draft.transaction(), _deferred_work(draft)
-    if transaction is None and [rest] == list(inputs):
-        rest = None  # otherwise the same decision would repeat forever
+        run.for_service(service_id, partial(finalize_service, draft, dirty, service_id))
+    # After phases 3 and 4: a renamed service serves until its successor has converged, or finds no room beside it.
+    run(stop_replaced_services, draft, dirty)
+    # Before the outcomes: a service has converged only once its release has passed the check.
+    run(advance_release_checks, draft, dirty)
+    run(hold_redirects, draft, dirty)
+    run(record_outcomes, draft, dirty, run.for_service)
+
+    # These stages read the services' outcomes. A revert follows a failed revision in phase 1 of the next step.
+    run(requeue_release_checks, draft)
+    run(review_ordered_stops, draft, dirty)
+    run(finish_revisions, draft, dirty)
+    run(requeue_failed_reverts, draft, dirty)
+
+    # These stages read the results that `finish_revisions` has given to releases and revisions.
+    run(redeploy_recovered_stacks, draft)
+    run(track_promotion_health, draft, dirty)
+    run(track_promotion_candidates, draft, dirty)
+
+
+def _collect_garbage(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
+    """Phase 6: delete the unused records. It follows phase 5, where services are deleted and revisions end."""
+    if dirty.garbage or CONTENT in dirty.services:  # these stages scan whole tables
+        run(collect_unused_objects, draft)
+        run(delete_discarded_volumes, draft)
+        _expire_history(draft, dirty, run)
+    run(delete_replaced_networks, draft)
+    # After networks are deleted: another network may be waiting for one of their subnets.
+    run(free_unused_subnets, draft)
+
+
+def _expire_history(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
+    """Delete the definitions and revisions that are too old to return to."""
+    known_releases = len(draft.releases)
+    # First, because it reads old revisions, and the releases that it stores keep their definitions from being deleted.
+    run(migrate_legacy_releases, draft)
+    has_new_releases = len(draft.releases) > known_releases
+    run(_collect_unused_definitions, draft)
+    if has_new_releases or _has_open_revision_lost_definitions(draft):  # either may change a result of phase 5
+        run(finish_revisions, draft, dirty)
+    # Last, because only a finished revision without definitions may be deleted.
+    run(trim_revisions, draft)
+
+
+def _collect_unused_definitions(draft: Draft) -> None:
+    reaper.collect_content(draft, needed_revisions(draft))
+
+
+def _has_open_revision_lost_definitions(draft: Draft) -> bool:
+    changed = filter(None, map(draft.revisions.get, draft.changed(Revision)))
+    return any(not revision.finished_at and not revision.manifests for revision in changed)
+
+
+def _decision(
+    draft: Draft, dirty: Dirty, inputs: Sequence[Input], replies: tuple[Reply, ...], faults: dict[str, str]
+) -> Decision:
+    """Collect a step's writes, timers and requeued work."""
+    transaction = draft.transaction()
+    rest = _requeued_work(draft)
+    if transaction is None:
+        if [rest] == list(inputs):
+            rest = None  # the next step would be the same as this one, forever
+        if dirty.stability_due and draft.time_advanced:
+            # Health queries use the time of the last log entry, so they need a new entry to see that a task is stable.
+            transaction = Transaction(now=draft.now)
     return Decision(
-        transaction=transaction or _time_only_transaction(draft, dirty),
+        transaction=transaction,
         replies=replies,
         wakeups=tuple((at, service_id) for service_id, at in draft.wakeups.items()),
         rest=rest,
@@ -161,70 +244,7 @@ def _decide(draft: Draft, inputs: Sequence[Input]) -> Decision:
     )
 
 
-def _add_dependents(draft: Draft, dirty: Dirty, service_id: ServiceId, services: list[ServiceId]) -> None:
-    services += dirty.mark_dependents(draft, service_id)
-
-
-def _time_only_transaction(draft: Draft, dirty: Dirty) -> Transaction | None:
-    """Return an empty transaction that only advances the cluster time, if tasks may have run long enough to count as stable,
-    otherwise None. Health queries use the time of the last Raft log entry, so they would not notice otherwise.
-    """
-    return Transaction(now=draft.now) if dirty.stability_due and draft.time_advanced else None
-
-
-def _deferred_work(draft: Draft) -> Wake | None:
+def _requeued_work(draft: Draft) -> Wake | None:
     if not draft.more and not draft.unfilled:
         return None
     return Wake(services=tuple(draft.more), unfilled=tuple(draft.unfilled))
-
-
-def _run_stage(draft: Draft, faults: dict[str, str], stage: str, work: Callable[[], None]) -> None:
-    """Run one stage of the engine's pipeline.
-
-    If it raises, undo its writes, keep those of the other stages, and emit one event for the error.
-    """
-    savepoint = draft.savepoint()
-    try:
-        work()
-    except Exception as error:  # no error may stop the writer loop
-        draft.rollback(savepoint)
-        why = faults[stage] = describe_fault(error)
-        if not any((event.kind, event.subject, event.message) == (FAULT, stage, why) for event in draft.events.values()):
-            draft.event(FAULT, stage, why)
-
-
-def _unfreeze(draft: Draft) -> None:
-    """Resume reconciling all services that were halted (frozen) after an internal error, because the new leader may run a
-    stackd version without that bug.
-    """
-    for service in [row for row in draft.services.values() if row.frozen]:
-        draft.put(msgspec.structs.replace(service, frozen=""))
-
-
-class _Guard:
-    """Runs work for one service and catches any exception, so that other services are unaffected. The service is then marked as
-    frozen, and skipped until it is changed or a new leader retries it.
-    """
-
-    def __init__(self, draft: Draft) -> None:
-        self._draft = draft
-
-    def __call__(self, service_id: ServiceId, work: Callable[[], None]) -> None:
-        service = self._draft.services.get(service_id)
-        if service is not None and service.frozen:
-            return
-        savepoint = self._draft.savepoint()
-        try:
-            work()
-        except Exception as error:  # no error may stop the other services
-            self._draft.rollback(savepoint)
-            self._freeze(service_id, describe_fault(error))
-
-    def _freeze(self, service_id: ServiceId, why: str) -> None:
-        service = self._draft.services.get(service_id)
-        if service is None:
-            return
-        self._draft.put(msgspec.structs.replace(service, frozen=why))
-        known = self._draft.former(Service, service_id)
-        if known is None or known.frozen != why:
-            self._draft.event("service.frozen", service.name, why, stack=service.stack)

@@ -61,7 +61,7 @@ def services_attached(view: View, network: str) -> list[str]:
     return sorted(service.name for service in map(view.services.get, joined) if service is not None)
 
 
-def collect_objects(draft: Draft) -> None:
+def collect_unused_objects(draft: Draft) -> None:
     """Garbage-collect the networks, configs and secrets that are marked for removal and no longer used."""
     leaving = list(_marked_for_removal(draft))
     if not leaving:
@@ -72,7 +72,7 @@ def collect_objects(draft: Draft) -> None:
             delete_object(draft, row)
 
 
-def release_replaced_networks(draft: Draft) -> None:
+def delete_replaced_networks(draft: Draft) -> None:
     """Delete the removed networks that are kept only for a `service rollback`, if another network waits for their subnet."""
     for waiting, old in awaited_networks(draft):
         if old.name in draft.networks and not _is_needed_before(draft, old, waiting):

@@ -8,7 +8,7 @@ has a node; a member may get those of its predecessor with the node (`schedule.m
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -22,6 +22,7 @@ from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.faults import Guard
 from stackd.engine.state.indexes.addresses import attachments_held
 from stackd.engine.state.model import AttachedContainer, Service, Task
 from stackd.engine.state.model.services import STAND_IN_LEVEL
@@ -36,10 +37,8 @@ ATTACHMENT_BYTES = 60
 
 MISSING = "allocate.network.missing"
 
-Guard = Callable[[ServiceId, Callable[[], None]], None]
 
-
-def allocate(draft: Draft, dirty: Dirty, guard: Guard) -> None:
+def allocate_addresses(draft: Draft, dirty: Dirty, guard: Guard) -> None:
     """Allocate virtual IPs and ports for changed services, and IP addresses for their new tasks. Tasks that get no address are
     added to `dirty.unaddressed`, so that the scheduler skips them.
     """
@@ -191,7 +190,7 @@ def _record_failures(draft: Draft, service: Service, failed: list[tuple[Task, Al
         draft.event("task.unaddressable", task_name(service, task) + others, error.message, stack=service.stack)
 
 
-def release_unused(draft: Draft) -> None:
+def free_unused_subnets(draft: Draft) -> None:
     """Free the subnets of removed networks that are no longer used. Then queue a retry for the tasks and services that wait for
     an IP address or port, if one may have become available.
     """

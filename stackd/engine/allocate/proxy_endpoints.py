@@ -22,7 +22,7 @@ from stackd.engine.state.status import ProxyEndpoint
 from stackd.spec.stack import ROUTES_LEVEL
 
 
-def reconcile_proxy_endpoints(draft: Draft, dirty: Dirty) -> None:
+def allocate_proxy_addresses(draft: Draft, dirty: Dirty) -> None:
     """Allocate the IP addresses that the nodes' HTTP ingress proxies need to reach changed services: one per proxy on each
     network of a service with routes. Release the addresses of nodes that no longer run the proxy.
     """

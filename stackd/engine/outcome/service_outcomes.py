@@ -17,11 +17,11 @@ from stackd.engine.outcome.causes import awaited_services, completed_rollback, f
 from stackd.engine.outcome.deadlines import describe_missed_deadline, next_deadline, with_time_to_recover
 from stackd.engine.outcome.first_crashes import count_crashes, with_crashes_excused
 from stackd.engine.outcome.silent_nodes import nodes_awaited_until
-from stackd.engine.schedule.scheduler import Guard
 from stackd.engine.slots.health import ConditionKind, ServiceCondition, service_condition
 from stackd.engine.slots.ordering.start_order import reachable
 from stackd.engine.state.dirty import Dirty, Scope, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.faults import Guard
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import OUTCOMES_LEVEL, Cause, CauseKind, Deadline, OutcomeState, ServiceOutcome
 from stackd.engine.state.view import View

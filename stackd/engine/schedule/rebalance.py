@@ -8,9 +8,9 @@ move is not retried.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
-from stackd.base.ids import NodeId, ServiceId
+from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Duration, after
 from stackd.engine.schedule.filters import applicable_filters, first_failed_filter
 from stackd.engine.schedule.host_groups import HostGroups
@@ -26,6 +26,7 @@ from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.faults import Guard
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
@@ -35,8 +36,6 @@ from stackd.spec.stack import ServiceMode
 
 NODE_READY_DELAY = Duration(30 * SECOND)
 """Time for which a node must be ready before tasks are moved to it."""
-
-Guard = Callable[[ServiceId, Callable[[], None]], None]
 
 
 def rebalance(draft: Draft, dirty: Dirty, guard: Guard) -> None:

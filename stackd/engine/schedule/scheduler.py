@@ -6,7 +6,7 @@ freed, never on a timer.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
@@ -40,6 +40,7 @@ from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes.locations import hold_volumes, leave_disposable_volumes, nodes_with_stale_copies
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.faults import Guard
 from stackd.engine.state.indexes.resources import Generic
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.services.member_groups import has_members
@@ -56,11 +57,8 @@ from stackd.spec.stack import TaskSpec
 BATCH_SIZE = 200
 """Number of tasks that the scheduler assigns before it checks again whether the Raft log entry being built is full."""
 
-Guard = Callable[[ServiceId, Callable[[], None]], None]
-"""Type of a function that runs work for one service and isolates its failure from the other services."""
 
-
-def assign(draft: Draft, dirty: Dirty, guard: Guard) -> None:
+def schedule_tasks(draft: Draft, dirty: Dirty, guard: Guard) -> None:
     """Assign the pending tasks of the services being reconciled to nodes."""
     groups = _groups(draft, dirty)
     if not groups:

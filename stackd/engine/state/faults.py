@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from stackd.base.ids import ServiceId
 from stackd.base.records import Pairs, encode
 from stackd.base.truncation import truncate_middle
 from stackd.engine.state.draft import Draft
@@ -16,6 +17,9 @@ from stackd.spec.routing.basic_labels import LabelRoutes
 
 FAULT = "engine.fault"
 """Error code and event kind of an internal error."""
+
+Guard = Callable[[ServiceId, Callable[[], None]], None]
+"""Runs work for one service. If the work raises, its writes are undone, and only that service is frozen."""
 
 _ERROR_LENGTH = 300
 

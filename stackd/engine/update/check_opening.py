@@ -8,8 +8,8 @@ A server that listens may still answer every request with 500. `x-stackd.ready` 
 - The *tiers* are the services that the release changes, adds or removes, such as `db`. A failure is blamed on them.
 - A *rejection* records that the request failed after all tiers had switched to their new versions.
 
-`engine.step` calls `open_checks` before it reconciles services, and `release_check` advances the check afterwards. Restarts,
-rollbacks and scaling open no check, which is why the request never fails them.
+`engine.step` calls `begin_release_checks` before it reconciles services, and `release_check` advances the check afterwards.
+Restarts, rollbacks and scaling open no check, which is why the request never fails them.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class _Change(enum.Enum):
     ROLLBACK = enum.auto()
 
 
-def open_checks(draft: Draft, dirty: Dirty) -> None:
+def begin_release_checks(draft: Draft, dirty: Dirty) -> None:
     """Bring the checks up to date with the services that this step's commands and reverts have changed."""
     changed = defaultdict[str, list[Service]](list)
     for service in filter(None, map(draft.services.get, sorted(draft.changed(Service)))):

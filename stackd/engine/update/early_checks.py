@@ -39,7 +39,7 @@ SHORT_INTERVAL = Duration(2 * SECOND)
 """Regular checks that are at least this frequent leave too little to gain."""
 
 
-def grant_early_checks(draft: Draft) -> None:
+def grant_early_health_checks(draft: Draft) -> None:
     """Set `early_check` of the tasks that this step lets start on a node."""
     for task in filter(None, map(draft.tasks.get, sorted(draft.changed(Task)))):
         starts_now = _may_start(task) and not _may_start(draft.former(Task, task.id))

@@ -1,7 +1,8 @@
 """Advances the release check, which fails a release that breaks a stack's `x-stackd.ready` request (design/080).
 
 `check_opening` opens the check and defines its terms. In short, the *asked* services declare the request, and the *tiers* are
-the services that the release changes. Nodes send the requests, and `engine.step` calls `advance_checks` to judge the answers.
+the services that the release changes. Nodes send the requests, and `engine.step` calls `advance_release_checks` to judge the
+answers.
 
     BEFORE      The old tasks are asked, and no task is replaced yet. A service that passes now is required to pass later.
     SWITCHING   The tiers are updated. A required service's update fails if a new task keeps answering 5xx.
@@ -49,7 +50,7 @@ ANSWER_WAIT = Duration(10 * SECOND)
 """Longest wait for answers that can't fail a release. An old version that hangs must not hold up its fix."""
 
 
-def advance_checks(draft: Draft, dirty: Dirty) -> None:
+def advance_release_checks(draft: Draft, dirty: Dirty) -> None:
     """Advance the checks of the stacks in which this step has reconciled a service."""
     for stack, check in _checks_of(draft, list(dirty.services)):
         advanced = _StackCheck(draft, stack, check).advance()
@@ -57,10 +58,10 @@ def advance_checks(draft: Draft, dirty: Dirty) -> None:
             draft.more[service_id] = None  # the updater has already run in this step, so request another pass
 
 
-def follow_outcomes(draft: Draft) -> None:
+def requeue_release_checks(draft: Draft) -> None:
     """Request another pass for each tier that has just got stuck or has continued.
 
-    Outcomes are recorded after `advance_checks`, so the check hasn't seen that change.
+    Outcomes are recorded after `advance_release_checks`, so the check hasn't seen that change.
     """
     changed = draft.changed(ServiceOutcome)
     for _, check in _checks_of(draft, changed):

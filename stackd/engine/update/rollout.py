@@ -3,9 +3,9 @@
     UPDATING --> COMPLETED, PAUSED or ROLLBACK_STARTED
     ROLLBACK_STARTED --> ROLLBACK_COMPLETED or ROLLBACK_PAUSED
 
-`engine.step` calls `count_failures` before failed tasks are restarted. Missed deadlines, failed canaries and failed release
-checks also end in `act_on_failure`. No task is changed here: a rollback restores the service's previous spec, and `updater`
-then replaces the tasks as in any update. Every change of state has a message, and emits an event.
+`engine.reconcile` calls `count_failures` before failed tasks are restarted. Missed deadlines, failed canaries and failed
+release checks also end in `act_on_failure`. No task is changed here: a rollback restores the service's previous spec, and
+`updater` then replaces the tasks as in any update. Every change of state has a message, and emits an event.
 """
 
 from __future__ import annotations

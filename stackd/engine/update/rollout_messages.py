@@ -1,7 +1,7 @@
 """Writes the status message of a rolling update, such as "update in progress; continuing at 12:00:10 UTC (delay)".
 
-`engine.step` calls `update_rollout_message` after the scheduler, so that the message can name a task that has found no node.
-`updater` takes the final message from `describe_completion`.
+`engine.reconcile` calls `update_rollout_message` after the scheduler, so that the message can name a task that has found no
+node. `updater` takes the final message from `describe_completion`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The rolling updater. `engine.step` calls `update` each time that it reconciles a service (design/062).
+"""The rolling updater. `engine.reconcile` calls `update` each time that it reconciles a service (design/062).
 
 Each call is one pass: read the replicas, end the turns that are over, and start new turns. A pass depends only on the state and
 the time, so a new leader, or a new spec during an update, needs no special handling.
@@ -415,7 +415,7 @@ def _restorable_after_failure(slots: SlotSet, rollout: Rollout, replicas: Sequen
     return keys.difference(tried[:1])
 
 
-def follow_placements(draft: Draft) -> None:
+def requeue_after_scheduling(draft: Draft) -> None:
     """Request another pass for a service if a task of an update or a move has just found no node, or has found one after all.
 
     The scheduler runs after the updater, so the pass of this step hasn't seen the result.

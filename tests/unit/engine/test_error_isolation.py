@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from typing import Any
 
 import pytest
@@ -96,10 +97,10 @@ def test_internal_error_in_any_engine_stage_halts_only_the_affected_service(
 @pytest.mark.parametrize(
     ("module", "name", "stage"),
     [
-        (step, "allocate", "allocate"),
-        (step, "assign", "assign"),
-        (step, "finish_revisions", "revisions"),
-        (revision_results, "revision_result", "revisions"),
+        (step, "allocate_addresses", "allocate_addresses"),
+        (step, "schedule_tasks", "schedule_tasks"),
+        (step, "finish_revisions", "finish_revisions"),
+        (revision_results, "revision_result", "finish_revisions"),
     ],
 )
 def test_engine_stage_that_fails_for_all_services_is_skipped_and_emits_one_event(
@@ -107,6 +108,7 @@ def test_engine_stage_that_fails_for_all_services_is_skipped_and_emits_one_event
 ) -> None:
     cluster = ToyCluster(checked=False)
 
+    @functools.wraps(getattr(module, name))
     def failing(*arguments: Any, **others: Any) -> Any:
         raise RuntimeError("planted")
 

@@ -51,7 +51,7 @@ def release_wait(draft: Draft, service: Service, new: Task) -> str:
     return ""
 
 
-def review_release_waits(draft: Draft) -> None:
+def requeue_for_disconnected_nodes(draft: Draft) -> None:
     """Reconcile the pending and replacing tasks again if, while a node is disconnected, a node or a task with data changes."""
     if not _disconnected_nodes(draft):
         return

@@ -44,7 +44,7 @@ def is_tied_to_node(view: View, task: Task) -> bool:
     return bool(is_pinned(view, task) or (row.spec.placement.constraints and writable_mounts(row.spec)))
 
 
-def review_stranded(draft: Draft, dirty: Dirty) -> None:
+def review_tasks_on_down_nodes(draft: Draft, dirty: Dirty) -> None:
     """Give up the stranded tasks that were superseded, and decide which of the others get traffic."""
     affected = [service.id for service in draft.services.values()] if draft.changed(Volume) else dirty.services
     for service_id in affected:

@@ -10,7 +10,7 @@ because a revert may have removed the stack.
 
 The stacks that one push has changed are reverted together. If `shop` was reverted only because `api` failed, the hold of
 `shop` has `api` in `returns_with`. That hold also ends when `api` is repaired, whether by a commit (`returning_stacks`) or
-without a commit (`free_recovered_groups`, which the engine step calls).
+without a commit (`redeploy_recovered_stacks`, which the engine step calls).
 """
 
 from __future__ import annotations
@@ -143,7 +143,7 @@ def end_holds_of_commit(draft: Draft, commit: DeployCommit) -> set[str]:
     return deployed
 
 
-def free_recovered_groups(draft: Draft) -> None:
+def redeploy_recovered_stacks(draft: Draft) -> None:
     """Free the stacks that were reverted for a failure which has ended without a commit, and have their source deploy them."""
     if not draft.changed(Release):
         return

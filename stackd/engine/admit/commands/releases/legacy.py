@@ -30,7 +30,7 @@ from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind
 
 
-def store_implied_releases(draft: Draft) -> None:
+def migrate_legacy_releases(draft: Draft) -> None:
     """Store the releases of the stacks that have none yet, over as many log entries as that takes."""
     if not draft.supports(RELEASES_LEVEL):
         return

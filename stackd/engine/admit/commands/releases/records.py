@@ -96,7 +96,7 @@ def record_releases(
         may_retry = not isinstance(given, DeployCommit) or stack.name in outgoing.fallen_back
         if not history:
             released.append(stack.name)
-            if entry_has_space(draft):  # otherwise `legacy.store_implied_releases` adds the release in a later log entry
+            if entry_has_space(draft):  # otherwise `legacy.migrate_legacy_releases` adds the release in a later log entry
                 history.append(next_release(draft, history, stack.name, digest, revision))
         elif _begins_release(draft, given, history, stack, is_written=stack.name in written, may_retry=may_retry):
             released.append(stack.name)

@@ -1,6 +1,6 @@
 """Rolls back a failed deployment automatically (design/061).
 
-The engine calls `revert_failed` in the step after a failure, and again after a change of leader. A revert:
+The engine calls `revert_failed_releases` in the step after a failure, and again after a change of leader. A revert:
 
 1. finds the failed *group*, which is the stacks that one push has changed. They may depend on each other, so they are
    reverted together, except for the stacks that were deployed again since;
@@ -58,7 +58,7 @@ _Choice = Callable[[View, Sequence[Release]], ManifestDigest | None]
 """A function that takes a stack's releases, and chooses the manifest to revert to."""
 
 
-def revert_failed(draft: Draft, dirty: Dirty) -> None:
+def revert_failed_releases(draft: Draft, dirty: Dirty) -> None:
     """Revert every failed group of stacks that has automatic revert enabled, or report why the group can't be reverted."""
     for failed in list(_failed_groups(draft)):
         if not _is_still_deployed(draft, failed):
@@ -325,7 +325,7 @@ def _stacks_created_by(view: View, failed: Revision) -> Iterator[str]:
 
 
 def _emit_event_once(draft: Draft, failed: Revision, why: str) -> None:
-    """Report why a revision isn't reverted. Each `revert_failed` meets the same refusal, so an existing event is enough."""
+    """Report why a revision isn't reverted. Each attempt meets the same refusal, so an existing event is enough."""
     known = any(
         (event.kind, event.subject, event.message) == (FAILED_TO_REVERT, failed.label, why) for event in draft.events.values()
     )

@@ -72,7 +72,7 @@ def _needed_by_jobs(view: View, removed: list[Service]) -> list[Service]:
     return [row for row in needed if row.removing]
 
 
-def finish_handovers(draft: Draft, dirty: Dirty) -> None:
+def stop_replaced_services(draft: Draft, dirty: Dirty) -> None:
     """Stop the removed services that were kept running to serve their host names, once they are no longer needed or conflict
     with another service.
     """

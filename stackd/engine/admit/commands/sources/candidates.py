@@ -37,7 +37,7 @@ from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 
 
-def track_candidates(draft: Draft, dirty: Dirty) -> None:
+def track_promotion_candidates(draft: Draft, dirty: Dirty) -> None:
     """Record what this step has changed for the sources that follow another."""
     followers = [one for one in draft.sources.values() if one.after] if draft.supports(STACK_PROMOTION_LEVEL) else []
     services = (draft.services.get(key) or draft.former(Service, key) for key in (dirty.services if followers else ()))

@@ -143,7 +143,7 @@ def inherited_problem(view: View, source: str) -> str:
     return latest.problem if latest is not None else ""
 
 
-def track_health(draft: Draft, dirty: Dirty) -> None:
+def track_promotion_health(draft: Draft, dirty: Dirty) -> None:
     """Update `Revision.healthy_since` for the latest revision of each git source whose commits may be promoted to another
     source.
     """
