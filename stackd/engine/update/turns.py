@@ -2,7 +2,7 @@
 
 A turn is a replica's permission to be updated now. `updater` calls `Turns.give` at the end of a pass, with the number of turns
 and stops that `rule` allows. The least fit replicas go first, so a second broken release lands on the replicas that the first
-has already broken.
+has already broken (semantics 8.1).
 
 A new task is prepared while the old task still serves: its node pulls the image and creates the container. SwarmKit stops the
 old task at once, so there the pull is downtime, and a missing image costs a working task.
