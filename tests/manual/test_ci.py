@@ -122,6 +122,6 @@ def test_a_pull_request_is_planned_and_its_preview_is_served_at_the_printed_addr
         user.type("export STACKD_CONTEXT=$(cat ~/preview.token)")
         assert user.follow(PAGE["Deploy a preview", 2]).count("https://pr-7.preview.localhost") == 1
         user.until(lambda: user.get("-k https://pr-7.preview.localhost") == "proposed", "the preview answers")
-        assert "DB_PASSWORD=of-previews" in user.type("STACKD_CONTEXT= stackd exec shop-pr-7_web env")
+        assert "DB_PASSWORD=of-previews" in user.type("env -u STACKD_CONTEXT stackd exec shop-pr-7_web env")
         user.type(PAGE.quoted("stackd stack rm --yes"))
         user.until(lambda: set(user.manager.services()) == {"shop_web", "shop_db"}, "the preview is removed")
