@@ -172,7 +172,8 @@ def _record_results(draft: Draft, dirty: Dirty, run: StageRunner, services: Sequ
         run.for_service(service_id, partial(finalize_service, draft, dirty, service_id))
     # After phases 3 and 4: a renamed service serves until its successor has converged, or finds no room beside it.
     run(stop_replaced_services, draft, dirty)
-    # Before the outcomes: a service has converged only once its release has passed the check.
+    # After the reaper, because a check waits until the release's removed services are gone. Before the outcomes, because a
+    # service has converged only once its release has passed the check.
     run(advance_release_checks, draft, dirty)
     run(hold_redirects, draft, dirty)
     run(record_outcomes, draft, dirty, run.for_service)
