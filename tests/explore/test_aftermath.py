@@ -1,5 +1,7 @@
 """No service changes its version after a failure was reported, unless the report has named it."""
 
+import pytest
+
 from stackd.engine.outcome.pending_updates import PendingUpdates
 from tests.explore.search import replay
 
@@ -18,3 +20,8 @@ def test_a_result_that_ignores_such_an_update_is_found(monkeypatch):
 
 def test_a_commit_late_in_a_step_is_not_charged_to_the_earlier_result():
     assert replay("directory crash +directory-away", checks_invariants=False) == {}
+
+
+@pytest.mark.parametrize("shape", ["start-first", "canary"])
+def test_the_result_waits_until_the_version_of_an_interrupted_update_has_stopped(shape):
+    assert replay(f"{shape} good +unpullable") == {}

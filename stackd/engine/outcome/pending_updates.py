@@ -54,7 +54,7 @@ class PendingUpdates:
         if outcome.has_converged and not is_updating:
             return None
         if outcome.state is OutcomeState.FAILED:
-            if _goes_on_despite_failure(view, service):
+            if _goes_on_despite_failure(view, service) or _is_superseded_version_stopping(view, service):
                 return PendingUpdate()
             has_work_left = is_updating or not _has_started_everywhere(view, service)
             if not has_work_left or not _may_recover(view, service, set()):
@@ -122,6 +122,16 @@ def _goes_on_despite_failure(view: View, service: Service) -> bool:
     if any(delay_end > view.now for delay_end in rollout.not_before):
         return True
     return any(_is_in_transition(view, service, task) for task in view.each_task_of_service(service.id))
+
+
+def _is_superseded_version_stopping(view: View, service: Service) -> bool:
+    """Return True if the last tasks of an earlier version are still stopping, as after a commit in the middle of an update.
+
+    A result that came first would leave out a version that runs. The tasks' drain time and grace period limit the wait.
+    """
+    tasks = view.tasks_of_service(service.id)
+    staying = {service.spec, *(task.spec for task in tasks if is_live(task))}
+    return any(_is_in_transition(view, service, task) for task in tasks if task.spec not in staying)
 
 
 def _is_in_transition(view: View, service: Service, task: Task) -> bool:
