@@ -6,7 +6,7 @@ neighbours_ms      the dump of the FDB and neighbour entries for 1,000 remote ta
 conntrack_ms       the dump of 1,000 UDP conntrack entries
 backends_ms        encoding the 1,000 backends of one virtual IP
 
-`value` is that of the code in use. Everything runs in new network namespaces. See docs/design/020-netlink.md.
+`value` is that of the code in use. Everything runs in new network namespaces. See design/networks.
 """
 
 from __future__ import annotations

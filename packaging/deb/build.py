@@ -2,7 +2,7 @@
 
 One package serves every supported Python. It is laid out as a virtual environment whose versions share one directory of
 packages; their extension modules have the version in their names, so they don't collide. Nothing is compiled, so any
-machine can build for each architecture. See docs/design/037.
+machine can build for each architecture. See design/packaging.
 """
 
 from __future__ import annotations

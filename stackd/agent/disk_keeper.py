@@ -1,4 +1,4 @@
-"""Frees the layers of ended tasks while a disk is filling, and finds out what takes the rest (design/082)."""
+"""Frees the layers of ended tasks while a disk is filling, and finds out what takes the rest (design/builds)."""
 
 from __future__ import annotations
 

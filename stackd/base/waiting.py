@@ -1,4 +1,4 @@
-"""The wording of changes that wait for a user: "waiting", the reason, and the command that ends it (design/054).
+"""The wording of changes that wait for a user: "waiting", the reason, and the command that ends it (design/services).
 
 JSON keeps its released values, such as `held` and `blocked`.
 """

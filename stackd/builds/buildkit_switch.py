@@ -1,4 +1,4 @@
-"""Switches BuildKit on in an old Docker client, and recognizes the failures that this alone causes (design/074). Blocks."""
+"""Switches BuildKit on in an old Docker client, and recognizes the failures that this alone causes (design/builds). Blocks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Builds one image with Docker's client, for a source's builder, `sync --build` and `apply --build` (design/074). Blocks."""
+"""Builds one image with Docker's client, for a source's builder, `sync --build` and `apply --build` (design/builds). Blocks."""
 
 from __future__ import annotations
 

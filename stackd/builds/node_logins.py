@@ -1,4 +1,4 @@
-"""Adds the node's own `docker login` to a build's logins, except where a registry refuses it (design/074). Blocks."""
+"""Adds the node's own `docker login` to a build's logins, except where a registry refuses it (design/builds). Blocks."""
 
 from __future__ import annotations
 

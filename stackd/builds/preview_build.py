@@ -1,4 +1,4 @@
-"""Builds the image of a pull request, from only the base images that it may use (design/031). Blocks."""
+"""Builds the image of a pull request, from only the base images that it may use (design/sources). Blocks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Hands a build's secrets to Docker's client in memory, and keeps them out of its output and of other builds (design/084)."""
+"""Hands a build's secrets to Docker's client in memory, and keeps them out of its output and of other builds.
+
+See design/builds.
+"""
 
 from __future__ import annotations
 

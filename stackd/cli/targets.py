@@ -1,4 +1,4 @@
-"""Resolves the names that users type to stacks, services and tasks, for commands and for completion (design/054)."""
+"""Resolves the names that users type to stacks, services and tasks, for commands and for completion (design/services)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stores the large files of a tar archive as content of their own, so that image archives share their layers (design/017).
+"""Stores the large files of a tar archive as content of their own, so that image archives share their layers (design/builds).
 
 A layout has the rest of the archive, and names its layers. Joined, they are the archive again, byte for byte.
 

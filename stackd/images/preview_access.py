@@ -1,4 +1,4 @@
-"""Checks that a pull request needs no login for an image, except one that an admin has named (design/031). Blocks.
+"""Checks that a pull request needs no login for an image, except one that an admin has named (design/sources). Blocks.
 
 Withholding the logins wouldn't be enough: nodes have their own, and keep the private images that other stacks have pulled.
 """

@@ -170,7 +170,7 @@ _USE_CHOSEN_SERVER = "use-server %[var(txn.server)] if { var(txn.server) -m foun
 """Chooses the task for a request's first attempt. HAProxy balances any further ones, and those for a task that is down."""
 
 _ANSWER_LAST_TRY = f"tcp-response content lua.bad_gateway if {{ var(txn.tries) -m int gt {RETRIES} }} !{{ status -m found }}"
-"""Answers a request on a reused connection whose every try was dropped, where HAProxy would stay silent (docs/design/019).
+"""Answers a request on a reused connection whose every try was dropped, where HAProxy would stay silent (design/routes).
 
 Each backend has this rule, because HAProxy doesn't return to a rule of a `defaults` section that has waited for data.
 """

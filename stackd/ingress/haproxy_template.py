@@ -1,8 +1,8 @@
 """The text of haproxy.cfg, which `haproxy_config` fills in.
 
 Requests without a task go to the frontend `wait`, over a Unix socket, and `waiting.lua` keeps them there. Requests that must
-not run twice get a connection of their own or, before HAProxy 3.0, pass through the frontend `hop` (docs/design/019).
-So do requests for assets while their route has two versions, which may pass three times (docs/design/079).
+not run twice get a connection of their own or, before HAProxy 3.0, pass through the frontend `hop` (design/routes).
+So do requests for assets while their route has two versions, which may pass three times (design/routes).
 """
 
 TEMPLATE = """\
@@ -246,7 +246,7 @@ backend {second_tries} from common
 backend unreachable from common
   stick-table type string len 64 size 10k expire 10s
 
-# The unproven tasks that have been sent their first page request, and those that have answered (docs/design/079).
+# The unproven tasks that have been sent their first page request, and those that have answered (design/routes).
 backend asked from common
   stick-table type string len 64 size 10k expire 1d
 

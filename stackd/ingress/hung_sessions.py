@@ -1,4 +1,4 @@
-"""Finds the proxy's sessions that wait for a task that has ended (design/019).
+"""Finds the proxy's sessions that wait for a task that has ended (design/routes).
 
 A task's network can vanish before its connections are closed. Their clients would then wait for the proxy's timeout.
 """

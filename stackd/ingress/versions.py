@@ -1,4 +1,4 @@
-"""Chooses among a route's tasks while they have two versions, so that a page finds its assets (design/079). Pure."""
+"""Chooses among a route's tasks while they have two versions, so that a page finds its assets (design/routes). Pure."""
 
 from __future__ import annotations
 

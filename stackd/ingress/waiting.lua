@@ -1,4 +1,4 @@
--- Keeps requests waiting while their route has no task (docs/design/066). They arrive at the frontend `wait` after their
+-- Keeps requests waiting while their route has no task (design/routes). They arrive at the frontend `wait` after their
 -- access checks, with a ticket (haproxy_config.py). haproxy_tables.py fills the map of targets.
 
 local targets = Map.new(os.getenv("STACKD_PROXY_DIR") .. "/targets.map", Map._str)

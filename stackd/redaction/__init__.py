@@ -1,4 +1,5 @@
 """Hides values in output that leaves the cluster: comments, commit statuses, chat messages and `plan -o markdown`. No I/O.
 
-Its readers have no role in the cluster, so what it shows depends on where a value came from, and not on who asked (design/045).
+Its readers have no role in the cluster, so what it shows depends on where a value came from, and not on who asked
+(design/access).
 """

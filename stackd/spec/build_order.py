@@ -1,4 +1,4 @@
-"""Finds the builds of a stack that use another service's image, and puts that service first (design/084). No I/O."""
+"""Finds the builds of a stack that use another service's image, and puts that service first (design/builds). No I/O."""
 
 from __future__ import annotations
 

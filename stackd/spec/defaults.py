@@ -1,4 +1,4 @@
-"""Fills in the keys that a file omits, as its `defaults` line chooses (docs/design/067-defaults.md). Pure.
+"""Fills in the keys that a file omits, as its `defaults` line chooses (design/stack-files). Pure.
 
 The result has only keys that a user could have written, so the engine doesn't know about the line. What a released value
 fills in must never change: better defaults get a new value. A key that limits a wrong default is listed as a correction.

@@ -1,4 +1,4 @@
-"""The form of `x-stackd.ready`, the request that a new task must answer (design/080)."""
+"""The form of `x-stackd.ready`, the request that a new task must answer (design/releases)."""
 
 from __future__ import annotations
 

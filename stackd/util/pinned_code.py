@@ -1,7 +1,7 @@
-"""A private copy of the code that a process has not imported yet, so that an upgrade can't change what it loads (design/036).
+"""A private copy of the code that a process has not imported yet, so that an upgrade can't change what it loads.
 
 The daemon imports a feature when it is first used, and a package manager may have replaced or removed the files by then. The
-copy is one file without a name, which disappears with the process. Modules keep their installed paths.
+copy is one file without a name, which disappears with the process. Modules keep their installed paths. See design/packaging.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What each wait of the usual release is for: the crashes that it catches, and the requests that it saves (design/062)."""
+"""What each wait of the usual release is for: the crashes that it catches, and the requests that it saves (design/releases)."""
 
 import asyncio
 import json

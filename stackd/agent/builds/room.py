@@ -1,4 +1,4 @@
-"""Frees what earlier builds have left on a builder's disks. All of it can be fetched or built again (design/082)."""
+"""Frees what earlier builds have left on a builder's disks. All of it can be fetched or built again (design/builds)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tells from the times of files whether anything in a volume or host folder was written since a baseline (design/061).
+"""Tells from the times of files whether anything in a volume or host folder was written since a baseline (design/releases).
 
 It needs no listing from before, so a baseline costs one tick of the clock. A file counts by its ctime, which no program can put
 back. A folder counts by its mtime, which shows added, removed and renamed entries, and not the `chmod` of an entry point.

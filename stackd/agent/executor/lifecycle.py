@@ -1,4 +1,4 @@
-"""The part of Compose's life cycle that both executors share (docs/design/049-dialects.md). Pure."""
+"""The part of Compose's life cycle that both executors share (design/stack-files). Pure."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Finds data in the writable layers of tasks, and keeps the ended containers that have some (design/082)."""
+"""Finds data in the writable layers of tasks, and keeps the ended containers that have some (design/volumes)."""

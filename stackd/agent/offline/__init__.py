@@ -1,1 +1,1 @@
-"""Looks after a node while it has no leader (docs/design/048-offline-nodes.md)."""
+"""Looks after a node while it has no leader (design/nodes)."""

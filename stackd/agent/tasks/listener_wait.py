@@ -1,4 +1,4 @@
-"""Keeps a task STARTING until it listens on the ports that its assignment names (design/065), and then for its request."""
+"""Keeps a task STARTING until it listens on the ports that its assignment names (design/releases), and then for its request."""
 
 from __future__ import annotations
 

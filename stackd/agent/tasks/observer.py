@@ -1,6 +1,7 @@
 """Watches a live task for the reasons why it may not work: its health check's output, its log and its listening sockets.
 
-Each report becomes a write to the cluster's log, so a task has a budget of reports, whatever it prints or opens (design/040).
+Each report becomes a write to the cluster's log, so a task has a budget of reports, whatever it prints or opens
+(design/services).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Repeats the request in a task's assignment, reports the answers, and keeps a new task STARTING for them (design/080)."""
+"""Repeats the request in a task's assignment, reports the answers, and keeps a new task STARTING for them (design/releases)."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class ReadyProbe:
             self._polling = asyncio.create_task(self._poll(self._handle, request), name=f"ask {self._task.status.id}")
 
     async def passes_early(self, handle: TaskHandle, loaded_at: float) -> bool:
-        """Return True as soon as a release's task passes, or False at the end of its loading time (design/080).
+        """Return True as soon as a release's task passes, or False at the end of its loading time (design/releases).
 
         A canary isn't asked, because its trial has yet to begin. Nor is a task with published ports, which has no fallback.
         """

@@ -1,4 +1,4 @@
-"""Takes the baseline of a stopped task's data, and compares the data with it when the manager asks (design/061).
+"""Takes the baseline of a stopped task's data, and compares the data with it when the manager asks (design/releases).
 
 The baseline is taken before the stop is reported, so no successor has started. It is saved with the task's last status.
 """

@@ -1,4 +1,4 @@
-"""The queries with which the leader reads the logs that a builder keeps (design/083)."""
+"""The queries with which the leader reads the logs that a builder keeps (design/builds)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The steps by which the leader runs a build on a node (design/074).
+"""The steps by which the leader runs a build on a node (design/builds).
 
 The leader asks for everything, one step at a time, so neither side holds more than a piece of the context or the image. A build
 belongs to the node and not to a session, so a new leader continues it by sending the same `BeginBuild`.

@@ -1,4 +1,4 @@
-"""Messages by which a manager learns, before a deployment, what the paths of a service would lead to (design/068)."""
+"""Messages by which a manager learns, before a deployment, what the paths of a service would lead to (design/volumes)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The definition of a query: a manager's request to a node that has a single response (design/010).
+"""The definition of a query: a manager's request to a node that has a single response (design/apis).
 
 USAGE = Query(UsageRequest, UsageReport, features=(LEVEL_6_SPECS,))     api/agent/messages.py
 @USAGE.handler                                                          agent/session/queries.py

@@ -1,4 +1,4 @@
-"""Stacks as their developers follow them: the site, the live commit, deployments and variables (design/055)."""
+"""Stacks as their developers follow them: the site, the live commit, deployments and variables (design/apis)."""
 
 from __future__ import annotations
 

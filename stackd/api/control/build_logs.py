@@ -1,4 +1,4 @@
-"""The Control service methods that find the logs of a stack's builds, and read one page by page (design/083)."""
+"""The Control service methods that find the logs of a stack's builds, and read one page by page (design/builds)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads the result of a command from the outcomes and revision results that the cluster stores (design/039). No I/O."""
+"""Reads the result of a command from the outcomes and revision results that the cluster stores (design/releases). No I/O."""
 
 from __future__ import annotations
 

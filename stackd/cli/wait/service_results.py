@@ -1,4 +1,4 @@
-"""Waits for the updates that go on after a failure, and says in the command's error what each service runs (design/039).
+"""Waits for the updates that go on after a failure, and says in the command's error what each service runs (design/releases).
 
 The manager decides which updates go on. One before version 1.5 names none, so its failures are reported at once.
 """

@@ -1,4 +1,4 @@
-"""The one loop of all waiting commands. It shows progress, and prints each cause and each log line once (design/039).
+"""The one loop of all waiting commands. It shows progress, and prints each cause and each log line once (design/releases).
 
 What a command waits for is a generator of reports, which returns on success and raises the command's error otherwise.
 """

@@ -1,4 +1,4 @@
-"""Finds the stacks that a commit would really change, by deploying it to a draft that is then discarded (design/043)."""
+"""Finds the stacks that a commit would really change, by deploying it to a draft that is then discarded (design/sources)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Speeds up the deployment of a commit by skipping the stacks that it would not change (design/038).
+"""Speeds up the deployment of a commit by skipping the stacks that it would not change (design/sources).
 
 Whether a stack is unchanged is not decided by rules of its own. The stack is admitted alone, on a draft that allows no writes,
 and the result is memoized. So a manual change, a removed secret or a new allowlist brings it back into the next commit.

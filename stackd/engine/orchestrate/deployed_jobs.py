@@ -1,4 +1,4 @@
-"""The ways in which the run of a deployed job, such as a migration, ends early (design/043).
+"""The ways in which the run of a deployed job, such as a migration, ends early (design/sources).
 
 A run that was stopped or has timed out has its tasks stopped. One that holds up a change only finishes its running attempts.
 Neither gets another task.

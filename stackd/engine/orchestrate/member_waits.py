@@ -1,4 +1,4 @@
-"""The drains and updates that wait for missing members (design/070). Each asks `update.rule`."""
+"""The drains and updates that wait for missing members (design/volumes). Each asks `update.rule`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides whether the answers to `x-stackd.ready` hold up a promotion (design/080).
+"""Decides whether the answers to `x-stackd.ready` hold up a promotion (design/releases).
 
 A first deployment converges whatever it answers, and even before it has loaded. Nodes ask each task until it passes.
 """

@@ -1,4 +1,4 @@
-"""Decides which request a node sends to a task for `x-stackd.ready`, and whether the task waits for it (design/080)."""
+"""Decides which request a node sends to a task for `x-stackd.ready`, and whether the task waits for it (design/releases)."""
 
 from __future__ import annotations
 

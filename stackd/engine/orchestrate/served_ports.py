@@ -1,4 +1,4 @@
-"""Passes on from task to task which routes and ports a replica serves, and finds their targets (design/065).
+"""Passes on from task to task which routes and ports a replica serves, and finds their targets (design/releases).
 
 A task stores names and not numbers, because a release may move a route to another port, and so may a change that replaces
 no task.

@@ -1,4 +1,7 @@
-"""The stops that wait for other services: an eviction for a migration, and `stackd stop` for the dependents (design/063)."""
+"""The stops that wait for other services: an eviction for a migration, and `stackd stop` for the dependents.
+
+See design/releases.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The orchestrator of a stopped service: it has no tasks, except for the records of a job's finished runs (design/054)."""
+"""The orchestrator of a stopped service: it has no tasks, except for the records of a job's finished runs (design/services)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stops the tasks of a dependent when its database is ready to stop, and decides when they return (design/016).
+"""Stops the tasks of a dependent when its database is ready to stop, and decides when they return (design/releases).
 
 A suspended replica gets a task of the version that it ran, which is prepared but not started. Usually the dependent's update
 replaces that task. Otherwise it starts, so that no failure of the release leaves the dependent down.

@@ -1,4 +1,4 @@
-"""Withdraws the traffic of unhealthy tasks that `x-stackd.unhealthy: keep` leaves running (design/070)."""
+"""Withdraws the traffic of unhealthy tasks that `x-stackd.unhealthy: keep` leaves running (design/volumes)."""
 
 from __future__ import annotations
 

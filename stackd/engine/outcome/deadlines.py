@@ -1,4 +1,4 @@
-"""The progress deadline: how long a service that hasn't converged may go without progress (design/039, design/062).
+"""The progress deadline: how long a service that hasn't converged may go without progress (design/releases).
 
 A service has one deadline at a time. It counts from `Rollout.progress_at` during an update, and is kept in the outcome
 otherwise. Waits aren't recorded as they happen. When the deadline is due, the tasks show whether any is excused, and it moves.

@@ -1,4 +1,4 @@
-"""Finds the services whose old version doesn't start after an automatic revert (design/061). No I/O.
+"""Finds the services whose old version doesn't start after an automatic revert (design/releases). No I/O.
 
 A program may refuse a database that its successor has migrated over the network. Nothing shows that before it is tried.
 """

@@ -1,4 +1,4 @@
-"""Decides which updates go on by themselves after a release has failed, and which only wait (design/039). No I/O.
+"""Decides which updates go on by themselves after a release has failed, and which only wait (design/releases). No I/O.
 
 Waiting commands, commit statuses and alerts all follow this decision. It changes nothing that services do.
 """

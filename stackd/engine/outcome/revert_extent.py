@@ -1,4 +1,4 @@
-"""Decides whether all of a failed release returns, or only its failed services (design/061). No I/O.
+"""Decides whether all of a failed release returns, or only its failed services (design/releases). No I/O.
 
 If a service must stay for its data, the others may only work with it as they were released, as after a new password.
 """

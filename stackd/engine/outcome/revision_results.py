@@ -1,4 +1,4 @@
-"""The result of each deployment (a revision), combined from the outcomes of its services (design/039).
+"""The result of each deployment (a revision), combined from the outcomes of its services (design/releases).
 
 A revision has converged once all services of the stacks that it changed run as it defines them at the same time. A stack
 counts as a whole, including its unchanged services. The result is corrected if these stacks recover before they change again.

@@ -1,4 +1,4 @@
-"""Judges what has served of a stack's current release, before a deployment replaces it (design/061). No I/O.
+"""Judges what has served of a stack's current release, before a deployment replaces it (design/releases). No I/O.
 
 Each service is judged by itself, so a stopped or broken neighbour hides nothing. One without a working version keeps what the
 previous record has for it. So does the working half of an unfinished release, if a revert would have returned it.

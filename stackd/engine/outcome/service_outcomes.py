@@ -1,4 +1,4 @@
-"""The outcome of each service's latest change: the one place that decides whether it has converged or failed (design/039).
+"""The outcome of each service's latest change: the one place that decides whether it has converged or failed (design/releases).
 
 The outcome is a function of all of a service's slots. The marked slots only show whether it may have changed: a new failure and
 convergence are confirmed by reading them all.

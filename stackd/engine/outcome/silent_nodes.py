@@ -1,4 +1,4 @@
-"""Finds the silent nodes that a global service's release hasn't reached, and says how long its result waits (design/047)."""
+"""Finds the silent nodes that a global service's release hasn't reached, and says how long its result waits (design/nodes)."""
 
 from __future__ import annotations
 

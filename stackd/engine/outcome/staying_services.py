@@ -1,4 +1,4 @@
-"""Decides which services stay on a failed release when the others return (`on_failure: revert-unless-data`, design/061).
+"""Decides which services stay on a failed release when the others return (`on_failure: revert-unless-data`, design/releases).
 
 Old code never starts on data that a newer version has opened, unless a write check has found it untouched. No I/O.
 """

@@ -1,4 +1,4 @@
-"""Begins and ends the check of whether a failed version has written to its database (design/061).
+"""Begins and ends the check of whether a failed version has written to its database (design/releases).
 
 Invariant: from the question to the nodes until the old version has taken over, or the service is known to stay, no task of a
 later version starts (`SlotSet.release`). The release gets its result only after the verdict (`revert_extent`).

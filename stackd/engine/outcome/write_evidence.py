@@ -1,4 +1,4 @@
-"""Decides whether the baselines of a service's old tasks can prove that no later version has written (design/061). No I/O.
+"""Decides whether the baselines of a service's old tasks can prove that no later version has written (design/releases). No I/O.
 
 A baseline shows every write on one node after the old task's exit. The rules here exclude those before it or elsewhere.
 """

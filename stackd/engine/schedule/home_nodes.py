@@ -1,4 +1,4 @@
-"""Chooses the node of a task that belongs with its slot's data or with its group (design/068).
+"""Chooses the node of a task that belongs with its slot's data or with its group (design/volumes).
 
 These are preferences. A task that no such node can take is placed like any other, and a split group is reported.
 """

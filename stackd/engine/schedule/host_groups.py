@@ -1,4 +1,4 @@
-"""Finds the services that work only on one host together, and what ties them (design/068). Read-only.
+"""Finds the services that work only on one host together, and what ties them (design/volumes). Read-only.
 
 Groups are derived from the specs, and never stored. A service that asks to be spread belongs to none.
 """

@@ -1,4 +1,4 @@
-"""Decides whether a replica in Compose's dialect may leave its node for a better balance (design/068). Read-only.
+"""Decides whether a replica in Compose's dialect may leave its node for a better balance (design/volumes). Read-only.
 
 Such a file was written for one host, so anything that might differ on another one keeps the replica where it is.
 """

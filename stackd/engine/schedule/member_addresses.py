@@ -1,4 +1,4 @@
-"""Gives a member's new task the addresses of its predecessor on the same node, because peers cache them (design/070).
+"""Gives a member's new task the addresses of its predecessor on the same node, because peers cache them (design/volumes).
 
 Both records may hold an address for a while. The node connects the new task only once the old one has ended.
 """

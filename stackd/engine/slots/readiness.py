@@ -1,4 +1,4 @@
-"""Defines when a task is ready, a version is proven, and a new task has failed, for both executors (design/062).
+"""Defines when a task is ready, a version is proven, and a new task has failed, for both executors (design/releases).
 
 Only this module reads the `monitor` period. A program that crashes at its start is briefly ready too, so each judgement beyond
 `is_running_and_healthy` is a time for which the task must have stayed so.
@@ -33,7 +33,7 @@ EXTRA_MONITOR_MAX = Duration(MINUTE)
 
 def is_running_and_healthy(view: View, task: Task) -> bool:
     """Return True if a task is ready: its health check passes or, without one, it has listened where its predecessor did. Its
-    node reports it as RUNNING only then (design/065).
+    node reports it as RUNNING only then (design/releases).
     """
     status = view.status_of(task.id)
     return status.state is TaskState.RUNNING and not status.failed_check

@@ -1,4 +1,4 @@
-"""Decides whether a replica's new task starts before its old one stops, and why (design/062).
+"""Decides whether a replica's new task starts before its old one stops, and why (design/releases).
 
 The updater, drains, plans and warnings all ask `replacement_order`, so a new reason to stop first belongs there.
 """

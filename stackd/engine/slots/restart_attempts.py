@@ -11,7 +11,7 @@ from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.view import View
 
 BOOT_TIME = Duration(5 * SECOND)
-"""The part of a restart delay that counts as over once a host has booted (design/063)."""
+"""The part of a restart delay that counts as over once a host has booted (design/releases)."""
 
 
 def failure_count(view: View, service: Service, task: Task) -> int:

@@ -1,4 +1,4 @@
-"""Memoization of pure functions of the state, which lets a commit skip the stacks that it doesn't change (design/038).
+"""Memoization of pure functions of the state, which lets a commit skip the stacks that it doesn't change (design/sources).
 
 A result is reused until its arguments change, or a record that the function has read. Nothing here is stored or replicated,
 and a reused result equals a new one, so an empty memo only costs time.

@@ -1,4 +1,4 @@
-"""The canary phase of a rolling update: a few new tasks run beside the old tasks until there is a verdict (design/034).
+"""The canary phase of a rolling update: a few new tasks run beside the old tasks until there is a verdict (design/releases).
 
 1. The command that changes the service calls `begin_canary`.
 2. In each step, `check_canary` fails the canary if a task has crashed, and `fill_canary` creates the missing tasks.

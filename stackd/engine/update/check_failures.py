@@ -1,4 +1,4 @@
-"""Decides when a failing `x-stackd.ready` request fails a release, and takes the failure actions (design/080).
+"""Decides when a failing `x-stackd.ready` request fails a release, and takes the failure actions (design/releases).
 
 `release_check` calls this module in two situations:
 

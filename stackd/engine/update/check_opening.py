@@ -1,4 +1,4 @@
-"""Opens a release check when a release changes a stack that has `x-stackd.ready` (design/080).
+"""Opens a release check when a release changes a stack that has `x-stackd.ready` (design/releases).
 
 A server that listens may still answer every request with 500. `x-stackd.ready` names an HTTP request that shows more, and the
 *release check* fails a release that breaks this request. The check is stored in `Stack.release_check`, and has these parts:

@@ -1,4 +1,4 @@
-"""Decides which tasks on Docker get health checks ahead of Docker's own schedule, and what a success means (design/051).
+"""Decides which tasks on Docker get health checks ahead of Docker's own schedule, and what a success means (design/releases).
 
 Docker first checks a container after a whole `interval`, so an update would spend most of its time waiting. A shorter interval
 would apply for the container's whole life. Instead, the agent runs the check itself while the task starts: an *early check*.

@@ -1,4 +1,4 @@
-"""The first start of a release that has no task to replace, as after `stackd stop`, a change, and `stackd start` (design/054).
+"""The first start of a release that has no task to replace, as after `stackd stop`, a change, and `stackd start`.
 
 The updater finds no outdated replica then. So `engine.reconcile` calls `watch_first_tasks`, which starts a rollout anyway, so
 that the failure action applies.
@@ -6,6 +6,8 @@ that the failure action applies.
 Once the release has *opened* a volume, that is, run on it, a pause can't return the replica to the old version. So only a first
 batch of the replicas with volumes starts, and `engine.orchestrate.fill` leaves the other slots empty until the version is
 proven or the update pauses. They don't run the old version meanwhile, because people stop a service to convert its data.
+
+See design/services.
 """
 
 from __future__ import annotations

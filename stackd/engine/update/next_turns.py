@@ -1,4 +1,4 @@
-"""Tells Docker nodes which prepared tasks are about to get their turn in an update. `turns` calls this last (design/062).
+"""Tells Docker nodes which prepared tasks are about to get their turn in an update. `turns` calls this last (design/releases).
 
 Once a task is prepared, most of its remaining time goes to Docker's start of the container. So the node starts the container
 ahead, and holds back only the program. But Docker runs a health check from the container's start, which would use up the

@@ -1,4 +1,4 @@
-"""Keeps a working route that a release turns into a redirect, until the redirect's target has a certificate (design/028).
+"""Keeps a working route that a release turns into a redirect, until the redirect's target has a certificate (design/routes).
 
 Suppose that a release moves a site from old.example.org to new.example.org, and redirects the old name. Until the new name has
 its certificate, the redirect would send every visitor to a TLS error. The release itself can't wait, because only a deployed

@@ -1,4 +1,4 @@
-"""Advances the release check, which fails a release that breaks a stack's `x-stackd.ready` request (design/080).
+"""Advances the release check, which fails a release that breaks a stack's `x-stackd.ready` request (design/releases).
 
 `check_opening` opens the check and defines its terms. In short, the *asked* services declare the request, and the *tiers* are
 the services that the release changes. Nodes send the requests, and `engine.step` calls `advance_release_checks` to judge the

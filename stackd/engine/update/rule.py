@@ -1,4 +1,4 @@
-"""Limits how many replicas an update may take out of service. `updater` asks in each pass (design/062).
+"""Limits how many replicas an update may take out of service. `updater` asks in each pass (design/releases).
 
 A ready task may be stopped only if at most `parallelism` replicas are missing afterwards. With start-first, its successor must
 be ready and the new version proven. With stop-first, only the first batch is stopped before the proof.

@@ -1,4 +1,4 @@
-"""Ends the deadlock of a start-first update whose new task waits for a lock that the old task holds (design/065).
+"""Ends the deadlock of a start-first update whose new task waits for a lock that the old task holds (design/releases).
 
 Such a new task is a *standby*: it listens only once it has the lock, and the updater stops the old task only once the new task
 listens. A slow start looks the same, and must keep its old task, so nothing happens until the update's progress deadline.

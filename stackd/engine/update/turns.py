@@ -1,4 +1,4 @@
-"""Starts the turns of outdated replicas, and prepares the new tasks of the replicas that come next (design/062).
+"""Starts the turns of outdated replicas, and prepares the new tasks of the replicas that come next (design/releases).
 
 A turn is a replica's permission to be updated now. `updater` calls `Turns.give` at the end of a pass, with the number of turns
 and stops that `rule` allows. The least fit replicas go first, so a second broken release lands on the replicas that the first

@@ -1,4 +1,4 @@
-"""The rolling updater. `engine.reconcile` calls `update` each time that it reconciles a service (design/062).
+"""The rolling updater. `engine.reconcile` calls `update` each time that it reconciles a service (design/releases).
 
 Each call is one pass: read the replicas, end the turns that are over, and start new turns. A pass depends only on the state and
 the time, so a new leader, or a new spec during an update, needs no special handling.

@@ -1,4 +1,4 @@
-"""Tracks the versions of a service, each a task spec with its settings, and whether they have worked (design/062).
+"""Tracks the versions of a service, each a task spec with its settings, and whether they have worked (design/releases).
 
 Besides its current version, a service keeps:
 

@@ -1,4 +1,4 @@
-"""Adds the file of `x-stackd.build_env_file` to the commit that a build reads (design/084). Does no I/O of its own."""
+"""Adds the file of `x-stackd.build_env_file` to the commit that a build reads (design/builds). Does no I/O of its own."""
 
 from __future__ import annotations
 

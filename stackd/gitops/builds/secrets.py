@@ -1,4 +1,4 @@
-"""Places the secrets of a stack's builds in its commit (design/084). Does no I/O of its own."""
+"""Places the secrets of a stack's builds in its commit (design/builds). Does no I/O of its own."""
 
 from __future__ import annotations
 

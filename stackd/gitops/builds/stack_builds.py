@@ -1,4 +1,4 @@
-"""Works out the builds of a commit's stack, and makes its services name them in place of images (design/074).
+"""Works out the builds of a commit's stack, and makes its services name them in place of images (design/builds).
 
 Does no I/O of its own.
 """

@@ -1,4 +1,4 @@
-"""Finds out without starting git that a remote's refs are still as git last listed them (design/086).
+"""Finds out without starting git that a remote's refs are still as git last listed them (design/sources).
 
 A branch that has moved is fetched at once. Any other result leaves the listing to git, which alone reports errors.
 """

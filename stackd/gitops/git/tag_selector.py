@@ -1,4 +1,4 @@
-"""Reads a ref such as `tags:shop/v* <2`, and chooses the highest tag that it selects (design/086). No I/O."""
+"""Reads a ref such as `tags:shop/v* <2`, and chooses the highest tag that it selects (design/sources). No I/O."""
 
 from __future__ import annotations
 

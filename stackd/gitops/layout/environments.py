@@ -1,7 +1,7 @@
 """Environments by file name: `stack.staging.yaml` and `.env.staging` are the overlays of `stack.yaml` and `.env`. Does no I/O.
 
 A misspelt name would deploy the base files without any notice, so the names of environments and overlays are checked here
-(docs/design/031). Nothing in this module applies unless an environment is selected or `.stackd.yaml` lists some.
+(design/sources). Nothing in this module applies unless an environment is selected or `.stackd.yaml` lists some.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Stores which node of an automatic builder has a build, and what a node lacks for it (design/074)."""
+"""Stores which node of an automatic builder has a build, and what a node lacks for it (design/builds)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Asks the builder of a failed build which images exist that can stand in for a base (design/084)."""
+"""Asks the builder of a failed build which images exist that can stand in for a base (design/builds)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Handlers that read the logs of builds from the nodes that keep them (design/083)."""
+"""Handlers that read the logs of builds from the nodes that keep them (design/builds)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Classifies the failures of builds, and starts each retry when it is due (design/083)."""
+"""Classifies the failures of builds, and starts each retry when it is due (design/builds)."""
 
 from __future__ import annotations
 

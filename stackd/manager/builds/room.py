@@ -1,4 +1,4 @@
-"""Lets old builds make way before a build fails for lack of room (design/082)."""
+"""Lets old builds make way before a build fails for lack of room (design/builds)."""
 
 from __future__ import annotations
 

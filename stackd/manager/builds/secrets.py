@@ -1,4 +1,4 @@
-"""Decrypts the secrets of a build just before the leader sends it to the builder. Nothing stores them (design/084)."""
+"""Decrypts the secrets of a build just before the leader sends it to the builder. Nothing stores them (design/builds)."""
 
 from __future__ import annotations
 

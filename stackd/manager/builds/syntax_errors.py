@@ -1,4 +1,4 @@
-"""Recognizes the failed builds that no retry can repair (design/083). In doubt, a build is retried. Pure."""
+"""Recognizes the failed builds that no retry can repair (design/builds). In doubt, a build is retried. Pure."""
 
 from __future__ import annotations
 

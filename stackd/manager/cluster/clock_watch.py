@@ -1,4 +1,4 @@
-"""Notices that the leader's clock was corrected after the cluster had adopted a wrong time from it (design/008)."""
+"""Notices that the leader's clock was corrected after the cluster had adopted a wrong time from it (design/state)."""
 
 from __future__ import annotations
 

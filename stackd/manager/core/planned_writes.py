@@ -1,4 +1,4 @@
-"""Writes that happen only while a reviewed plan still describes them (docs/design/030).
+"""Writes that happen only while a reviewed plan still describes them (design/sources).
 
 Planning is too slow for the writer loop. So a plan is made beside it, and the loop checks the plan's `Precondition`.
 """

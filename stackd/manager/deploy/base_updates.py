@@ -1,4 +1,4 @@
-"""Notices that the tag of a build's base image has moved (design/084)."""
+"""Notices that the tag of a build's base image has moved (design/builds)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Gives each service that uses `${STACKD_COMMIT}` the ID of the commit that last changed it (design/084). No I/O."""
+"""Gives each service that uses `${STACKD_COMMIT}` the ID of the commit that last changed it (design/builds). No I/O."""
 
 from __future__ import annotations
 

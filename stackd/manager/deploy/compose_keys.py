@@ -1,4 +1,4 @@
-"""Decides which of the Compose keys that earlier releases ignored take effect in a deployment (docs/design/027). No I/O.
+"""Decides which of the Compose keys that earlier releases ignored take effect in a deployment (design/stack-files). No I/O.
 
 A key takes effect at once, unless the service was deployed while the key was ignored. Such a key stays ignored:
 

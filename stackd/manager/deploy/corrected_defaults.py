@@ -1,4 +1,4 @@
-"""Keeps an upgrade from deploying a stack just because stackd now reads more from its file (design/067). No I/O."""
+"""Keeps an upgrade from deploying a stack just because stackd now reads more from its file (design/stack-files). No I/O."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Rollbacks with data: download the snapshots, deploy the revision with the data's users stopped, and exchange the content.
 
-Each step is stored, and may be repeated, so that a new leader continues (design/053).
+Each step is stored, and may be repeated, so that a new leader continues (design/volumes).
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A volume's name comes from its stack and its key in the file, so after a rename the service starts on a new, empty volume.
 Nothing records that a rename was meant. The new volume is recognized by what its service has in common with the old one
-(design/068).
+(design/volumes).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The differences between a deployment's files and the cluster. Read-only.
 
-Nothing here reads the end of a forecast, where a revert would cancel out the change that it undoes (design/030).
+Nothing here reads the end of a forecast, where a revert would cancel out the change that it undoes (design/sources).
 """
 
 from __future__ import annotations

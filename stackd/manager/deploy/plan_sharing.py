@@ -1,4 +1,4 @@
-"""Tells a plan's reader when `volumes.shared` would let a release start first (design/068). Pure."""
+"""Tells a plan's reader when `volumes.shared` would let a release start first (design/volumes). Pure."""
 
 from __future__ import annotations
 

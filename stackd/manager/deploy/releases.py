@@ -1,4 +1,7 @@
-"""The releases of one stack: listing them, and rolling back to one while the other stacks stay as they are (design/061)."""
+"""The releases of one stack: listing them, and rolling back to one while the other stacks stay as they are.
+
+See design/releases.
+"""
 
 from __future__ import annotations
 

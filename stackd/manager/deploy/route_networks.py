@@ -1,4 +1,4 @@
-"""Gives a routed service that is only on bridge networks a further network, which proxies can join (design/019). No I/O.
+"""Gives a routed service that is only on bridge networks a further network, which proxies can join (design/routes). No I/O.
 
 The service has that network to itself, so nothing changes for its neighbours, and the bridges stay as they are.
 """

@@ -1,4 +1,4 @@
-"""Decides which build a tag stands for, from what its registry and the nodes have answered (design/046). No I/O."""
+"""Decides which build a tag stands for, from what its registry and the nodes have answered (design/sources). No I/O."""
 
 from __future__ import annotations
 

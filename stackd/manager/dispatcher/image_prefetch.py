@@ -1,4 +1,4 @@
-"""Has the nodes of a rolling update pull its image before their turn (design/051).
+"""Has the nodes of a rolling update pull its image before their turn (design/releases).
 
 This only saves time, so nothing is stored or retried: a task whose node lacks the image pulls it, and reports any error.
 """

@@ -1,4 +1,4 @@
-"""Asks the nodes which images they have under some tags (design/046)."""
+"""Asks the nodes which images they have under some tags (design/sources)."""
 
 from __future__ import annotations
 

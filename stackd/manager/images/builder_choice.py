@@ -1,4 +1,4 @@
-"""Decides which node builds for a source, now or after the loss of a node (design/074). No I/O."""
+"""Decides which node builds for a source, now or after the loss of a node (design/builds). No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Stores the uploaded image of a build under a name that its content decides (design/074)."""
+"""Stores the uploaded image of a build under a name that its content decides (design/builds)."""
 
 from __future__ import annotations
 

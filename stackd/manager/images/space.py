@@ -1,4 +1,4 @@
-"""Frees the managers' disks: deletes the files of removed images at once, and lets old builds make way (design/082).
+"""Frees the managers' disks: deletes the files of removed images at once, and lets old builds make way (design/builds).
 
 Only the leader starts a deletion. A manager that replays or lags behind the log doesn't know which layers are needed.
 """

@@ -1,4 +1,4 @@
-"""Decides how much space a manager's disk lacks, and which built images give it (design/082). No I/O."""
+"""Decides how much space a manager's disk lacks, and which built images give it (design/builds). No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides whether a canary has passed or failed, by comparing its HTTP error rate with that of the old tasks (design/034).
+"""Decides whether a canary has passed or failed, by comparing its HTTP error rate with that of the old tasks (design/releases).
 Pure.
 """
 

@@ -1,4 +1,4 @@
-"""Serves the old routes in place of a redirect that waits for its target's certificate (design/028). Pure."""
+"""Serves the old routes in place of a redirect that waits for its target's certificate (design/routes). Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tasks behind a route, and their roles while they have different versions (design/079). Pure."""
+"""The tasks behind a route, and their roles while they have different versions (design/routes). Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The leader's loop that tells the engine which pull requests are open, and keeps one comment on each (design/031).
+"""The leader's loop that tells the engine which pull requests are open, and keeps one comment on each (design/sources).
 
 A pull request that a list lacks is looked up by its number, because pages shift while they are read.
 """

@@ -1,1 +1,1 @@
-"""Rehearsals: isolated, temporary copies of stacks that run on their latest backups (design/053)."""
+"""Rehearsals: isolated, temporary copies of stacks that run on their latest backups (design/volumes)."""

@@ -1,4 +1,4 @@
-"""The part of the cluster status that covers every stack and service. It is memoized for each stack (design/038)."""
+"""The part of the cluster status that covers every stack and service. It is memoized for each stack (design/sources)."""
 
 from __future__ import annotations
 

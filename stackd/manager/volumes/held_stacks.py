@@ -1,4 +1,4 @@
-"""Keeps a limited user's backup from pausing or stopping the tasks of other stacks (design/032). No I/O."""
+"""Keeps a limited user's backup from pausing or stopping the tasks of other stacks (design/access). No I/O."""
 
 from __future__ import annotations
 

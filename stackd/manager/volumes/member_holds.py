@@ -1,4 +1,4 @@
-"""Makes the backups and moves of members take turns with each other, and with releases and drains (design/070)."""
+"""Makes the backups and moves of members take turns with each other, and with releases and drains (design/volumes)."""
 
 from __future__ import annotations
 

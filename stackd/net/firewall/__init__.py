@@ -1,7 +1,7 @@
 """Cooperation with the host's firewall: ufw, firewalld, or plain iptables and nftables rules.
 
 stackd's own tables can only drop packets. An accept there doesn't override a drop in the administrator's tables, so stackd
-appends a few rules to chains whose policy is to drop (docs/design/022-firewalls-and-probes.md).
+appends a few rules to chains whose policy is to drop (design/networks).
 
 rules         a model of firewall rules, and whether they drop a kind of packet for certain
 accept_rules  the rules that stackd's devices need

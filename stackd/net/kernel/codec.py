@@ -1,4 +1,4 @@
-"""Encoding and decoding of netlink messages. The only module that imports pyroute2 (docs/design/020-netlink.md).
+"""Encoding and decoding of netlink messages. The only module that imports pyroute2 (design/networks).
 
 Only pyroute2's message classes are used. Its sockets run an asyncio loop, can't be called from a running one, and reopen
 themselves in each calling thread, in that thread's network namespace.

@@ -3,7 +3,7 @@
 conntrack sends all datagrams of a flow to the destination of its first one, for as long as the client keeps sending. So entries
 must be deleted when an endpoint goes away, or appears on a port that had none. The same holds for the retransmissions of a SYN
 that nobody answers. The table can be large, so its dump is parsed here (linux/netfilter/nfnetlink_conntrack.h,
-docs/design/020-netlink.md).
+design/networks).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reuses a reading of a namespace's interfaces, addresses and routes until the kernel announces a change (design/014)."""
+"""Reuses a reading of a namespace's interfaces, addresses and routes until the kernel announces a change (design/networks)."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 A socket belongs to the network namespace in which it was opened, whichever thread uses it. Errors are raised as OSError with
 the kernel's errno. pyroute2 encodes the requests. The dumps of links, addresses and routes are parsed here, because every
-reconcile reads them for every task (docs/design/020-netlink.md). Formats: rtnetlink(7), linux/if_link.h, linux/rtnetlink.h.
+reconcile reads them for every task (design/networks). Formats: rtnetlink(7), linux/if_link.h, linux/rtnetlink.h.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """nftables transactions as raw netlink messages, for what nft commands do too slowly or can't express. No I/O.
 
-pyroute2 encodes large maps too slowly (docs/design/020-netlink.md). Numbers are from linux/netfilter/nf_tables.h.
+pyroute2 encodes large maps too slowly (design/networks). Numbers are from linux/netfilter/nf_tables.h.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""nftables rules that make new TCP connections wait while nothing accepts them (docs/design/066). No I/O.
+"""nftables rules that make new TCP connections wait while nothing accepts them (design/routes). No I/O.
 
 They drop the reset that answers a SYN, so the client sends its SYN again. Whatever does listen is still reached. The kernel
 times each connection, so its wait ends even while the daemon is down.

@@ -1,4 +1,4 @@
-"""Decides when a connection attempt to a removed backend counts as stuck (docs/design/019). No I/O."""
+"""Decides when a connection attempt to a removed backend counts as stuck (design/routes). No I/O."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """TCP sockets of a network namespace, from sock_diag(7).
 
 /proc/net/tcp has the same information, but reading it scans all connections of the host, which takes milliseconds. The
-messages are encoded here, because starting tasks are polled and pyroute2 is slow (docs/design/020-netlink.md).
+messages are encoded here, because starting tasks are polled and pyroute2 is slow (design/networks).
 """
 
 from __future__ import annotations

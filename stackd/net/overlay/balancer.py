@@ -1,4 +1,4 @@
-"""Keeps the load balancer rules of a node's tasks in line with the backends of the virtual IPs (docs/design/036).
+"""Keeps the load balancer rules of a node's tasks in line with the backends of the virtual IPs (design/networks).
 
 The kernel balances by itself, so no packet waits for the daemon.
 """

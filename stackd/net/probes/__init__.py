@@ -1,7 +1,7 @@
 """Probes between nodes: frames through the same kind of tunnels as the tasks' traffic, to find blocked paths.
 
 A probe is not answered. Each node notes whose probes arrive, so a block is found with its direction
-(docs/design/022-firewalls-and-probes.md).
+(design/networks).
 
 paths     the paths between nodes, and which nodes probe each other
 tracker   counts the rounds in which a node's probes were missing

@@ -1,7 +1,7 @@
 """Puts each value of an env file on one line, as SOPS needs it, and restores the line breaks after decryption. Pure.
 
 A comment marks each value that had several lines. It holds nothing of the value, and Compose reads the same from both forms, so
-it needs neither encryption nor the checksum (docs/design/073).
+it needs neither encryption nor the checksum (design/stack-files).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decides whether existing images can stand in for a base whose build has failed (design/084). No I/O.
+"""Decides whether existing images can stand in for a base whose build has failed (design/builds). No I/O.
 
 Builds are known by any key. Only an `optional` one can be left out: it is inactive, and stackd has never built it.
 """

@@ -1,4 +1,4 @@
-"""Rewrites a pull request's Dockerfile so that it names only images which the builder has checked (design/031). No I/O.
+"""Rewrites a pull request's Dockerfile so that it names only images which the builder has checked (design/sources). No I/O.
 
 BuildKit may read a file differently than `dockerfile` does, above all where a here-document ends. So the result is checked
 as if each of its lines began an instruction, and only plain spellings pass.

@@ -1,4 +1,4 @@
-"""The options of a git source's builds, and the names of their images (design/074). No I/O."""
+"""The options of a git source's builds, and the names of their images (design/builds). No I/O."""
 
 from __future__ import annotations
 

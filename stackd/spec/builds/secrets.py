@@ -1,4 +1,4 @@
-"""Finds what the names in a stack's `build.secrets` stand for (design/084). Nothing here decrypts. No I/O of its own."""
+"""Finds what the names in a stack's `build.secrets` stand for (design/builds). Nothing here decrypts. No I/O of its own."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs a service once if it has `restart: "no"` and others await its completion (docs/design/016). Pure.
+"""Runs a service once if it has `restart: "no"` and others await its completion (design/releases). Pure.
 
 Swarm's rules ignore that value, so the service would repeat for ever. The parser only marks it, because the cluster decides
 when the rule applies (`manager.deploy.corrected_defaults`).

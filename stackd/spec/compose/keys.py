@@ -3,7 +3,7 @@
 
 A service may have been deployed with such a key ignored, and an upgrade must not change it. The loader therefore keeps these
 keys out of the task spec and lists them in `ServiceSpec.compose_keys`. The manager decides which of them take effect
-(`manager.deploy.compose_keys`, docs/design/027).
+(`manager.deploy.compose_keys`, design/stack-files).
 """
 
 from __future__ import annotations

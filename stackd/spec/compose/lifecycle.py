@@ -1,4 +1,4 @@
-"""Gives a service the life cycle that it has under Docker Compose (docs/design/049-dialects.md). Pure."""
+"""Gives a service the life cycle that it has under Docker Compose (design/stack-files). Pure."""
 
 from __future__ import annotations
 

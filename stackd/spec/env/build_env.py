@@ -1,4 +1,7 @@
-"""`x-stackd.build_env_file`: the text of the env file that gives a build its stack's plain variables (design/084). No I/O."""
+"""`x-stackd.build_env_file`: the text of the env file that gives a build its stack's plain variables. No I/O.
+
+See design/builds.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`${STACKD_COMMIT}`: the marker that stands for a commit's ID in a definition, and its replacement (design/084). No I/O."""
+"""`${STACKD_COMMIT}`: the marker that stands for a commit's ID in a definition, and its replacement (design/builds). No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The text that stands for an encrypted variable in a spec, as in `${DB_PASSWORD@.env.enc}` (docs/design/073). Pure.
+"""The text that stands for an encrypted variable in a spec, as in `${DB_PASSWORD@.env.enc}` (design/stack-files). Pure.
 
 It names the variable and its file. It has no space, quote or `=`, so it survives the splitting of commands and of NAME=VALUE.
 """

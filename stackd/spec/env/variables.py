@@ -1,7 +1,7 @@
 """Decides where a stack's `${VARIABLE}` gets its value: from the caller's environment, or from which of its env files.
 
 stackd 1.2 took no variables from encrypted files. So that an upgrade changes no value, a stack is first loaded without the
-encrypted files that it may have had then. They are *skipped*, and are used only if the stack needs them (docs/design/073).
+encrypted files that it may have had then. They are *skipped*, and are used only if the stack needs them (design/stack-files).
 """
 
 from __future__ import annotations

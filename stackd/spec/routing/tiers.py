@@ -1,4 +1,4 @@
-"""Finds the services behind a route that may run in two versions at once (docs/design/067-defaults.md). Pure.
+"""Finds the services behind a route that may run in two versions at once (design/stack-files). Pure.
 
 A wrong match only keeps a service stop-first, so the words are generous.
 """

@@ -1,4 +1,4 @@
-"""The keys that bind less if the `defaults` line has filled them in than if the file sets them (design/067).
+"""The keys that bind less if the `defaults` line has filled them in than if the file sets them (design/stack-files).
 
 They are stored with the stack and not in its definition, so that learning of them deploys nothing.
 """

@@ -46,7 +46,7 @@ ORDER_KEYS = (UnlessData.UPDATE_ORDER, UnlessData.ROLLBACK_ORDER)
 
 
 class OnFailure(enum.StrEnum):
-    """The fate of a service when a release of its stack fails (design/061)."""
+    """The fate of a service when a release of its stack fails (design/releases)."""
 
     KEEP = "keep"
     REVERT_UNLESS_DATA = "revert-unless-data"

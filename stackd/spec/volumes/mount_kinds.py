@@ -1,4 +1,4 @@
-"""Classifies a mount by what its source holds (design/068). Pure.
+"""Classifies a mount by what its source holds (design/volumes). Pure.
 
 Each rule about data names the kinds that it counts. `mount_targets` adds what the path in the container reveals.
 """

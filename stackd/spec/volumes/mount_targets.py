@@ -1,4 +1,4 @@
-"""The well-known paths in containers that hold logs, caches or a database (design/068). Pure."""
+"""The well-known paths in containers that hold logs, caches or a database (design/volumes). Pure."""
 
 from __future__ import annotations
 

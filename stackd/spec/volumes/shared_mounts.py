@@ -1,4 +1,4 @@
-"""Decides which mounts two versions of a service may use, at once or in either order (design/068). Pure."""
+"""Decides which mounts two versions of a service may use, at once or in either order (design/volumes). Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Updates of a service that has more tasks on one node than are updated eagerly (docs/design/036-dense-nodes.md)."""
+"""Updates of a service that has more tasks on one node than are updated eagerly (design/networks)."""
 
 from __future__ import annotations
 

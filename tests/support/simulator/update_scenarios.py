@@ -1,4 +1,4 @@
-"""Scripted scenarios in which the replicas of an update fail, or its spec changes, after it has begun (design/062)."""
+"""Scripted scenarios in which the replicas of an update fail, or its spec changes, after it has begun (design/releases)."""
 
 from __future__ import annotations
 

@@ -24,6 +24,8 @@ _HEADING = re.compile(r"^#+ (.+)$", re.MULTILINE)
 _TYPED = re.compile(r"(?:^|&& +)(?:\$ |sudo |[A-Z_]+=\S+ )*(stackd (?:'[^'\n]*'|[^#;|&<>\n])+)", re.MULTILINE)
 _QUOTED = re.compile(r"`(stackd [^`\n;|]+)`")
 _FILE = re.compile(r"`((?:tests|docs|benchmarks)/[\w/.-]+\.(?:py|md))`")
+_DESIGN_PAGE = re.compile(r"\bdesign/([\w-]+)")
+_COMMENTED_SUFFIXES = {".py", ".lua", ".c", ".sh", ".js", ".md"}
 _ANYTHING = "..."
 
 
@@ -121,15 +123,15 @@ def test_every_project_file_named_in_docs_or_code_exists() -> None:
     assert [(file, path) for file, path in sorted(named) if not (ROOT / path).exists()] == []
 
 
-def test_every_design_note_cited_in_the_source_exists() -> None:
-    cited = {
-        (file.name, number)
-        for file in ROOT.glob("stackd/**/*.py")
-        for number in re.findall(r"design/(\d{3})", file.read_text())
-    }
-    notes = {page.name[:3] for page in ROOT.glob("docs/design/*.md")}
+def test_every_cited_design_page_exists() -> None:
+    """A citation has the form design/releases."""
+    files = [*PAGES, ROOT / ".ci/run"]
+    for folder in ("stackd", "tests", "benchmarks", "packaging"):
+        files += [path for path in (ROOT / folder).rglob("*") if path.suffix in _COMMENTED_SUFFIXES and path.is_file()]
+    cited = {(str(file.relative_to(ROOT)), name) for file in files for name in _DESIGN_PAGE.findall(file.read_text())}
+    pages = {page.stem for page in ROOT.glob("docs/design/*.md")}
     assert len(cited) > 100
-    assert [(file, number) for file, number in sorted(cited) if number not in notes] == []
+    assert [(file, name) for file, name in sorted(cited) if name not in pages] == []
 
 
 def is_in_source(dotted: str) -> bool:
@@ -144,7 +146,7 @@ def is_in_source(dotted: str) -> bool:
     return module.exists() and all(name in module.read_text() for name in parts[1:])
 
 
-def test_every_module_named_in_the_architecture_and_the_design_notes_exists() -> None:
+def test_every_module_named_in_the_architecture_and_the_design_pages_exists() -> None:
     packages = "|".join(path.parent.name for path in ROOT.glob("stackd/*/__init__.py"))
     dotted = re.compile(rf"`((?:{packages})(?:\.\w+)+)`")
     pages = [ROOT / "docs/development/architecture.md", *ROOT.glob("docs/design/*.md")]

@@ -1,4 +1,4 @@
-"""Runs a starting container's health check in the gaps between Docker's own runs of it (design/051).
+"""Runs a starting container's health check in the gaps between Docker's own runs of it (design/releases).
 
 Docker never learns of these runs, so their failures don't count towards `retries`.
 """

@@ -1,4 +1,4 @@
-"""The images that exist only in this Docker Engine, which releases record by their IDs (design/046).
+"""The images that exist only in this Docker Engine, which releases record by their IDs (design/sources).
 
 A new build takes over the tag, and Docker then prunes or deletes the old image. So a recorded image gets a second tag.
 """

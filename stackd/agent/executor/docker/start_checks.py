@@ -1,6 +1,6 @@
 """Finds out beforehand what Docker would report only at a container's start: a port, device, program or user that it lacks.
 
-Whatever can't be told for sure passes, because a false alarm would fail a good release (design/063).
+Whatever can't be told for sure passes, because a false alarm would fail a good release (design/releases).
 """
 
 from __future__ import annotations

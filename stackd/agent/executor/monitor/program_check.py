@@ -1,4 +1,4 @@
-"""Decides from a task's files whether its program could be executed, for both executors (design/063).
+"""Decides from a task's files whether its program could be executed, for both executors (design/releases).
 
 The monitor imports this, so it uses only the standard library.
 """

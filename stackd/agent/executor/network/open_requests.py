@@ -1,4 +1,4 @@
-"""Tells a task's requests in progress from its idle connections, without knowing their protocol (design/019)."""
+"""Tells a task's requests in progress from its idle connections, without knowing their protocol (design/routes)."""
 
 from __future__ import annotations
 

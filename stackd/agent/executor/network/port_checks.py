@@ -1,4 +1,4 @@
-"""Finds out before a task is prepared whether the host would refuse one of its published ports (design/063).
+"""Finds out before a task is prepared whether the host would refuse one of its published ports (design/releases).
 
 A false alarm would fail a good release. So only a program that listens there now, and belongs to no task, makes a port busy.
 """

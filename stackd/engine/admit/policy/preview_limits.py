@@ -1,4 +1,7 @@
-"""Admission check of a pull request's commit: it has a limited user's rights, which its source's settings give (design/031)."""
+"""Admission check of a pull request's commit: it has a limited user's rights, which its source's settings give.
+
+See design/sources.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Read-only queries about the attempts of a job that a change must not interrupt (design/043)."""
+"""Read-only queries about the attempts of a job that a change must not interrupt (design/sources)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds what a new task would be cut off from on a host that is alive, but whose daemon is silent (design/047).
+"""Finds what a new task would be cut off from on a host that is alive, but whose daemon is silent (design/nodes).
 
 A silent daemon learns of no new task. Its tasks can't answer one, and its proxy sends it no requests. A node that has lost
 its session counts as such a host until it is down and has been probed.

@@ -1,4 +1,4 @@
-"""The order in which the services of a group take a release: broken ones first, and none after a failure (design/070).
+"""The order in which the services of a group take a release: broken ones first, and none after a failure (design/volumes).
 
 A service's new version stays queued until its turn, so a restart in the meantime can't spread a bad release.
 """

@@ -1,4 +1,4 @@
-"""Finds the members of a replicated system, and those that are missing (design/070). `update.rule` says who may stop.
+"""Finds the members of a replicated system, and those that are missing (design/volumes). `update.rule` says who may stop.
 
 A member is a replica with its own copy of the data. Replicas of a service that share all their copies are one member.
 """

@@ -1,4 +1,4 @@
-"""The order of restarts: a service keeps its tasks until the services that it depends on have restarted (design/063)."""
+"""The order of restarts: a service keeps its tasks until the services that it depends on have restarted (design/releases)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The rule of `x-stackd.stops_before`: if a database and its dependent both stop, the dependent goes first.
 
 A *database* is here any service that the key names. The dependent's update waits for the database's. Once the database is ready
-to stop, the dependent is suspended (`orchestrate.suspension`), and the database stops after it (design/016).
+to stop, the dependent is suspended (`orchestrate.suspension`), and the database stops after it (design/releases).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tells an update whose tasks couldn't be prepared from one whose programs don't work (design/063)."""
+"""Tells an update whose tasks couldn't be prepared from one whose programs don't work (design/releases)."""
 
 from __future__ import annotations
 

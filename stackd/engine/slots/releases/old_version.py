@@ -1,4 +1,7 @@
-"""Finds the replicas that are down only because an update's task lacks its image or a node, or can't start (design/063)."""
+"""Finds the replicas that are down only because an update's task lacks its image or a node, or can't start.
+
+See design/releases.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps a change queued while it would move a working route to a port on which nothing listens (design/065).
+"""Keeps a change queued while it would move a working route to a port on which nothing listens (design/releases).
 
 Such a change replaces no task, so no update would notice the mistake.
 """

@@ -1,4 +1,4 @@
-"""Read-only queries about the answers to `x-stackd.ready`, and about what a release's check holds up (design/080)."""
+"""Read-only queries about the answers to `x-stackd.ready`, and about what a release's check holds up (design/releases)."""
 
 from __future__ import annotations
 

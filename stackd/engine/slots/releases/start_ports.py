@@ -1,4 +1,4 @@
-"""Finds the routes and ports that a task or a version served at its start (design/065).
+"""Finds the routes and ports that a task or a version served at its start (design/releases).
 
 The same program opens these again when it is restarted, unlike a port that it opened later, such as a debugger's.
 """

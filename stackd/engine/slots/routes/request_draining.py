@@ -1,4 +1,4 @@
-"""Decides how long a replaced task may finish its requests before it gets the stop signal (design/019)."""
+"""Decides how long a replaced task may finish its requests before it gets the stop signal (design/routes)."""
 
 from __future__ import annotations
 

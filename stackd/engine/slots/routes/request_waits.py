@@ -1,4 +1,4 @@
-"""Decides whether the clients of a service without a serving task wait for the next one, or are refused (design/066)."""
+"""Decides whether the clients of a service without a serving task wait for the next one, or are refused (design/routes)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the tasks of a routed service that no entry node reaches, according to the probes between nodes (design/022)."""
+"""Finds the tasks of a routed service that no entry node reaches, according to the probes between nodes (design/networks)."""
 
 from __future__ import annotations
 

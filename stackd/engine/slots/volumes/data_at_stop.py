@@ -1,4 +1,4 @@
-"""Remembers across a stop which replicas' volumes only a working version has used (design/054)."""
+"""Remembers across a stop which replicas' volumes only a working version has used (design/services)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The waits of services for a snapshot or a restore, and of those for running migrations (design/053)."""
+"""The waits of services for a snapshot or a restore, and of those for running migrations (design/volumes)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the mounts in which all replicas of a service expect the same files, such as uploads (design/068). Read-only."""
+"""Finds the mounts in which all replicas of a service expect the same files, such as uploads (design/volumes). Read-only."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Decides of which data a node takes a baseline, so that a write check can follow a failed release (design/061). No I/O."""
+"""Decides of which data a node takes a baseline, so that a write check can follow a failed release. No I/O.
+
+See design/releases.
+"""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 events.
 
 Each of these actors has its own queue, oldest first, so expiry and eviction read the heads of the queues and never the whole
-log. See `docs/design/021-audit-log.md`.
+log. See `design/access`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Keeps one service's repeating events from pushing out those of others (design/071). Pure."""
+"""Keeps one service's repeating events from pushing out those of others (design/nodes). Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Says which services were ever built, and whether a failed base can be done without (design/084). No I/O."""
+"""Says which services were ever built, and whether a failed base can be done without (design/builds). No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the builds whose images another build uses (design/084). No I/O."""
+"""Finds the builds whose images another build uses (design/builds). No I/O."""
 
 from __future__ import annotations
 

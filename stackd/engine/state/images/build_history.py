@@ -1,4 +1,4 @@
-"""Keeps what the history of deployments says about builds: their failures and their duration (design/083). No I/O."""
+"""Keeps what the history of deployments says about builds: their failures and their duration (design/builds). No I/O."""
 
 from __future__ import annotations
 

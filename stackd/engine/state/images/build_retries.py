@@ -1,4 +1,4 @@
-"""Decides which failed builds are tried again without a person, and when (design/083). No I/O."""
+"""Decides which failed builds are tried again without a person, and when (design/builds). No I/O."""
 
 from __future__ import annotations
 

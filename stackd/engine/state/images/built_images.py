@@ -1,4 +1,4 @@
-"""Decides which images of builds may run, and which the cluster no longer needs (design/074). No I/O."""
+"""Decides which images of builds may run, and which the cluster no longer needs (design/builds). No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides whether a user's command moves a service to the build that its nodes now have under its tag (design/046).
+"""Decides whether a user's command moves a service to the build that its nodes now have under its tag (design/sources).
 
 Crashes, moves and rollbacks use the recorded build. A command takes the new one, unless it is pinned or was rolled back.
 """

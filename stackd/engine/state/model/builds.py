@@ -1,4 +1,4 @@
-"""The builds that the commits of git sources ask for, and their images (design/074). No I/O."""
+"""The builds that the commits of git sources ask for, and their images (design/builds). No I/O."""
 
 from __future__ import annotations
 

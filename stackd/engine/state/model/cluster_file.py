@@ -1,4 +1,4 @@
-"""The record of what the cluster file has declared (design/052)."""
+"""The record of what the cluster file has declared (design/sources)."""
 
 from __future__ import annotations
 

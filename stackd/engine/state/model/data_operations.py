@@ -1,4 +1,4 @@
-"""The records of snapshots before updates, of rollbacks with data, and of rehearsals (design/053)."""
+"""The records of snapshots before updates, of rollbacks with data, and of rehearsals (design/volumes)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The keys for files that only one environment may use (design/045)."""
+"""The keys for files that only one environment may use (design/access)."""
 
 from __future__ import annotations
 

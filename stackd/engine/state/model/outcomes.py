@@ -1,4 +1,4 @@
-"""The stored outcome of a service's latest change (design/039). Only `engine.outcome` writes it."""
+"""The stored outcome of a service's latest change (design/releases). Only `engine.outcome` writes it."""
 
 from __future__ import annotations
 

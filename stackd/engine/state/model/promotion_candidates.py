@@ -1,4 +1,4 @@
-"""The record of one stack's way from a source such as staging to the source that follows it (design/031)."""
+"""The record of one stack's way from a source such as staging to the source that follows it (design/sources)."""
 
 from __future__ import annotations
 

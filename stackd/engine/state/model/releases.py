@@ -1,4 +1,4 @@
-"""The records of each stack's releases, and of the holds that keep a rejected release from returning (design/061)."""
+"""The records of each stack's releases, and of the holds that keep a rejected release from returning (design/releases)."""
 
 from __future__ import annotations
 

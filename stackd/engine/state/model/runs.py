@@ -1,4 +1,4 @@
-"""The stored runs of jobs and of one-off commands (design/033, design/043).
+"""The stored runs of jobs and of one-off commands (design/services, design/sources).
 
 A run is one iteration of its job. These records are part of `Service`, but writing them doesn't change its version.
 """

@@ -1,4 +1,4 @@
-"""The stored sign-ins of the dashboard (design/055)."""
+"""The stored sign-ins of the dashboard (design/apis)."""
 
 from __future__ import annotations
 

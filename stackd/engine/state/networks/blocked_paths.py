@@ -1,7 +1,7 @@
 """The paths between nodes on which probes don't arrive: what the nodes report now, and what the cluster has stored of it.
 
 Decisions read only the stored form. It outlasts a change of leader and the restart of a daemon, during which there is no report
-(design/022).
+(design/networks).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Lookups in the releases of stacks: the current one, the rollback targets and their content (design/061). No I/O.
+"""Lookups in the releases of stacks: the current one, the rollback targets and their content (design/releases). No I/O.
 
 A stack without stored releases, as after an upgrade, has those that the revisions imply.
 """

@@ -1,4 +1,4 @@
-"""The holds that keep a source from deploying again what was rolled back (design/061).
+"""The holds that keep a source from deploying again what was rolled back (design/releases).
 
 Each is a `StackHold` in `Source.held_stacks`, whether a person, a revert or a `failure_action` has rejected the release.
 """

@@ -1,4 +1,4 @@
-"""Builds the records of releases, and compares their content (design/061). No I/O."""
+"""Builds the records of releases, and compares their content (design/releases). No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the ports on which an inner tier serves other services (design/065).
+"""Finds the ports on which an inner tier serves other services (design/releases).
 
 An inner tier has no route and no published port, so only its sockets show where its clients connect.
 """

@@ -1,4 +1,4 @@
-"""The terms in which managers and nodes speak of a task that must listen before it is ready (design/065)."""
+"""The terms in which managers and nodes speak of a task that must listen before it is ready (design/releases)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the routes that a service's own network settings keep every proxy from serving (design/019). No I/O."""
+"""Finds the routes that a service's own network settings keep every proxy from serving (design/routes). No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ports of a task to which its service's routes and published ports lead (design/065)."""
+"""The ports of a task to which its service's routes and published ports lead (design/releases)."""
 
 from __future__ import annotations
 

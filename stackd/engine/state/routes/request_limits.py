@@ -1,4 +1,4 @@
-"""Limits of the requests that wait for a task, shared by the engine, the proxy and the packet filters (design/066)."""
+"""Limits of the requests that wait for a task, shared by the engine, the proxy and the packet filters (design/routes)."""
 
 WAIT_SECONDS = 30
 """Longest time for which a request or a new TCP connection waits for its service's next task."""

@@ -30,7 +30,7 @@ def is_failing(view: View, task: Task) -> bool:
 
 
 def relieved_task(view: View, task: Task) -> TaskId | None:
-    """Return the predecessor that gets no new requests or connections wherever `task` gets them (design/079).
+    """Return the predecessor that gets no new requests or connections wherever `task` gets them (design/routes).
 
     Each balancer applies this to the tasks that it can use, so it returns to the predecessor without asking the leader. A task
     that is in doubt only shares the traffic: a canary, and one that is unhealthy, follows a crash or lacks one of its ports.

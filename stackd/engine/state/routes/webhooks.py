@@ -1,4 +1,4 @@
-"""The place of a source's webhook: one path of a host name that the entry nodes serve anyway (design/086)."""
+"""The place of a source's webhook: one path of a host name that the entry nodes serve anyway (design/sources)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The services whose replicas are members of one replicated system, such as a database (design/070)."""
+"""The services whose replicas are members of one replicated system, such as a database (design/volumes)."""
 
 from __future__ import annotations
 

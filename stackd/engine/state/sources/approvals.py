@@ -1,4 +1,4 @@
-"""Finds the stacks for which the approval of a commit is used up (design/043). No I/O.
+"""Finds the stacks for which the approval of a commit is used up (design/sources). No I/O.
 
 The answer is derived from the revisions, so it also holds for an approval that an earlier release has stored.
 """

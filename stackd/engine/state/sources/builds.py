@@ -1,4 +1,4 @@
-"""Finds the builds of a source, and those that may run now (design/074). No I/O."""
+"""Finds the builds of a source, and those that may run now (design/builds). No I/O."""
 
 from __future__ import annotations
 

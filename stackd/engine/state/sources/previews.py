@@ -1,4 +1,4 @@
-"""The sources that deploy pull requests. Each is derived from its parent, and has no settings of its own (design/031)."""
+"""The sources that deploy pull requests. Each is derived from its parent, and has no settings of its own (design/sources)."""
 
 from __future__ import annotations
 

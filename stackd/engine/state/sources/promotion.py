@@ -1,5 +1,5 @@
 """Promotion of commits between git sources, such as from staging to production: which commit a source may deploy, given the
-history of the source that it follows with `after` (design/031).
+history of the source that it follows with `after` (design/sources).
 
 Nothing is queued. The answer is derived from the revisions of both sources, so a new leader finds the same one.
 """

@@ -1,4 +1,4 @@
-"""The rule for the stacks that are promoted, reverted and freed together (design/061). No I/O.
+"""The rule for the stacks that are promoted, reverted and freed together (design/releases). No I/O.
 
 The stacks that one push changes form a group. While they wait, a later push that changes one of them joins it. `groups` maps
 stacks to the names of their groups, in which "" means none.

@@ -1,4 +1,4 @@
-"""The rules of `promote: stack`: which stacks go together, and whether they have passed in the upstream (design/031).
+"""The rules of `promote: stack`: which stacks go together, and whether they have passed in the upstream (design/sources).
 
 The following source reads the upstream's newest commit, and a stack that hasn't passed waits as it would for an approval.
 """

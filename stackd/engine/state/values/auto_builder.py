@@ -1,4 +1,4 @@
-"""The nodes that a source's automatic builder has used, and the node of one of its builds (design/074)."""
+"""The nodes that a source's automatic builder has used, and the node of one of its builds (design/builds)."""
 
 from __future__ import annotations
 

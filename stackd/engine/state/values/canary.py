@@ -1,4 +1,4 @@
-"""The stored state of a canary: new tasks that run beside the old ones before a rolling update begins (design/034)."""
+"""The stored state of a canary: new tasks that run beside the old ones before a rolling update begins (design/releases)."""
 
 from __future__ import annotations
 

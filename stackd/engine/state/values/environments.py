@@ -1,4 +1,4 @@
-"""The records that describe the environment of a deployment, and a stack that is a preview (design/031)."""
+"""The records that describe the environment of a deployment, and a stack that is a preview (design/sources)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The identity of the filesystem that holds a host folder, and the rule that notices a missing disk (design/068)."""
+"""The identity of the filesystem that holds a host folder, and the rule that notices a missing disk (design/volumes)."""
 
 from __future__ import annotations
 

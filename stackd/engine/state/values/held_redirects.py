@@ -1,4 +1,4 @@
-"""The record of a new redirect that waits for its target's certificate (design/028)."""
+"""The record of a new redirect that waits for its target's certificate (design/routes)."""
 
 from __future__ import annotations
 

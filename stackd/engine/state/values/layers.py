@@ -1,4 +1,4 @@
-"""The reports of nodes about the files that tasks keep outside their volumes, in their writable layers (design/082)."""
+"""The reports of nodes about the files that tasks keep outside their volumes, in their writable layers (design/volumes)."""
 
 from __future__ import annotations
 

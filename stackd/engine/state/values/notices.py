@@ -1,4 +1,4 @@
-"""The facts behind the notices that a release has killed or undone something (design/024)."""
+"""The facts behind the notices that a release has killed or undone something (design/services)."""
 
 from __future__ import annotations
 

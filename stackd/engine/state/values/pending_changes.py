@@ -1,4 +1,4 @@
-"""The changes that a source has read but not deployed, with all that was decided about them (design/043). No I/O.
+"""The changes that a source has read but not deployed, with all that was decided about them (design/sources). No I/O.
 
 A change ends when it is deployed, replaced or withdrawn. An error or an outage ends none. The waits that clients and older
 managers read are derived from these records.

@@ -1,4 +1,7 @@
-"""The records of `x-stackd.ready`: what a node asks a task, what it answers, and how far a release's check is (design/080)."""
+"""The records of `x-stackd.ready`: what a node asks a task, what it answers, and how far a release's check is.
+
+See design/releases.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The records with which a source gives each pull request a preview (design/031)."""
+"""The records with which a source gives each pull request a preview (design/sources)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The record of a user's request to keep a stack or service stopped (design/054)."""
+"""The record of a user's request to keep a stack or service stopped (design/services)."""
 
 from __future__ import annotations
 

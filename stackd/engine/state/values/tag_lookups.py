@@ -1,4 +1,4 @@
-"""The result of asking a registry which image a tag names (design/046)."""
+"""The result of asking a registry which image a tag names (design/sources)."""
 
 from __future__ import annotations
 

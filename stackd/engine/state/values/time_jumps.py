@@ -1,4 +1,7 @@
-"""Jumps of the cluster time, and how one is undone when the clock that caused it turns out to have been wrong (design/008)."""
+"""Jumps of the cluster time, and how one is undone when the clock that caused it turns out to have been wrong.
+
+See design/state.
+"""
 
 from __future__ import annotations
 

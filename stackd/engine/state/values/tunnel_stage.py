@@ -1,7 +1,7 @@
 """The stages in which a cluster moves all of its tasks' traffic into the WireGuard tunnel, and how nodes report them.
 
 The cluster takes one step when every node has reported the current stage. Nodes in neighbouring stages can talk to each other,
-so no step loses traffic, in either direction (docs/design/015-between-nodes.md).
+so no step loses traffic, in either direction (design/networks).
 """
 
 from __future__ import annotations

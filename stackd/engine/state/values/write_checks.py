@@ -1,4 +1,4 @@
-"""The records of a write check, which tells whether a failed version has written to a service's database (design/061)."""
+"""The records of a write check, which tells whether a failed version has written to a service's database (design/releases)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides whether a node's copy of a volume has the data that the cluster expects (design/068).
+"""Decides whether a node's copy of a volume has the data that the cluster expects (design/volumes).
 
 After a restore, a rebuild or a cloned disk, two volumes of the same name can have different data. So each copy has an
 identity. Its *lineage* is chosen when the volume starts empty, and survives moves and restores. Its *generation* rises

@@ -1,4 +1,4 @@
-"""Decides which of a task's mounts are disposable: logs and caches, without which the task may start (design/068).
+"""Decides which of a task's mounts are disposable: logs and caches, without which the task may start (design/volumes).
 
 Only the exact paths in `LOG_AND_CACHE_TARGETS` qualify. Matching "log" or "cache" in a path would be unsafe, because Kafka,
 BIND and MySQL keep data under such names.

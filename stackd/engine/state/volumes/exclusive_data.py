@@ -1,4 +1,4 @@
-"""Finds the data that two versions of a service can't share (design/068).
+"""Finds the data that two versions of a service can't share (design/volumes).
 
 Exclusive data keeps a start-first update from running both versions at once, and keeps an automatic rollback from starting
 old code on newer files. All data is exclusive except for the paths in `volumes.shared` and, with `logs_and_caches: shared`,

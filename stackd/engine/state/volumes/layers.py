@@ -1,4 +1,4 @@
-"""Decides which files in a container's writable layer deserve a warning (design/082).
+"""Decides which files in a container's writable layer deserve a warning (design/volumes).
 
 A program that stores data outside any volume loses the data when its container is replaced. Nodes look for such folders,
 and send a `LayerReport`. The dispatcher asks `layer_owner` which tasks the nodes should examine. Warnings and the scheduler

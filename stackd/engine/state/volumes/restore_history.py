@@ -1,4 +1,4 @@
-"""Keeps a new volume from starting empty while its backup target has data for the volume (design/069).
+"""Keeps a new volume from starting empty while its backup target has data for the volume (design/volumes).
 
 A rebuilt cluster has no volumes, but its backup target still has the snapshots of the lost cluster. So a controller lists
 each target, and stores a *survey* with the *foreign* backups, which other clusters have made. `schedule.data_gate` lets the

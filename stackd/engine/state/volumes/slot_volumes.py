@@ -1,4 +1,4 @@
-"""Finds the names of each replica's volumes (design/070).
+"""Finds the names of each replica's volumes (design/volumes).
 
 A name such as `data-{{.Task.Slot}}` gives each replica its own volume. Managers expand that template here, so that the rest
 of the code sees ordinary volumes. Slots are numbered from 1; the tasks of a global service have slot 0.

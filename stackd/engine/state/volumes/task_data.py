@@ -1,4 +1,4 @@
-"""Finds a task's data, which is everything that the task would lose by moving to another node (design/068).
+"""Finds a task's data, which is everything that the task would lose by moving to another node (design/volumes).
 
 Named volumes, writable host folders and kept anonymous volumes are all recorded as `Volume`, and then follow the same
 rules. A named volume is known from the spec. The other two are known once a node has reported them (`TaskStatus.data`),

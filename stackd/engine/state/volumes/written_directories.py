@@ -1,4 +1,4 @@
-"""Names the directories that a task writes to, so that two tasks on the same directory can be found (design/068).
+"""Names the directories that a task writes to, so that two tasks on the same directory can be found (design/volumes).
 
 `schedule.writer_gate` keeps a new replica from becoming the second writer of a database's directory, and
 `manager.views.volumes.shared_writers` reports the writers that already share a directory.

@@ -1,4 +1,4 @@
-"""Reads a stack without the inactive bases whose builds have failed, where existing images stand in (design/084). No I/O."""
+"""Reads a stack without the inactive bases whose builds have failed, where existing images stand in (design/builds). No I/O."""
 
 from __future__ import annotations
 

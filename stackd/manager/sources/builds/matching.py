@@ -1,4 +1,4 @@
-"""Matches the builds of a commit with the images that the cluster has (design/074). No I/O."""
+"""Matches the builds of a commit with the images that the cluster has (design/builds). No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Chooses the platform of the builds that name none (design/074). No I/O."""
+"""Chooses the platform of the builds that name none (design/builds). No I/O."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides what to do about a commit. Polls, syncs, plans and hotfixes all call `decide` (design/043). No I/O.
+"""Decides what to do about a commit. Polls, syncs, plans and hotfixes all call `decide` (design/sources). No I/O.
 
 Lookups are slow, and most polls need none. So `decide` returns a question when it lacks a fact, and is called again with the
 answer. Each call starts afresh, and the last one sees a single state.

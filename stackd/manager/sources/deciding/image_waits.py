@@ -1,4 +1,4 @@
-"""Decides whether a commit waits for images that its registries don't have yet (design/046). No I/O.
+"""Decides whether a commit waits for images that its registries don't have yet (design/sources). No I/O.
 
 A push often starts the build and the deployment at once. After the deadline the commit is deployed anyway, because the nodes
 may have an image that no registry has.

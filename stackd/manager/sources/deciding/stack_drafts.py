@@ -1,6 +1,8 @@
-"""Separates the stacks of a commit that have changed from those whose definitions are deployed already (design/038). No I/O.
+"""Separates the stacks of a commit that have changed from those whose definitions are deployed already. No I/O.
 
 Only the changed ones need image lookups, positions in their files and a check for volumes that they leave behind.
+
+See design/sources.
 """
 
 from __future__ import annotations

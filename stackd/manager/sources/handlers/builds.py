@@ -1,4 +1,4 @@
-"""The handlers for `stackd sync --build` and `--rebuild` (design/074)."""
+"""The handlers for `stackd sync --build` and `--rebuild` (design/builds)."""
 
 from __future__ import annotations
 

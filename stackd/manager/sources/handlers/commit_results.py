@@ -1,4 +1,7 @@
-"""The handlers for `stackd sync --commit` and `--retry`. Git is searched only for a commit without a result (design/046)."""
+"""The handlers for `stackd sync --commit` and `--retry`. Git is searched only for a commit without a result.
+
+See design/sources.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Chooses what `stackd sync --retry` tries again (design/063). No I/O."""
+"""Chooses what `stackd sync --retry` tries again (design/releases). No I/O."""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
-"""Runs the cluster's own admission on an empty state in memory, for `stackd validate` and `stackd import repo` (design/064).
+"""Runs the cluster's own admission on an empty state in memory, for `stackd validate` and `stackd import repo`.
 
 What only a real cluster has is assumed to be in order: rights, nodes, images, external objects and the values of secrets.
+
+See design/stack-files.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """Computes the deployment plan (a dry run) for a commit of a git source. The stacks are selected and prepared by the code that
-deploys them, and the resulting command is then applied to a copy of the state (docs/design/030).
+deploys them, and the resulting command is then applied to a copy of the state (design/sources).
 
 The plan is that of the whole commit, once it is approved and its deployment windows are open.
 """

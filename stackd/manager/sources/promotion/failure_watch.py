@@ -1,7 +1,7 @@
-"""The leader's loop that stops a commit's promotion clock while the list of problems has a failure of that commit (design/031).
+"""The leader's loop that stops a commit's promotion clock while the list of problems has a failure of that commit.
 
 The engine notices failing services by itself. Responses are counted only in the leader's memory, and runs and ports are no part
-of a service's health.
+of a service's health. See design/sources.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The problems and warnings about the members of replicated systems (design/070). Read-only."""
+"""The problems and warnings about the members of replicated systems (design/volumes). Read-only."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The result of a deployment, for exit codes, `status`, `history`, commit statuses and the dashboard (design/039). No I/O.
+"""The result of a deployment, for exit codes, `status`, `history`, commit statuses and the dashboard (design/releases). No I/O.
 
 The engine stores how the services that a deployment asked for have ended. It isn't asked for a stack that a hold keeps out, so
 the stored state alone would call a commit converged that doesn't run.

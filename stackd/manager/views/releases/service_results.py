@@ -1,4 +1,4 @@
-"""Says what the services of a failed release run, and which of them may yet change (design/039). No I/O."""
+"""Says what the services of a failed release run, and which of them may yet change (design/releases). No I/O."""
 
 from __future__ import annotations
 

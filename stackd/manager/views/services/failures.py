@@ -1,4 +1,4 @@
-"""Finds the problems that come from one failed release, and makes one of them describe it (design/024). No I/O.
+"""Finds the problems that come from one failed release, and makes one of them describe it (design/services). No I/O.
 
 A service that fails for a reason of its own, or on the version that it returned to, keeps a problem of its own.
 """

@@ -1,4 +1,7 @@
-"""Tells an ordinary start from one that is stuck, and says for how long a live version is still watched (design/039). Pure."""
+"""Tells an ordinary start from one that is stuck, and says for how long a live version is still watched. Pure.
+
+See design/releases.
+"""
 
 from __future__ import annotations
 

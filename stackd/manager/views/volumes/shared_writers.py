@@ -1,4 +1,4 @@
-"""Warnings about directories that several tasks write to (design/068). Read-only.
+"""Warnings about directories that several tasks write to (design/volumes). Read-only.
 
 Different services usually mean to share their files, so that is a lasting problem only if a database is among them.
 """

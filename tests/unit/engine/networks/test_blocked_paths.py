@@ -1,4 +1,4 @@
-"""Blocked paths between nodes steer placement, releases and health, and never stop or undo anything (design/022)."""
+"""Blocked paths between nodes steer placement, releases and health, and never stop or undo anything (design/networks)."""
 
 import random
 

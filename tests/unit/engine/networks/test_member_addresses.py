@@ -1,4 +1,4 @@
-"""A member keeps its address when it is replaced on its node (design/070)."""
+"""A member keeps its address when it is replaced on its node (design/volumes)."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""Members stop in turn, as the replicas of one service and as the services of a group (design/070)."""
+"""Members stop in turn, as the replicas of one service and as the services of a group (design/volumes)."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""Stops and restarts follow `depends_on`, and a drain waits for a running migration (design/063)."""
+"""Stops and restarts follow `depends_on`, and a drain waits for a running migration (design/releases)."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""If a database and its dependent both stop, the dependent goes first, and never stays down for good (design/016)."""
+"""If a database and its dependent both stop, the dependent goes first, and never stays down for good (design/releases)."""
 
 import pytest
 from msgspec.structs import replace

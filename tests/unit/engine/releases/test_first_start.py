@@ -1,4 +1,4 @@
-"""`stackd start` lets an untried release open the volumes of only one batch of replicas (design/054)."""
+"""`stackd start` lets an untried release open the volumes of only one batch of replicas (design/services)."""
 
 import pytest
 from msgspec.structs import replace

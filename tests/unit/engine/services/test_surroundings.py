@@ -1,4 +1,4 @@
-"""Faults of a task's surroundings, such as its host or its registry, don't count against its service (design/063)."""
+"""Faults of a task's surroundings, such as its host or its registry, don't count against its service (design/releases)."""
 
 import pytest
 

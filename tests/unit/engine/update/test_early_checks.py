@@ -1,4 +1,4 @@
-"""Early health checks on Docker speed up only the versions that are proven (design/051)."""
+"""Early health checks on Docker speed up only the versions that are proven (design/releases)."""
 
 from __future__ import annotations
 

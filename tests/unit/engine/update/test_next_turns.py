@@ -1,4 +1,4 @@
-"""Docker nodes learn of a turn half a second ahead, and the update's pace stays as it is (design/062)."""
+"""Docker nodes learn of a turn half a second ahead, and the update's pace stays as it is (design/releases)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The rule for stopping a task, and what an update counts against its release (design/062)."""
+"""The rule for stopping a task, and what an update counts against its release (design/releases)."""
 
 import pytest
 from msgspec.structs import replace

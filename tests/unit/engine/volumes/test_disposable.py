@@ -1,4 +1,4 @@
-"""Nothing waits for logs and caches, and everything else stays protected (design/068)."""
+"""Nothing waits for logs and caches, and everything else stays protected (design/volumes)."""
 
 import re
 from pathlib import Path

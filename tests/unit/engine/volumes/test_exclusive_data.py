@@ -1,4 +1,4 @@
-"""Two versions run at once, and the old one returns, only on mounts that they can share (design/068)."""
+"""Two versions run at once, and the old one returns, only on mounts that they can share (design/volumes)."""
 
 import pytest
 from msgspec.structs import replace

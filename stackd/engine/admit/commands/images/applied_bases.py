@@ -1,4 +1,4 @@
-"""Admission of what `apply --build` has done with inactive bases, which the user's Docker may not remember (design/084)."""
+"""Admission of what `apply --build` has done with inactive bases, which the user's Docker may not remember (design/builds)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Admission of the moves of builds between the nodes of an automatic builder (design/074)."""
+"""Admission of the moves of builds between the nodes of an automatic builder (design/builds)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Admission of the builds that git sources need, and of their images and failures (design/074)."""
+"""Admission of the builds that git sources need, and of their images and failures (design/builds)."""
 
 from __future__ import annotations
 
@@ -194,7 +194,7 @@ def record_build(draft: Draft, given: RecordBuild) -> Applied:
 
 
 def _follows_approval(view: View, build: Build) -> bool:
-    """Return True if a build's stack is approved before it is built, because one of its builds gets secrets (design/084)."""
+    """Return True if a build's stack is approved before it is built, because one of its builds gets secrets (design/builds)."""
     current = (other for other in builds_of(view, build.source) if other.is_current and other.stack == build.stack)
     return any(other.recipe.secrets for other in current)
 

@@ -1,4 +1,4 @@
-"""Stores the phases of `stackd rollback --with-data`, which also returns volumes to their snapshots (design/053).
+"""Stores the phases of `stackd rollback --with-data`, which also returns volumes to their snapshots (design/volumes).
 
 `manager.deploy.data_rollback` does the work, and submits these commands. Progress is stored, and each step can be repeated.
 

@@ -6,7 +6,7 @@ update that has to wait is queued as `Service.next`, and `Service.submitted` is 
 stages of the engine step start and stop the tasks.
 
 Most special cases concern jobs, which are the services with an `iteration` above 0. A migration that is stopped halfway, or
-that runs against a newer schema, can leave a schema that no release understands (design/043). Therefore:
+that runs against a newer schema, can leave a schema that no release understands (design/sources). Therefore:
 
 - A change waits for a running migration. Only the change is queued, so a rollback can still drop the change.
 - A rollback restores a job's definition without running the job. If the job kept its newer definition, the `git revert`

@@ -1,4 +1,4 @@
-"""Keeps a source from undoing a rollback (design/061).
+"""Keeps a source from undoing a rollback (design/releases).
 
 After a rollback, the repository still has the rejected definition, and the next sync would deploy that definition again. So
 a rollback stores a *hold* for each stack, with the digest of the rejected definition. Holds are stored with the source,

@@ -1,4 +1,4 @@
-"""Converts the deployment history of a cluster that is upgraded from an earlier stackd version (design/061).
+"""Converts the deployment history of a cluster that is upgraded from an earlier stackd version (design/releases).
 
 Below `RELEASES_LEVEL`, a cluster stores only revisions. A stack's releases are *implied* by the revisions, and a rollback
 holds a whole source instead of single stacks. The engine step stores the implied releases. The holds are converted when the

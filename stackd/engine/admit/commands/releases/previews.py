@@ -1,4 +1,4 @@
-"""Checks and expires previews: temporary stacks that share no data, and are removed with their volumes (design/031).
+"""Checks and expires previews: temporary stacks that share no data, and are removed with their volumes (design/sources).
 
 `deploy` calls the checks. The engine step calls `expire_previews` and `delete_discarded_volumes`. A timer ends a preview,
 so that a lost "pull request closed" event leaves nothing behind. The previews of `pull_requests` have no timer, and end

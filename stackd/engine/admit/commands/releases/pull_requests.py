@@ -1,4 +1,4 @@
-"""Creates, updates and removes the sources that deploy the previews of pull requests (design/031).
+"""Creates, updates and removes the sources that deploy the previews of pull requests (design/sources).
 
 `manager.previews` reports the pull requests of a *parent* source. Each gets a source of its own, which is derived from the
 parent and deploys the pull request's branch. So signatures, approvals, builds and results need no second pipeline.

@@ -1,4 +1,4 @@
-"""Maintains each stack's list of releases (design/061).
+"""Maintains each stack's list of releases (design/releases).
 
 One repository holds many stacks. Each has its own history, so that its rollback targets don't depend on its neighbours. A
 release is added when a deployment changes or retries a stack's definition, and also by a rollback. Undoing a manual change

@@ -1,4 +1,4 @@
-"""Stores the phases of `stackd rehearse`, which runs a temporary copy of a stack on restored backups (design/053).
+"""Stores the phases of `stackd rehearse`, which runs a temporary copy of a stack on restored backups (design/volumes).
 
 After `start_rehearsal`, `manager.rehearsal` does the work, and reports each phase to `report_rehearsal`: the copy's volumes
 are reserved, its services run, and the copy is removed. The copy is a preview, so its volumes are deleted with it. It has

@@ -1,4 +1,4 @@
-"""Handles an automatic revert after which the old version of a service doesn't start (design/061).
+"""Handles an automatic revert after which the old version of a service doesn't start (design/releases).
 
 For example, a release migrates the database and updates `web`, but its smoke test fails. The revert *displaces* the new
 `web`, although that version works, and the old `web` refuses the migrated schema. stackd can't foresee this, because data

@@ -1,4 +1,4 @@
-"""Retries a failed deployment in place, when a user repeats `apply` or `sync` with the same files (design/063).
+"""Retries a failed deployment in place, when a user repeats `apply` or `sync` with the same files (design/releases).
 
 A failure before the program has started, such as a missing image, says nothing about the release, so every repeated command
 retries it. A release that has run and failed needs `--retry`, which sets `even_if_started`. `manager.deploy.retries`

@@ -1,4 +1,4 @@
-"""Rolls back a failed deployment automatically (design/061).
+"""Rolls back a failed deployment automatically (design/releases).
 
 The engine calls `revert_failed_releases` in the step after a failure, and again after a change of leader. A revert:
 

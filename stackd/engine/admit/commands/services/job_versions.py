@@ -1,4 +1,4 @@
-"""Decides whether the new version of a deployed job runs, when a deployment's change takes effect (design/043)."""
+"""Decides whether the new version of a deployed job runs, when a deployment's change takes effect (design/sources)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Admission of the drains, moves and backups that would stop or pause members (design/070)."""
+"""Admission of the drains, moves and backups that would stop or pause members (design/volumes)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Admission of `stop` and `start`. Neither changes a definition, so neither is drift, and no sync undoes them (design/054)."""
+"""Admission of `stop` and `start`. Neither changes a definition, so neither is drift, and no sync undoes them.
+
+See design/services.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeps the candidates for promotion up to date with the commits and the health of their upstream (design/031).
+"""Keeps the candidates for promotion up to date with the commits and the health of their upstream (design/sources).
 
 Links are recorded with `promote: commit` too, so that they are known when the setting changes.
 """

@@ -1,5 +1,5 @@
 """Admission for the promotion of commits from one git source to another, such as staging to production, and tracking of how
-long a revision has been healthy (design/031).
+long a revision has been healthy (design/sources).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Admission of the approvals, promotions and hotfixes of single stacks (`promote: stack`, design/031)."""
+"""Admission of the approvals, promotions and hotfixes of single stacks (`promote: stack`, design/sources)."""
 
 from __future__ import annotations
 
