@@ -11,7 +11,7 @@ _HINTS = {
         "volumes are created on the node where a task first needs them",
         "declare the volume under `volumes:` in a stack file",
     ),
-    "route add": ("routes are defined in stack files", "add the host name to the service's `x-stackd.routes`, and deploy it"),
+    "route add": ("routes are defined in stack files", "add the host name to the service's `x-stackd.route`, and deploy it"),
     "autoscale": ("stackd has no autoscaler", "run `stackd service scale NAME=REPLICAS`"),
     "taint": ("nodes have no taints", "use labels and constraints, or run `stackd node update --availability pause NODE`"),
 }
