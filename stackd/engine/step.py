@@ -6,6 +6,9 @@ controllers of Swarm or Kubernetes, but run one after another. They share three 
 - `draft` is the state with this step's writes so far, so each stage sees the work of the earlier stages.
 - `dirty` is the work queue of this step. To *mark* a service is to add it there.
 - `draft.more` is the work queue of the next step. A stage *requeues* a service there if an earlier stage must see it again.
+  `draft.unfilled` is the same for services that only lack tasks, addresses or nodes.
+
+Work that belongs to no service is queued under a reserved service ID: `REVERTING`, `PREVIEWS`, or `CONTENT` for garbage.
 
 Nothing polls, so a step must finish its work, requeue it, or set a timer. If a stage ran before one whose writes it reads, its
 work would be left until some unrelated change. The comments below name these dependencies.
@@ -25,7 +28,7 @@ from stackd.engine.admit.admission import admit
 from stackd.engine.admit.commands.releases.holds import redeploy_recovered_stacks
 from stackd.engine.admit.commands.releases.legacy import migrate_legacy_releases
 from stackd.engine.admit.commands.releases.previews import delete_discarded_volumes, expire_previews
-from stackd.engine.admit.commands.releases.reinstatement import requeue_failed_reverts, undo_failed_reverts
+from stackd.engine.admit.commands.releases.reinstatement import repair_failed_reverts, requeue_failed_reverts
 from stackd.engine.admit.commands.releases.revert import revert_failed_releases
 from stackd.engine.admit.commands.routes.handover import stop_replaced_services
 from stackd.engine.admit.commands.sources.candidates import track_promotion_candidates
@@ -104,12 +107,12 @@ def _admit_inputs(draft: Draft, dirty: Dirty, run: StageRunner, inputs: Sequence
         unfreeze_services(draft)
         dirty.mark([REVERTING, PREVIEWS])
 
-    # These stages redefine services as a command does, so they must precede phase 3. Their timers use reserved service IDs.
+    # These stages redefine services as a command does, so they must precede phase 3.
     if PREVIEWS in dirty.services:
         run(expire_previews, draft, dirty)
     if REVERTING in dirty.services:
         run(revert_failed_releases, draft, dirty)
-        run(undo_failed_reverts, draft, dirty)
+        run(repair_failed_reverts, draft, dirty)
     # After the reverts, which end the check of the release that they undo. Before phase 3, because the old tasks must answer
     # the request of `x-stackd.ready` before they are stopped.
     run(begin_release_checks, draft, dirty)
@@ -172,7 +175,7 @@ def _record_results(draft: Draft, dirty: Dirty, run: StageRunner, services: Sequ
         run.for_service(service_id, partial(finalize_service, draft, dirty, service_id))
     # After phases 3 and 4: a renamed service serves until its successor has converged, or finds no room beside it.
     run(stop_replaced_services, draft, dirty)
-    # After the reaper, because a check waits until the release's removed services are gone. Before the outcomes, because a
+    # After `finalize_service`, which deletes the removed services that a check waits for. Before the outcomes, because a
     # service has converged only once its release has passed the check.
     run(advance_release_checks, draft, dirty)
     run(hold_redirects, draft, dirty)
@@ -219,6 +222,7 @@ def _collect_unused_definitions(draft: Draft) -> None:
 
 
 def _has_open_revision_lost_definitions(draft: Draft) -> bool:
+    """Return True if a deployment without a result has been followed by so many others that its definitions have expired."""
     changed = filter(None, map(draft.revisions.get, draft.changed(Revision)))
     return any(not revision.finished_at and not revision.manifests for revision in changed)
 

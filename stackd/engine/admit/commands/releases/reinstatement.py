@@ -9,7 +9,7 @@ revert instead would bring back the broken service, and restart the services tha
 switch back and forth. The list is emptied when a user asks for the old version. The stack stays held (`holds`), because the
 release has still failed.
 
-The engine step calls `requeue_failed_reverts` to notice a failure, and `undo_failed_reverts` to act on the failure.
+The engine step calls `requeue_failed_reverts` to notice a failure, and `repair_failed_reverts` to act on the failure.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ from stackd.engine.state.view import View
 
 
 def requeue_failed_reverts(draft: Draft, dirty: Dirty) -> None:
-    """Schedule `undo_failed_reverts` for the next step if this step has reconciled a failed service of a reverted stack."""
+    """Schedule `repair_failed_reverts` for the next step if this step has reconciled a failed service of a reverted stack."""
     outcomes = filter(None, map(draft.outcomes.get, dirty.services))
     failed = (outcome.key for outcome in outcomes if outcome.state is OutcomeState.FAILED)
     if any(_open_reverts(draft, failed)):
         draft.more[REVERTING] = None
 
 
-def undo_failed_reverts(draft: Draft, dirty: Dirty) -> None:
+def repair_failed_reverts(draft: Draft, dirty: Dirty) -> None:
     """Reinstate each service whose old version has had its time to start, and set timers for the other failing services."""
     failed = (outcome.key for outcome in draft.outcomes_in(OutcomeState.FAILED))
     for release in list(_open_reverts(draft, failed)):
