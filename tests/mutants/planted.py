@@ -152,7 +152,7 @@ BUGS = (
     Bug("a slot number is allocated twice", "stackd.engine.orchestrate.replicated:free_numbers", _all_numbers),
     Bug("node changes trigger no reconciliation", "stackd.engine.state.dirty:Dirty.mark_node", _returns_empty),
     Bug("agent sessions are never closed", "stackd.manager.dispatcher.session:AgentSession.end", _returns_empty),
-    Bug("updates ignore depends_on", "stackd.engine.step:waits_for_dependencies", _returns_false),
+    Bug("updates ignore depends_on", "stackd.engine.reconcile:waits_for_dependencies", _returns_false),
     Bug("a fenced task is replaced without waiting", "stackd.engine.slots.fence:_unreachable_since", _returns_zero),
     Bug("a forward clock jump ends a fence", "stackd.manager.core.writer:is_fencing", _returns_false),
     Bug("an agent restart renews the lease", "stackd.agent.tasks.lease:Lease.__init__", _renews_lease),
