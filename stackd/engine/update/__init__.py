@@ -28,4 +28,11 @@ These terms are used throughout. `engine.slots.readiness` has the exact rules fo
 - A new task is *prepared* before its turn: its node pulls the image and creates the container. The task then waits in
   `TaskState.READY`, which is Swarm's name for that state and doesn't mean "ready" as above.
 - A new task *takes over* at the end of its turn. From then on, the replica no longer needs its old task.
+
+These names come from `engine.state`:
+
+- `draft` is the state with this step's writes, and `draft.former` returns a record as it was before the step.
+- `draft.wake` sets a timer for another pass, and ignores a time that has passed. `draft.more` requests a pass at once.
+- `service.next` is a version that is queued, as behind a dependency. `service.submitted` is the service with that version.
+- `service.iteration` is above 0 only for a job. A stored time of 0 means that the event hasn't happened.
 """

@@ -37,7 +37,7 @@ from stackd.spec.stack import FailureAction, UpdateConfig
 
 
 class FailingTask(NamedTuple):
-    """A new task that answers 5xx. It fails its release at `due`, which is 0 while it has no limit."""
+    """A new task that answers 5xx. It fails its release at `due`. A `due` of 0 means that no time limit is running."""
 
     task: Task
     answer: ReadyAnswer
@@ -45,7 +45,11 @@ class FailingTask(NamedTuple):
 
 
 def find_failing_task(view: View, service: Service) -> FailingTask | None:
-    """Return the new task that has answered 5xx for longest, with the time at which it fails the service's update."""
+    """Return the new task that has answered 5xx for longest, with the time at which it fails the service's update.
+
+    While a task is returned, its `due` replaces the update's ordinary progress deadline (`outcome.deadlines`). So a `due` of 0
+    lets the update wait without a limit, whereas None leaves the progress deadline in force.
+    """
     check = check_of(view, service)
     if check is None or not declared_path(service):
         return None
@@ -100,7 +104,8 @@ def _dependencies_ready_since(view: View, service: Service, dependencies: Sequen
 
 def _is_expected_to_run(view: View, service: Service) -> bool:
     """Return False for a job, a service without replicas, and a service whose tasks have all ended for good."""
-    if service.iteration or not desired_task_count(view, service):
+    is_job = bool(service.iteration)
+    if is_job or not desired_task_count(view, service):
         return False
     slots = slots_of(view, service).values()
     has_ended = bool(slots) and all(is_finished(view, slot) for slot in slots)
@@ -110,8 +115,11 @@ def _is_expected_to_run(view: View, service: Service) -> bool:
 def failure_time(asked: Service, since: Instant, tiers: Sequence[Service] = ()) -> Instant:
     """Return the time at which errors that began at `since` fail a release, or 0 if the stack file turns the limit off.
 
-    The limit is the `progress_deadline` that the `asked` service sets. Otherwise it is the longest deadline of the `tiers`
-    that differs from the default, and otherwise `ERROR_WAIT`.
+    `asked` is the service that declares `x-stackd.ready`, and whose tasks answer with errors. The limit is the first of:
+
+    1. the `progress_deadline` of `asked`, if its stack file sets one. That explicit value is stored as `ready_deadline_ns`;
+    2. the longest `progress_deadline` of the `tiers` that differs from the default;
+    3. `ERROR_WAIT`.
     """
     limits = {tier.settings.update.progress_deadline_ns for tier in tiers} - {UpdateConfig().progress_deadline_ns}
     if asked.settings.ready_deadline_ns is not None:
@@ -157,7 +165,10 @@ def has_replaced_tasks(view: View, check: ReleaseCheck, tier: Service) -> bool:
 
 
 def fail_switched_tier(draft: Draft, tier: Service, cause: str) -> None:
-    """Take the failure action of a tier whose update has completed. That state is final, so a new rollout has the failure."""
+    """Take the failure action of a tier whose update has completed.
+
+    A COMPLETED rollout can't pause or roll back. So start another rollout with all replicas done, and fail that rollout.
+    """
     total = desired_task_count(draft, tier)
     action = _failure_action(tier)
     if tier.previous is not None and tier.previous.spec == tier.spec:

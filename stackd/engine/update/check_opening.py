@@ -6,7 +6,8 @@ A server that listens may still answer every request with 500. `x-stackd.ready` 
 - The *asked* services are the services that declare the request, such as `web`.
 - An asked service is *required* to pass only if its old version passed. So an outage doesn't block its own fix.
 - The *tiers* are the services that the release changes, adds or removes, such as `db`. A failure is blamed on them.
-- A *rejection* records that the request failed after all tiers had switched to their new versions.
+- A *rejection* records that the request failed after all tiers had switched to their new versions. If the release has only run
+  jobs or removed services, the rejection makes the asked service a tier, to bear the failure.
 
 `engine.step` calls `begin_release_checks` before it reconciles services, and `release_check` advances the check afterwards.
 Restarts, rollbacks and scaling open no check, which is why the request never fails them.
@@ -84,6 +85,10 @@ def begin_check(view: View, earlier: ReleaseCheck | None, released: Set[ServiceI
     """Return a check in its first phase, for the `released` services and the tiers of an unfinished `earlier` check.
 
     `released` is empty if the check begins again because a failed or paused tier continues.
+
+    The first phase asks the running tasks, to find out which services are required to pass. But after an unfinished release,
+    those tasks may be broken already: v1 passed, v2 answers 500, and v3 is pushed during the update. v3 must still pass, so the
+    new check inherits `required`.
     """
     check = ReleaseCheck(phase=CheckPhase.BEFORE, started_at=view.now, asked_at=view.now, tiers=tuple(sorted(released)))
     if earlier is None or not earlier.tiers:
@@ -92,7 +97,8 @@ def begin_check(view: View, earlier: ReleaseCheck | None, released: Set[ServiceI
     if earlier.phase is not CheckPhase.IDLE:
         # Another release is under way. Keep the answers from before both, or the first bad push would excuse the second.
         return replace(check, started_at=earlier.started_at, required=earlier.required)
-    # The earlier release has failed or is paused. A service stays required only if it goes on with that release.
+    # The earlier release has failed or is paused. A service that resumes or retries that release stays required. For any other
+    # service, such as one that gets a fix, the answers of its running tasks decide afresh.
     continued = set[ServiceId]()
     if not released:
         continued = {id for id in earlier.tiers if not _has_converged(view, id)}
@@ -165,6 +171,7 @@ def _after_changes(view: View, check: ReleaseCheck, changes: Mapping[ServiceId, 
         change = changes.get(id)
         if change is _Change.ROLLBACK:
             continue
+        # Once a tier has switched, later errors may come from its restart, or from the rollback of any service.
         has_other_cause = has_rollback or change is _Change.RESTART
         if has_other_cause and not _is_switching(view, id):
             continue

@@ -64,7 +64,7 @@ def _may_first_batch_fail(slots: SlotSet, rollout: Rollout) -> bool:
     if slots.service.settings.update.failure_action is FailureAction.CONTINUE:
         return False
     succeeded = rollout.done - len(rollout.failed)
-    in_delay = len(rollout.not_before)
+    in_delay = len(rollout.not_before)  # has the end of the `delay` of each recently updated replica
     return succeeded <= in_delay
 
 
@@ -88,8 +88,12 @@ def _is_on_trial_elsewhere(slots: SlotSet, task: Task) -> bool:
 def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
     """Return the slots at the version for a slot that has no live task.
 
-    If stackd has stopped a working task there, the slot is filled as if that task moved. Any other slot gets the newest
-    version or, while the update is paused, the last version that worked.
+    During an update from v1 to v2, the first rule that applies decides:
+
+    1. v2 has run on the replica's data: v2.
+    2. stackd has stopped a working task in the slot, as for a drain: the version that `for_successor` chooses for a move.
+    3. The update is paused, and v1 has worked while v2 hasn't: v1. An example is a slot that scaling adds during the pause.
+    4. Otherwise: v2.
     """
     view = slots.draft
     service = slots.service
@@ -101,6 +105,7 @@ def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
     stopped = [task for task in slot.tasks if task.desired is TaskState.SHUTDOWN and not task.is_canary]
     for task in reversed(stopped):
         status = view.status_of(task.id)
+        # A task of the newest version counts as working only if it became stable. For an older version, having run is enough.
         if earlier_version(service, task) is None:
             has_served = task.spec == service.spec and was_stable(view, service, task)
         else:

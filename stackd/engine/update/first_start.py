@@ -7,7 +7,7 @@ Once the release has *opened* a volume, that is, run on it, a pause can't return
 batch of the replicas with volumes starts, and `engine.orchestrate.fill` leaves the other slots empty until the version is
 proven or the update pauses. They don't run the old version meanwhile, because people stop a service to convert its data.
 
-See design/services.
+`stackd stop` deletes the tasks, so `Service.data_at_stop` records the slots whose data a release has opened (design/services).
 """
 
 from __future__ import annotations

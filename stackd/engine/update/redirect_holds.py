@@ -74,7 +74,10 @@ class _StackRedirects:
         self._former = _index(self._former_services)
 
     def holds(self) -> Iterator[HeldRedirect]:
-        """Yield a record for each redirect that is held, or whose hold has ended without a certificate."""
+        """Yield a record for each redirect that is held, or whose hold has ended without a certificate.
+
+        Also emit the events of the holds that begin or end, and set timers for their deadlines.
+        """
         stored = {(hold.host, hold.path): hold for hold in self._stack.held_redirects}
         for key, redirect in sorted(self._redirects().items()):
             target = _target_of(redirect.route)
@@ -85,6 +88,7 @@ class _StackRedirects:
                 if hold is not None:
                     yield self._advance(hold, redirect, target)
             elif hold is not None:
+                # `kept` has the old routes until the deadline, and `since` is 0 while the redirect is still queued.
                 was_waiting = bool(hold.kept and hold.since)
                 if was_waiting:
                     self._draft.event("route.redirected", hold.name, f"now redirects to {target}", stack=self._stack.name)

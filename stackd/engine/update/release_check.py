@@ -6,12 +6,14 @@ answers.
 
     BEFORE      The old tasks are asked, and no task is replaced yet. A service that passes now is required to pass later.
     SWITCHING   The tiers are updated. A required service's update fails if a new task keeps answering 5xx.
-    AFTER       All tasks are asked again, because a new `db` can break an unchanged `web`. One task of each required service
-                must pass, or the tiers are rejected. The deployment stays open meanwhile.
+    AFTER       All ready tasks are asked again, because a new `db` can break an unchanged `web`. The tiers are *rejected* if a
+                required service has answers, and all of them keep failing. The deployment stays open meanwhile.
     IDLE        Only rejected and *stuck* (failed or paused) tiers are left. If such a tier continues, the check begins again.
 
-Setting `asked_at` begins a new *round* of requests, in which earlier answers don't count. The last round belongs to the stack
-and not to the tiers' updates, because dependents wait for those updates to complete.
+Setting `asked_at` begins a new *round* of requests, in which earlier answers don't count.
+
+The AFTER round can't be a part of each tier's update. If a release changes `db` and `web`, the update of `web` waits until the
+update of `db` has completed, so `db` can't wait for an answer from the new `web`. The check is therefore stored with the stack.
 """
 
 from __future__ import annotations
@@ -90,7 +92,11 @@ def _checks_of(draft: Draft, ids: Iterable[str]) -> list[tuple[Stack, ReleaseChe
 
 
 class _StackCheck:
-    """Advances one stack's check. The method of each phase returns the record to store, or None if the check is over."""
+    """Advances one stack's check. The method of each phase returns the record to store, or None if the check is over.
+
+    `_check.tiers` has the IDs of all tiers. `_existing_tiers` has their `Service` records, and so lacks the services that the
+    release has already deleted.
+    """
 
     def __init__(self, draft: Draft, stack: Stack, check: ReleaseCheck) -> None:
         self._draft = draft
@@ -98,7 +104,7 @@ class _StackCheck:
         existing = list(filter(None, map(draft.services.get, check.tiers)))
         # A tier that has rolled back is no longer part of the release.
         rolled_back = {tier.id for tier in existing if is_rolled_back(draft, tier) and not tier.removing}
-        self._tiers = [tier for tier in existing if tier.id not in rolled_back]
+        self._existing_tiers = [tier for tier in existing if tier.id not in rolled_back]
         self._check = replace(check, tiers=tuple(id for id in check.tiers if id not in rolled_back))
         self._check = replace(self._check, rejection=self._remaining_rejection(check.rejection))
 
@@ -139,16 +145,19 @@ class _StackCheck:
                 fail_update(draft, service, failing)
                 draft.more[service.id] = None
         check = replace(self._check, phase=CheckPhase.SWITCHING, required=tuple(sorted(required)))
-        if not all(_is_stuck(draft, tier) or _has_switched(draft, tier) for tier in self._tiers):
+        if not all(_is_stuck(draft, tier) or _has_switched(draft, tier) for tier in self._existing_tiers):
             return check
         # The time identifies the round, so it must advance even if the first round began in this step.
         asked_at = Instant(max(draft.now, check.asked_at + 1))
         return replace(check, phase=CheckPhase.AFTER, asked_at=asked_at)
 
     def _ask_again(self) -> ReleaseCheck | None:
-        """Judge the last round. Reject the release if no task of a required service passes in time."""
+        """Judge the AFTER round. Reject the release if all answers of a required service still fail at the time limit.
+
+        A service without ready tasks, or without any answer, causes no rejection.
+        """
         check = self._check
-        stuck = {tier.id for tier in self._tiers if _is_stuck(self._draft, tier)}
+        stuck = {tier.id for tier in self._existing_tiers if _is_stuck(self._draft, tier)}
         if stuck.issuperset(check.tiers):
             return self._idle_or_done(stuck, check.rejection)  # no tier has switched, so there is nothing to judge
         is_waiting = False
@@ -168,7 +177,7 @@ class _StackCheck:
                 continue
             if not all(answer.fails for _, answer in received):
                 continue
-            if self._has_expired(failure_time(service, check.asked_at, self._tiers), service):
+            if self._has_expired(failure_time(service, check.asked_at, self._existing_tiers), service):
                 cause = min(describe_answer(service, task, answer) for task, answer in received)
                 rejection = self._reject(service, f"since the switch, {cause}")
                 return self._idle_or_done(stuck, rejection)
@@ -181,9 +190,9 @@ class _StackCheck:
         """Stay idle until a tier continues, as after `stackd service resume`, and then begin the check again."""
         check = self._check
         rejected = check.rejection.tiers if check.rejection is not None else ()
-        if all(tier.id in rejected or _is_stuck(self._draft, tier) for tier in self._tiers):
-            return self._idle_or_done((tier.id for tier in self._tiers), check.rejection)
-        return begin_check(self._draft, check, set())
+        if all(tier.id in rejected or _is_stuck(self._draft, tier) for tier in self._existing_tiers):
+            return self._idle_or_done((tier.id for tier in self._existing_tiers), check.rejection)
+        return begin_check(self._draft, check, released=set())  # the same tiers, since nothing new was released
 
     def _idle_or_done(self, stuck: Iterable[ServiceId], rejection: Rejection | None) -> ReleaseCheck | None:
         """Return the idle check of the tiers that may continue later, or None if there are none."""
@@ -196,12 +205,13 @@ class _StackCheck:
 
     def _reject(self, asked: Service, cause: str) -> Rejection:
         """Take the failure action of the tiers whose tasks the release has replaced, and return the rejection."""
-        changed = [tier for tier in self._tiers if not tier.iteration and not tier.removing]
+        changed = [tier for tier in self._existing_tiers if not tier.iteration and not tier.removing]
         replaced = [tier for tier in changed if has_replaced_tasks(self._draft, self._check, tier)]
         for tier in replaced:
             fail_switched_tier(self._draft, tier, cause)
         # A release that replaced no tasks is blamed on the tiers that it changed in other ways. If it has only run jobs or
-        # removed services, the asked service bears the failure.
+        # removed services, the asked service bears the failure. `_idle_or_done` then lists that service among the tiers,
+        # although the release hasn't changed it.
         blamed = replaced or changed or [asked]
         return Rejection(asked=asked.id, cause=cause, tiers=tuple(tier.id for tier in blamed))
 
@@ -231,7 +241,7 @@ class _StackCheck:
         return service.id in self._check.required or any(answer.passes for answer in self._old_answers(service))
 
     def _has_unrelated_outage(self, service: Service) -> bool:
-        """Return True if the old tasks fail by now too, and nothing that they depend on has been replaced."""
+        """Return True if the old tasks fail by now too, and the release changes none of their dependencies other than jobs."""
         answers = self._old_answers(service)
         needed = reachable(service, partial(dependencies_of, self._draft))
         if any(dependency.id in self._check.tiers and not dependency.iteration for dependency in needed):
@@ -249,14 +259,16 @@ class _StackCheck:
 
     def _has_expired(self, due: Instant, service: Service) -> bool:
         """Return True if the time `due` has passed, and otherwise set a timer for it. A time of 0 means never."""
-        self._draft.wake(due, service.id)
+        self._draft.wake(due, service.id)  # does nothing unless `due` is in the future
         return 0 < due <= self._draft.now
 
 
 def _has_switched(view: View, tier: Service) -> bool:
     """Return True if nothing but the check keeps a tier from converging."""
     if tier.removing:
+        # The check waits until a removed service is gone, unless the service must stay for a handover of host names.
         return not is_leaving(view, tier)
+    # `underway` counts the tasks that have yet to start or, in a job, to complete.
     if active_rollout(view, tier) is not None or view.ledger.underway.count(tier.id):
         return False
     condition = service_condition(view, tier)

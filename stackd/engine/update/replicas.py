@@ -193,7 +193,10 @@ def _is_tolerated_restart(slots: SlotSet, slot: Slot) -> bool:
 
 
 def _lacks_node(slots: SlotSet, slot: Slot, new: Task) -> bool:
-    """Return True if a new task has no node, and removing other replicas' prepared tasks can't help or hasn't helped."""
+    """Return True if a new task has no node, and removing other replicas' prepared tasks can't help or hasn't helped.
+
+    Set a timer if time alone will change the answer.
+    """
     draft = slots.draft
     if not is_unplaceable(draft, new):
         return False
@@ -207,7 +210,7 @@ def _lacks_node(slots: SlotSet, slot: Slot, new: Task) -> bool:
 
 
 def _has_freed_place(slots: SlotSet, slot: Slot) -> bool:
-    """Return True if a slot's last stopped task had a place on a node, and wasn't displaced from that node."""
+    """Return True if a slot's last stopped task had a place on a node, and wasn't stopped for planned work such as a drain."""
     stopped = next((task for task in reversed(slot.tasks) if task.desired is TaskState.SHUTDOWN), None)
     if stopped is None or stopped.is_displaced:
         return False

@@ -226,7 +226,7 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
         previous=present if can_be_undone else None,
         version=draft.next_version,
         updated_at=draft.now,
-        frozen="",
+        frozen="",  # an internal error may have stopped the service's reconciliation, which a change resumes
     )
     restored = with_history(draft, service, present, restored)
     draft.put(restored, message)

@@ -6,6 +6,16 @@ has already broken (semantics 8.1).
 
 A new task is prepared while the old task still serves: its node pulls the image and creates the container. SwarmKit stops the
 old task at once, so there the pull is downtime, and a missing image costs a working task.
+
+A replica's `fitness` describes its old task. `is_up` means that the task is worth keeping, and `is_missing` that the replica
+should have a ready task but has none:
+
+    fitness       the old task                                is_up   is_missing
+    UNPLACEABLE   has no node                                 no      no
+    BROKEN        isn't running, and isn't expected to        no      yes
+    DOUBTFUL      is starting, or is unhealthy                yes     yes
+    DOUBTFUL      is ready, but hasn't shown that it lasts    yes     no
+    SERVING       is ready, and is expected to last           yes     no
 """
 
 from __future__ import annotations
@@ -68,7 +78,7 @@ class Turns:
         announce_next_turns(self._slots, self._rollout, replicas, waiting)
 
     def _turn_order(self, replica: Replica) -> tuple[Fitness, bool]:
-        """Return a sort key that puts the least fit replicas first, and among equals the missing replicas."""
+        """Return a sort key that puts the least fit replicas first. Among DOUBTFUL replicas, the missing ones come first."""
         is_present = replica.fitness is Fitness.SERVING or not is_missing(self._draft, replica)
         return replica.fitness, is_present
 
@@ -114,13 +124,20 @@ class Turns:
                 replica.new = self._slots.change(new, "reused by a newer update", rollout=self._rollout.generation)
 
     def _start_turns(self, outdated: Sequence[Replica]) -> None:
-        """Start as many turns as are allowed, in the order of `outdated`."""
+        """Start as many turns as are allowed, in the order of `outdated`.
+
+        A DOUBTFUL replica that can't start yet reserves a turn. Suppose that one turn is free, replica 1 is unhealthy, and
+        replica 2 serves. While replica 1 pulls the new image, replica 2 must not take the turn, or both could be down.
+
+        If the new task of replica 1 finds no node, the turn goes to replica 2 after all. Other DOUBTFUL replicas then get no
+        task for that turn, because their tasks would find no node either.
+        """
         draft = self._draft
         allowance = self._allowance
-        reserved = 0
-        unplaceable = 0
+        reserved_turns = 0
+        tasks_without_node = 0
         for replica in draft.budgeted(self._service.id, outdated):
-            free_turns = allowance.turns - reserved + self._overdue_turns(replica)
+            free_turns = allowance.turns - reserved_turns + self._overdue_turns(replica)
             needs_turn = replica.fitness is not Fitness.UNPLACEABLE  # replicas without a node are all updated at once
             if needs_turn and free_turns <= 0:
                 continue
@@ -128,24 +145,30 @@ class Turns:
             stops_ready_task = self._stops_ready_task(replica)
             is_stop_allowed = allowance.stops > 0 or not stops_ready_task
             if self._can_start(replica) and is_stop_allowed:
-                if not self._waits_for_dependents(replica):
+                must_wait = self._ask_dependents_to_stop(replica)
+                if not must_wait:
                     self._start_turn(replica)
+                # A replica that needed no free turn counts too. The next pass frees its turn if the new task has no node.
                 allowance.turns -= 1
                 if stops_ready_task:
                     allowance.stops -= 1
             elif replica.fitness is Fitness.DOUBTFUL:
-                # This replica reserves a turn until its new task is prepared, so that no serving replica overtakes it.
-                if replica.new is None and unplaceable < free_turns:
+                if replica.new is None and tasks_without_node < free_turns:
                     replica.new = self._prepare(replica)
                 if replica.new is not None and is_unplaceable(draft, replica.new):
-                    # The turn is free again, but no other task is created for it: that task would find no node either.
-                    unplaceable += 1
+                    tasks_without_node += 1
                 else:
+                    # After a new task has failed, the next attempt has a `gate` with the restart delay. That attempt reserves
+                    # no turn, so other replicas go ahead meanwhile.
                     is_start_delayed = replica.new is not None and replica.new.gate is not None
-                    reserved += not is_start_delayed
+                    reserved_turns += not is_start_delayed
 
     def _overdue_turns(self, replica: Replica) -> int:
-        """Return the extra turns that a replica may use because it fails its health check (see `Allowance.overdue`)."""
+        """Return the turns beyond `parallelism` that a replica may use because it fails its health check anyway.
+
+        Such replicas may need each other to become ready. So each new task that is *overdue*, or still not ready after
+        `monitor` and `delay`, lets one more unhealthy replica follow.
+        """
         overdue = self._allowance.overdue
         may_use = overdue > 0 and self._fails_health_check(replica)
         return overdue if may_use else 0
@@ -156,8 +179,11 @@ class Turns:
             return False
         return any(is_running_and_healthy(self._draft, task) for task in replica.old)
 
-    def _waits_for_dependents(self, replica: Replica) -> bool:
-        """Return True if a replica keeps its turn unused until its dependents have stopped (`x-stackd.stops_before`)."""
+    def _ask_dependents_to_stop(self, replica: Replica) -> bool:
+        """Ask a replica's dependents to stop first, as `web` stops before `db` (`x-stackd.stops_before`).
+
+        Return True while the replica must wait for those services. It keeps its turn meanwhile.
+        """
         draft = self._draft
         is_preparing = replica.new is not None and draft.status_of(replica.new.id).state < TaskState.READY
         if is_preparing and self._starts_first(replica):
@@ -207,7 +233,9 @@ class Turns:
         """Let a replica's new task start: at once with start-first, and otherwise when the old tasks have stopped."""
         slots = self._slots
         new = replica.new or self._prepare(replica)
-        if not new.replaces:  # a task that never ran matches the spec again
+        if not new.replaces:
+            # The updater didn't prepare this task, or `replaces` would be set. The task matches the spec again, as after a
+            # change from A to B and back. Setting `replaces` records its turn.
             new = slots.change(new, "reused by the update", replaces=replica.old[-1].id, rollout=self._rollout.generation)
         replica.new = new
         replica.phase = Phase.STARTING

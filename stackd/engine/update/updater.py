@@ -84,7 +84,7 @@ def _load_slots(slots: SlotSet) -> None:
     if rollout is None:
         if any(replica.old or replica.phase is Phase.OUTDATED for replica in read_replicas(slots)):
             slots.widen()  # an update may begin, and must count all its replicas
-    elif rollout.total and slots.scope is not None:
+    elif rollout.total and slots.scope is not None:  # a `scope` of None means that all slots are loaded
         # The replicas are counted, so a sample is enough: the next batch, and the updated replicas that may prove the version.
         parallelism = update_config_of(slots.service, rollout).parallelism or REPLICAS_MAX
         batch = min(parallelism, REPLICAS_MAX)
@@ -209,12 +209,13 @@ def _retry_broken(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica])
             slots.create_task(slot.key, "retried by the update", rollout=rollout.generation, replaces=task.id)
         else:
             continue
-        is_counted = bool(replica.old) or replica.is_switching
+        is_counted = bool(replica.old) or replica.is_switching  # `open_rollout` has included such a replica in `total`
         added += not is_counted
     return put_rollout(slots.draft, rollout, total=rollout.total + added)
 
 
 def _is_from_earlier_attempt(slots: SlotSet, rollout: Rollout, task: Task) -> bool:
+    # `task.rollout` is the generation (sequence number) of the rollout that created the task, or 0 if no rollout did.
     is_from_earlier_update = task.rollout not in (0, rollout.generation)
     return is_from_earlier_update and slots.wanted.is_up_to_date(task)
 
@@ -328,6 +329,7 @@ def _finish(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica], monit
     """Wait for one more monitor period, in which the last tasks can still fail, and then complete the update."""
     draft = slots.draft
     service = slots.service
+    # All turns are over, so a new task that still has `replaces` is a task that has found no node.
     without_node = [replica.new for replica in replicas if replica.new and replica.new.replaces]
     for task in without_node:
         _clear_turn(slots, task)
@@ -401,7 +403,7 @@ def _restorable_after_failure(slots: SlotSet, rollout: Rollout, replicas: Sequen
     A stop-first update keeps the replica that failed first, or all replicas with `parallelism: 0`. The new version may have
     migrated their data, so only a rollback returns them.
     """
-    has_failed = rollout.state is RolloutState.PAUSED and bool(rollout.cause)
+    has_failed = rollout.state is RolloutState.PAUSED and bool(rollout.cause)  # a pause by a user has no cause
     if not has_failed:
         return set()
     config = slots.service.settings.update

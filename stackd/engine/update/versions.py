@@ -53,7 +53,7 @@ def has_worked(view: View, service: Service) -> bool:
     up_to_date = [task for task in tasks if wanted.is_up_to_date(task) and not task.is_canary]
     if not up_to_date:
         return False
-    if service.iteration:
+    if service.iteration:  # a job
         return any(view.status_of(task.id).state is TaskState.COMPLETE for task in up_to_date)
     if has_converged(view, service):
         return True
