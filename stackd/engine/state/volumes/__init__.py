@@ -5,6 +5,9 @@ data it contains. Data *pins* a replica if the replica must not start on a node 
 is its path in the container, whereas a *backup target* is a place for snapshots. A name with `{{` is a template that only a
 node can expand.
 
+`service.submitted` is a service with its newest version, even if that version is still queued behind a dependency.
+`spec.lifecycle` is set if a service follows Compose's rules instead of Swarm's.
+
 Read the modules in this order:
 
 1. `persistent_volumes` finds the data in a task spec, and `slot_volumes` names the volumes of each replica.

@@ -12,6 +12,9 @@ whenever one copy takes the place of another.
 
 A node overwrites a mark only if the mark matches, or if none is confirmed. Clearing `confirmed` is therefore how a user's
 choice reaches the disk. A host folder belongs to the user and gets no mark, so its filesystem is compared instead.
+
+A copy's `holders` are the replicas whose data it contains, and `since` is 0 until it has data. A copy without holders is
+*stale*, unless its `candidacy` says that a replica may still get it, as after a restore.
 """
 
 from __future__ import annotations

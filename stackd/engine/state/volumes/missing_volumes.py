@@ -18,13 +18,14 @@ def restoring_service(view: View, volume: str) -> Service | None:
     """Return the service that asks for a volume to be restored, or None if the volume needs no restore."""
     if "{{" in volume:  # only the node can expand a template
         return None
-    if not is_new(view, volume):
+    if not is_new(view, volume):  # a replica already has data in the volume, or has been given a node for it
         return None
     if unclaimed_copies(view, volume):  # the data was already restored, or found on a disk
         return None
     if volume in data_history(view).decided:  # a user has chosen the data, or an empty start
         return None
     for service in view.restoring_services():
+        # `submitted` is the service's newest version, even if that version is still queued behind a dependency.
         if not service.removing and _restores_volume(view, service.submitted, volume):
             return service.submitted
     return None
@@ -52,7 +53,8 @@ def is_missing(view: View, volume: str) -> bool:
         return False
     if awaited is None:
         return True
-    # `absent_at` is set if the backup target had no snapshot. That answer counts until the service changes.
+    # `absent_at` is 0 at first, so the volume counts as missing. If the backup target has no snapshot, `absent_at` becomes the
+    # service's `updated_at`, and the volume may start empty. After a change of the service, the target is searched again.
     return awaited.absent_at < service.updated_at
 
 

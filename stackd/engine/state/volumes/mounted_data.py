@@ -30,8 +30,10 @@ class MountedData(NamedTuple):
 
 
 def data_of(mount: Mount, service: str) -> Iterator[MountedData]:
-    """Yield the volume or host directory that a mount gives access to. A volume with the option `device` is a directory of the
-    host or of a file server.
+    """Yield the volume, the directory, or both, that a mount gives access to.
+
+    A named volume with `device: /srv/db` yields both its name and `/srv/db`, because another mount can reach the data in either
+    way. A directory on a file server begins with the server's address.
     """
     is_written = not mount.read_only
     is_named_volume = mount.type in (MountType.VOLUME, MountType.CLUSTER) and bool(mount.source)

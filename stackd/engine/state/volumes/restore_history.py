@@ -108,7 +108,7 @@ def undecided_volumes(view: View) -> Iterator[ScheduledVolume]:
 
 
 def is_new(view: View, volume: str) -> bool:
-    """Return True if no replica has data in a volume, or has been given a node for it."""
+    """Return True if a volume is new to this cluster: no replica has data in it, and none has been given a node for it."""
     return not any(copy.holders for copy in view.copies_of(volume))
 
 

@@ -48,4 +48,5 @@ def _is_pinned_by_file(view: View, service: Service) -> bool:
     if service.settings.host_folders is not HostFolders.LOCAL:
         return False
     stack = view.stacks.get(service.stack)
+    # `loose_pins` lists the settings that come only from the `defaults` line.
     return stack is None or (service.name, HOST_FOLDERS) not in stack.loose_pins

@@ -100,6 +100,7 @@ def record_drill_schedule(draft: Draft, stack: str) -> None:
 
 def copies_in_use(view: View, volumes: Iterable[str]) -> list[Volume]:
     """Return the copies of the named volumes that hold a replica's data."""
+    # `since` is 0 while a replica has been given the copy, but no data is in it yet.
     copies = (copy for name in volumes for copy in view.copies_of(name) if copy.holders and copy.since)
     return sorted(copies, key=lambda copy: copy.key)
 

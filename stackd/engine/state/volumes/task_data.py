@@ -35,7 +35,7 @@ class DataKind(enum.StrEnum):
 def kind_of(copy: Volume) -> DataKind:
     if is_folder(copy.name):
         return DataKind.FOLDER
-    if copy.target:
+    if copy.target:  # only an anonymous volume is recorded with its path in the container
         return DataKind.ANONYMOUS
     return DataKind.VOLUME
 

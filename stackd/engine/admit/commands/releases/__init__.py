@@ -4,6 +4,10 @@ A *manifest* is the definition of one stack, and a *key* is a service's name in 
 *revision* records one deployment: a commit, an `apply` or a rollback. A *release* is an entry in the history of one stack.
 A *revert* is an automatic rollback. A *group* is the stacks that one push has changed.
 
+In the code, `given` is the command, and a `label` is a commit ID or a digest of the deployed files. `service.next` is a queued
+version, and `service.submitted` is the service with that version applied. `service.iteration` is above 0 only for a job.
+`draft.supports(LEVEL)` is False until all managers are new enough to store the records of that feature level.
+
 Read the modules in this order:
 
 1. `deploy` checks a deployment, and `deployment_writer` writes its stacks and services. `repairs` undoes manual changes,

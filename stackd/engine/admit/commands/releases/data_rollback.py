@@ -134,9 +134,11 @@ def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None
     for stack in rollback.stacks:
         update_stack_data(draft, stack, changed_at=draft.now)
     for service in data_users(draft, rollback):
-        if service.is_triggered:
+        if service.is_triggered:  # a job that runs on a schedule or by hand
             end_run(draft, dirty, service, _REASON)
-        elif (skip := service.current_skip) is not None:  # the undone migration must run again if its release returns
+        elif (skip := service.current_skip) is not None:
+            # The rollback has restored this job without running it, and `completed` names the version that really ran last.
+            # The restored data lacks that migration, which must therefore run again if its release returns.
             draft.put(replace(service, skipped_run=replace(skip, completed=service.spec)))
         elif not service.iteration:  # not a job
             slots = SlotSet(draft, service, None)

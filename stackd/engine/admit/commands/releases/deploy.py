@@ -84,7 +84,7 @@ def apply_stacks(draft: Draft, dirty: Dirty, given: ApplyStacks) -> Applied:
     """Deploy a user's files, unless the cluster has changed since their plan."""
     if given.base_version and given.base_version != base_version(draft):
         raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
-    if given.alone:
+    if given.alone:  # a standalone service, which gets a stack of its own name
         _check_standalone_name(draft, given)
     check_bypassed_bases(draft, given)
     before = {name: draft.stacks.get(name) for name in given.stack_names}
@@ -127,7 +127,8 @@ def _deploy(draft: Draft, dirty: Dirty, given: DeployRevision, freed: Set[str]) 
     """Write the stacks of a deployment, and add it to the history. `freed` has the stacks whose holds it has ended."""
     check_previews(draft, given)
     check_environment(draft, given)
-    # A version that was asked for is never replaced by `reinstatement`, even if the request changes nothing.
+    # If an old version doesn't start after a revert, `reinstatement` brings the newer version back. `settle_revert` turns that
+    # off once somebody has asked for a version, even if the request changes nothing.
     for name in _requested_stacks(given, freed):
         settle_revert(draft, name)
     outgoing = read_outgoing(draft, given)

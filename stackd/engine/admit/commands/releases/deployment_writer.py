@@ -60,7 +60,7 @@ def _may_repair(service: Service | None, wanted: ServiceManifest) -> bool:
     would_run_job = wanted.settings.mode in JOB_MODES and wanted.settings.run is None
     if would_run_job:
         return False
-    return service is None or service.override
+    return service is None or service.override  # `override` marks a manual change
 
 
 class _JobRollback(enum.Enum):
@@ -165,7 +165,7 @@ class DeploymentWriter:
             return
         target = manifest
         mixture = self._given.mixture_of(manifest.name)
-        if mixture is not None:  # a revert's mixture of versions counts as the release from which it was derived
+        if mixture is not None:  # some services stay on the failed release, so look up the release to which the others return
             target = mixture.origin
         releases = releases_with(self._draft, history, target)
         self._skips_jobs = self._restores_data or not lacks_migrations(history, releases)
@@ -256,6 +256,8 @@ class DeploymentWriter:
     def _resolved(self, stack: StackManifest, wanted: ServiceManifest, present: Service | None) -> ServiceManifest:
         """Return the service manifest with its external configs and secrets resolved to their current content.
 
+        Store the resulting task spec if it is new.
+
         Raises Refusal if the service uses a network that does not exist.
         """
         draft = self._draft
@@ -309,6 +311,7 @@ class DeploymentWriter:
     def _put_service(self, stack: StackManifest, wanted: ServiceManifest, service: Service | None, name: str) -> bool:
         """Create or update one service. Return True if anything was written."""
         spec = existing_spec(self._draft, wanted.spec)
+        # `allowed` lists the host paths and privileges that the deploying user or source may give the service.
         allowed = self.rights.grant(stack.name, name, spec, service, source=stack.owner.source)
         if service is None:
             self._add_written(self._create(stack, wanted, allowed, name))
@@ -372,7 +375,9 @@ class DeploymentWriter:
         # Neither the target nor the job's last run has succeeded. Nothing shows that the schema fits, so the job must not
         # be marked as completed.
         if job.next is None and job.current_skip is None:
-            return _JobRollback.LEAVE
+            return _JobRollback.LEAVE  # the job keeps its failed or unfinished run
+        # The job has a queued version, or an earlier rollback has marked it as completed without a run (`current_skip`).
+        # The job gets the target's definition as in an ordinary deployment, and so may run.
         return None
 
     def _job_matches_target(self, job: Service, wanted: ServiceManifest) -> bool:
@@ -422,6 +427,7 @@ class DeploymentWriter:
         draft = self._draft
         spec = self._keep_force(service, wanted.spec)
         if not self._given.is_rollback:
+            # Earlier stackd versions stored `x-stackd.drain: stop-first` like an unset key. New settings tell them apart.
             service = replace(service, knows_drain_order=True)
         version = NextVersion(
             spec=spec,

@@ -15,7 +15,10 @@ from stackd.engine.state.view import View
 
 
 def retried_stacks(view: View, source: Source, commit: str) -> set[str]:
-    """Return the failed stacks of `commit` that an empty commit tries again. The rest of their groups follows them."""
+    """Return the failed stacks of `commit` that an empty commit tries again.
+
+    A hold with `returns_with` belongs to a stack that was reverted only because other stacks failed. The caller frees it.
+    """
     holds = [hold for hold in source.held_stacks if hold.commit == commit and hold.is_automatic]
     if any(_has_failed_migration(view, hold) for hold in holds):
         return set()

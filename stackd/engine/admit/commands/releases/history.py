@@ -2,6 +2,10 @@
 
 The revision lists all stacks of the deployment, with their manifests. `Revision.changed` names the stacks by which the
 deployment is judged, and which a revert undoes. `records` adds the releases of the single stacks.
+
+Two fields name the stacks that differ from the revision's commit: `left` has the stacks whose changes still wait, as for an
+approval, and `held` the stacks that were rolled back. A *partial* rollback restores single stacks while their source stays at
+its commit. The rollback of a whole source takes the source to another commit (`kind.moves_source`).
 """
 
 from __future__ import annotations

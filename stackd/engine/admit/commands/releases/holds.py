@@ -11,9 +11,17 @@ because a revert may have removed the stack.
 The stacks that one push has changed are reverted together. If `shop` was reverted only because `api` failed, the hold of
 `shop` has `api` in `returns_with`. That hold also ends when `api` is repaired, whether by a commit (`returning_stacks`) or
 without a commit (`redeploy_recovered_stacks`, which the engine step calls).
+
+Two other kinds of hold appear here:
+
+- `Source.hold` pauses a whole source at one commit, after a rollback of the whole source. The next commit ends the pause.
+- A stack's hold with `fallbacks` means that single services have rolled back by their `failure_action`, and lists the versions
+  that they run instead. `state.releases.holds` creates that kind.
 """
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -40,7 +48,11 @@ _REMOVED = ""
 
 
 def without_held_stacks(view: View, commit: DeployCommit) -> DeployCommit:
-    """Return a commit in which the running definition of each held stack replaces the rejected definition or removal."""
+    """Return a commit in which the running definition of each held stack replaces the rejected definition or removal.
+
+    `commit.stacks` has the manifests to write. If admission has left out the unchanged stacks, `commit.all_stacks` still names
+    every stack, with the manifest digest of each omitted stack. Both fields must agree.
+    """
     source = view.sources.get(commit.source)
     if source is None or not source.held_stacks:
         return commit
@@ -78,11 +90,13 @@ def _rejected_stacks(view: View, source: Source, commit: DeployCommit) -> set[st
 def returning_stacks(view: View, commit: DeployCommit) -> set[str]:
     """Return the held stacks that a commit may deploy even with their rejected definitions.
 
-    Either the commit is empty and retries the stack, or it repairs all the failed stacks for which the stack was reverted.
+    Either the commit is empty and retries the stack, or it repairs all stacks in the hold's `returns_with`. That field names
+    only the first `FAILED_STACKS_MAX` of the failed stacks for which the stack was reverted.
     """
     source = view.sources.get(commit.source)
     if source is None:
         return set()
+    # For an empty commit, `repeats` is the rolled-back commit that has the same files.
     retried = retried_stacks(view, source, commit.repeats)
     waiting_holds = [hold for hold in source.held_stacks if hold.returns_with]
     if not waiting_holds:
@@ -134,7 +148,8 @@ def end_holds_of_commit(draft: Draft, commit: DeployCommit) -> set[str]:
     """End the holds that a commit makes obsolete, and return the formerly held stacks that the commit deploys or removes
     now.
 
-    The commit must have passed through `without_held_stacks`, and its stacks must not be written yet.
+    The pause of the whole source (`Source.hold`) always ends. The commit must have passed through `without_held_stacks`, and
+    its stacks must not be written yet.
     """
     if (source := draft.sources.get(commit.source)) is None:
         return set()
@@ -170,16 +185,12 @@ def hold_restored_stacks(draft: Draft, given: RestoreStacks) -> set[str]:
     for name, history in release_histories(draft, targets).items():
         present = current_manifest(draft, name)
         if given.is_rollback and present != targets[name]:
-            hold = _new_hold(draft, given, name)
-            if present is not None:
-                hold = replace(
-                    hold,
-                    definition=definition_of(draft, present),
-                    release=history[-1].number,
-                    unbuilt_definition=unbuilt_definition_of(draft, source, present),
-                )
+            hold = _new_hold(draft, source, given, name, present, history)
             holds[name] = _merge_holds(holds.get(name), hold)
-        if name in holds and holds[name].definition == _definition_digest(draft, targets[name]):
+
+    # End the holds whose rejected definition the command restores.
+    for name, target in targets.items():
+        if name in holds and holds[name].definition == _definition_digest(draft, target):
             del holds[name]
     freed = {hold.stack for hold in source.held_stacks} - holds.keys()
     source_hold = _source_hold_after(draft, without_holds(source, freed), given)
@@ -187,11 +198,22 @@ def hold_restored_stacks(draft: Draft, given: RestoreStacks) -> set[str]:
     return freed
 
 
-def _new_hold(view: View, rollback: RestoreStacks, stack: str) -> StackHold:
-    """Return a stack's hold without a rejected release. The caller adds the release if the stack exists."""
+def _new_hold(
+    view: View, source: Source, rollback: RestoreStacks, stack: str, present: StackManifest | None, history: Sequence[Release]
+) -> StackHold:
+    """Return a hold that rejects a stack's `present` definition or, if the stack is gone, its removal."""
     hold = StackHold(
-        stack=stack, definition=_REMOVED, release=0, commit=rollback.back_from, at=view.now, principal=rollback.principal
+        stack=stack,
+        definition=_definition_digest(view, present),
+        release=0,
+        commit=rollback.back_from,
+        at=view.now,
+        principal=rollback.principal,
     )
+    if present is not None:
+        # Building the same code again can give another image, and so another `definition`. `unbuilt_definition` is a digest
+        # with the inputs of the builds in place of the images, so it keeps that rebuild out too.
+        hold = replace(hold, release=history[-1].number, unbuilt_definition=unbuilt_definition_of(view, source, present))
     if stack in rollback.failed:
         return hold
     return replace(hold, returns_with=rollback.failed[:FAILED_STACKS_MAX])

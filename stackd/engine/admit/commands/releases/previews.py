@@ -191,6 +191,7 @@ def delete_discarded_volumes(draft: Draft) -> None:
     copies = [copy for copy in draft.volumes.values() if copy.discarded and not copy.removing]
     if not copies:
         return
+    # A volume that is `mounted` but not `needed` is used only by services that are being removed, and is deleted after them.
     mounted: set[str] = set()
     needed: set[str] = set()
     for service in draft.services.values():

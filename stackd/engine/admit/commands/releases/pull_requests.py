@@ -37,14 +37,16 @@ def set_previews(draft: Draft, dirty: Dirty, given: SetPreviews) -> Applied:
     _record_error(draft, before.name, "")
     what = "previews turned off" if given.previews is None else f"previews at {', '.join(given.previews.hosts)}"
     draft.event("source.changed", before.name, what, principal=given.principal)
-    _follow_parent(draft, dirty, before, given.principal)
+    _sync_previews(draft, dirty, before, given.principal)
     return Applied(changed=True, version=draft.next_version)
 
 
 def change_source(draft: Draft, dirty: Dirty, given: PutSource | SuspendSource | RemoveSource) -> Applied:
-    """Apply a command to a source, and let its previews follow."""
+    """Apply a command to a source, and then update or remove the source's previews to match."""
     before = draft.sources.get(given.source.name if isinstance(given, PutSource) else given.name)
     if isinstance(given, PutSource):
+        # Users can't edit a preview's source, or name it in `after` as the source from which commits are promoted. The second
+        # argument is the verb for the error message.
         check_is_ordinary(before, "change")
         check_is_ordinary(draft.sources.get(given.source.after), "follow")
         applied = put_source(draft, given)
@@ -55,7 +57,7 @@ def change_source(draft: Draft, dirty: Dirty, given: PutSource | SuspendSource |
     else:
         applied = remove_source(draft, given)
     if before is not None and before.previews is not None:
-        _follow_parent(draft, dirty, before, given.principal)
+        _sync_previews(draft, dirty, before, given.principal)
     return applied
 
 
@@ -85,13 +87,14 @@ def report_pull_requests(draft: Draft, dirty: Dirty, given: ReportPullRequests) 
         preview = preview_source(parent, number, ref, preview_id)
         if len(previews) < parent.previews.max_count and preview.name not in draft.sources:
             put_source(draft, PutSource(source=preview, principal=SYSTEM, new=True, with_credentials=True))
-            # The preview must find the same stack files as its parent, even if an earlier stackd has added the parent.
+            # `put_source` turns on `new_names` for every new source, so that files such as `app.compose.yaml` count as stacks.
+            # An old parent has that setting off. Copy the parent's value, so that both sources find the same stack files.
             _update_preview(draft, parent, preview)
             previews[number] = preview
     return Applied(changed=bool(draft.changes_since(savepoint)))
 
 
-def _follow_parent(draft: Draft, dirty: Dirty, before: Source, principal: Principal) -> None:
+def _sync_previews(draft: Draft, dirty: Dirty, before: Source, principal: Principal) -> None:
     """Update or remove the previews of a source that has just changed. `before` is the source's earlier record."""
     parent = draft.sources.get(before.name)
     newest_first = [preview for _, preview in sorted(previews_of(draft, before.name).items(), reverse=True)]

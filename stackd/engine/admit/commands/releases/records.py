@@ -6,6 +6,9 @@ adds no release.
 
 A deployment calls `read_outgoing` before it writes the services, to see which of their versions have worked.
 `record_releases` then stores that result with the replaced release, as `Release.served`, for later rollbacks and reverts.
+
+A commit also lists the stacks that it must leave alone, because they are held after a rollback, or wait for an approval or a
+window. `given.leaves(name)` is True for such a stack, which keeps its release.
 """
 
 from __future__ import annotations
@@ -28,6 +31,7 @@ from stackd.engine.state.releases.definitions import has_definition, has_fallen_
 from stackd.engine.state.releases.history import definition_of, is_reverted_by_settings, release_histories
 from stackd.engine.state.releases.holds import end_failure_action_hold
 from stackd.engine.state.releases.records import as_replaced, as_return_to, next_release, restored_release
+from stackd.engine.state.values.notices import ReturnedCode
 from stackd.engine.state.view import View
 
 
@@ -85,9 +89,7 @@ def record_releases(
     stacks = [stack for stack in differing_stacks(draft, given, written) if not given.leaves(stack.name)]
     histories = _histories_of(draft, stacks)
     digests = dict(zip(revision.stacks, revision.manifests, strict=False))
-    returned_code = {}
-    if isinstance(given, DeployCommit):
-        returned_code = {code.stack: code for code in given.returned_code}
+    undone_rollbacks = _undone_rollbacks(given)
     released = []
     for stack in stacks:
         history = histories[stack.name]
@@ -100,30 +102,48 @@ def record_releases(
                 history.append(next_release(draft, history, stack.name, digest, revision))
         elif _begins_release(draft, given, history, stack, is_written=stack.name in written, may_retry=may_retry):
             released.append(stack.name)
-            end_failure_action_hold(draft, history[-1].source, stack.name)
-            replaced = as_replaced(history[-1], draft.now)
-            history[-1] = _with_served(draft, replaced, outgoing.judgements.get(stack.name))
+            history[-1] = _end_release(draft, history[-1], outgoing)
             added = next_release(draft, history, stack.name, digest, revision)
-            added = replace(added, returned_code=returned_code.get(stack.name))
+            added = replace(added, returned_code=undone_rollbacks.get(stack.name))
             history.append(_with_origin(draft, history, added, given.mixture_of(stack.name)))
         elif digest in draft.manifests:  # the release continues, with an equivalent manifest
             history[-1] = replace(history[-1], manifest=digest)
-        for release in history:
+        for release in history:  # all of them, because derived releases aren't stored yet (`_histories_of`)
             draft.put(release)
     return released
 
 
+def _undone_rollbacks(given: DeployRevision) -> dict[str, ReturnedCode]:
+    """Return, by stack name, the rolled-back source code that a commit's images bring back. Users get a warning about it."""
+    if not isinstance(given, DeployCommit):
+        return {}
+    return {code.stack: code for code in given.returned_code}
+
+
+def _end_release(draft: Draft, release: Release, outgoing: Outgoing) -> Release:
+    """End any hold that a `failure_action` has put on a release. Return the release as replaced, with `served` set."""
+    end_failure_action_hold(draft, release.source, release.stack)
+    replaced = as_replaced(release, draft.now)
+    return _with_served(draft, replaced, outgoing.judgements.get(release.stack))
+
+
 def _histories_of(draft: Draft, stacks: Sequence[StackManifest]) -> dict[str, list[Release]]:
-    """Return each stack's releases. For a stack that was just created, skip the search for releases that revisions imply."""
+    """Return each stack's releases.
+
+    Earlier stackd versions stored no releases, so `release_histories` derives a missing history by reading all revisions. A
+    stack that was just created needs no such search.
+    """
     created = {stack.name for stack in stacks if draft.former(Stack, stack.name) is None}
     histories = release_histories(draft, (stack.name for stack in stacks if stack.name not in created))
     return histories | {name: draft.stored_releases(name) for name in created}
 
 
 def _with_origin(view: View, history: Sequence[Release], release: Release, mixture: Mixture | None) -> Release:
-    """Mark a revert's mixture of versions as a return to the release from which the mixture was derived.
+    """Record which earlier release a revert restores, if the revert deploys a *mixture* of old and new service versions.
 
-    `stayed` lists the services that have not returned, so that a later rollback doesn't skip that earlier release.
+    Suppose that release 5 fails, and `web` returns to release 4 while `db` stays for its data. Release 6 matches no earlier
+    manifest, and gets `restores=4` and `stayed=("db",)` here. Without `stayed`, a later rollback would assume that the stack
+    already runs all of release 4, and go back to release 3.
     """
     if mixture is None:
         return release
@@ -179,7 +199,9 @@ def _begins_release(
 ) -> bool:
     """Return True if deploying `stack` adds a release to a history that isn't empty."""
     if isinstance(given, ApplyStacks) and is_reverted_by_settings(view, history):
-        return True  # `status` reports the revert until the next `apply`, even an `apply` of the restored file
+        # The last release is a revert that the services' own `on_failure: revert-unless-data` has caused. `status` reports
+        # that revert until the next `apply`, even an `apply` of the restored file.
+        return True
     if ends_reinstatement(given, history):
         return True
     last = history[-1]

@@ -107,8 +107,10 @@ def _reinstate(draft: Draft, dirty: Dirty, release: Release, not_started: Set[st
         principal=SYSTEM,
         subject=f"{', '.join(sorted(not_started))} of {release.stack} back on release {failed_release.number}",
         back_from=failed_release.label,
+        # This revision becomes the source's latest, from which retries and listings read the repository's `on_failure: revert`.
         reverts=latest is not None and latest.reverts,
         is_partial=bool(source),
+        # The history shows the result as the old release, except for the services that have `stayed` on the failed release.
         mixtures=(Mixture(origin=old_stack, stayed=tuple(sorted(reinstated))),),
         reinstates=True,
     )
@@ -125,11 +127,13 @@ def _services_to_reinstate(
 ) -> set[str]:
     """Return the keys of the `not_started` services, and of the dependencies with which their new versions have worked."""
     keys = set(not_started)
-    if not_started - displaced:
-        # The failed release lacked this service, and may have renamed it. Any service that the revert has removed may be
-        # the successor.
+    # Suppose that the failed release renamed `web` to `app`. The revert has displaced `app`, but the service that doesn't start
+    # is `web`. Renames aren't recorded, so all displaced services that the revert has removed come back.
+    only_in_old_stack = not_started - displaced
+    if only_in_old_stack:
         old_keys = {service.name for service in old_stack.services}
-        keys |= displaced - old_keys
+        removed_by_revert = displaced - old_keys
+        keys |= removed_by_revert
     for key in not_started:
         service = view.service_named(f"{old_stack.name}_{key}")
         if service is None:

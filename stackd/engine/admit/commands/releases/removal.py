@@ -21,6 +21,7 @@ from stackd.engine.state.values import Principal
 def remove_stack(draft: Draft, dirty: Dirty, given: RemoveStack) -> Applied:
     """Remove a stack with all its services, including the jobs that a deployment has removed and left to finish."""
     check_not_owned(draft, given.name, override=given.override)
+    # `iteration` marks a job, and `keeps_serving` a removed service whose tasks may still run.
     finishing = [service for service in draft.services_of_stack(given.name) if service.iteration and service.keeps_serving]
     for job in finishing:
         dirty.mark([job.id])

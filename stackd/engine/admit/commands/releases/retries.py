@@ -36,6 +36,7 @@ def is_retryable(view: View, service: Service, *, even_if_started: bool = False)
     rollout = current_rollout(view, service)
     if outcome is None or outcome.state is not OutcomeState.FAILED:
         return False
+    # `frozen` is set after an internal error in reconciling the service, and `current_stop` if a job's run was stopped.
     if service.frozen or service.current_stop is not None:
         return False
     if service.next is not None:  # the latest change is still queued

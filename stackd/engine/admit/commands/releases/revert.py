@@ -270,6 +270,7 @@ def _command_for_plan(view: View, failed: Revision, plan: RevertPlan) -> Restore
     names = {*plan.prune, *(stack.name for stack in stacks)}
     subject = f"revert of {', '.join(sorted(names))}"
     command = _command(failed, latest, stacks, plan.prune)
+    # The revert becomes the source's latest revision, so it carries on the repository's `on_failure: revert` in `reverts`.
     return replace(command, author="", subject=subject, reverts=latest.reverts, is_partial=True)
 
 

@@ -43,23 +43,31 @@ class RevertPlan(NamedTuple):
 def limit_to_returning(view: View, failed: Revision, plan: RevertPlan, blamed: Sequence[Service]) -> RevertPlan:
     """Leave out of a revert the stacks that don't ask for it, and the services that must stay. New stacks stay too.
 
+    Suppose that a release changes `web`, `worker` and `db`, and that the new `db` has opened its data:
+
+    - If `web` fails, the revert is *whole*: `web` and `worker` return, and only `db` stays.
+    - If `worker` fails while the new `web` serves visitors, only `worker` returns. `web` stays as a *bystander*.
+    - If `db` fails, the stack isn't reverted, because the failed service itself must stay.
+
     Raises Refusal if the rest would repair none of the failures of the `blamed` services.
     """
     is_whole = revert_extent(view, failed, failed.changed or ()) is Extent.WHOLE
+    # A service that has failed because of a dependency counts as broken too.
     waiting = (service for service, cause in failures_of(view, failed) if cause.kind is CauseKind.DEPENDENCY)
     broken = {service.name for service in (*blamed, *waiting)}
-    # New stacks stay, and a new stack may be a removed stack under another name.
+    # `plan.prune` has the stacks that the commit has added, which stay. Such a stack may be a removed stack under a new name,
+    # and restoring the removed stack would then run the application twice.
     restores_removed_stacks = is_whole and not plan.prune
 
     targets: dict[Release, StackManifest] = {}
     mixtures = []
     for release, target in plan.targets.items():
         present = current_manifest(view, target.name)
-        if present is None:
+        if present is None:  # the failed commit has removed the stack
             if restores_removed_stacks and target.returns_on_failure:
                 targets[release] = target
             continue
-        if not present.returns_on_failure:
+        if not present.returns_on_failure:  # none of its services has `revert-unless-data`
             continue
 
         staying = find_staying(view, present, target)
@@ -90,6 +98,7 @@ def _cannot_return(view: View, service: Service, present: StackManifest, target:
     key = service.name.removeprefix(f"{service.stack}_")
     if key in staying:
         return True
+    # `returns_with_release` means that the service has `on_failure: revert-unless-data`.
     if any(wanted.name == key and not wanted.settings.returns_with_release for wanted in present.services):
         return True
     # A failed migration may have left its data half changed.
