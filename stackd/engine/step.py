@@ -4,7 +4,7 @@ One such computation is a *step*, and becomes one Raft log entry. Its six phases
 controllers of Swarm or Kubernetes, but run one after another. They share three things:
 
 - `draft` is the state with this step's writes so far, so each stage sees the work of the earlier stages.
-- `dirty` is the work queue of this step. To *mark* a service is to add it there.
+- `dirty` is the work queue of this step. To *mark* a service, or only some of its replica slots, is to add it there.
 - `draft.more` is the work queue of the next step. A stage *requeues* a service there if an earlier stage must see it again.
   `draft.unfilled` is the same for services that only lack tasks, addresses or nodes.
 
@@ -13,7 +13,7 @@ Work that belongs to no service is queued under a reserved service ID: `REVERTIN
 Nothing polls, so a step must finish its work, requeue it, or set a timer. If a stage ran before one whose writes it reads, its
 work would be left until some unrelated change. The comments below name these dependencies.
 
-No stored or received data can make a step raise (`engine.stages`).
+`run` calls a stage, and keeps an unexpected exception in it from stopping the other stages (`engine.stages`).
 """
 
 from __future__ import annotations
@@ -113,8 +113,8 @@ def _admit_inputs(draft: Draft, dirty: Dirty, run: StageRunner, inputs: Sequence
     if REVERTING in dirty.services:
         run(revert_failed_releases, draft, dirty)
         run(repair_failed_reverts, draft, dirty)
-    # After the reverts, which end the check of the release that they undo. Before phase 3, because the old tasks must answer
-    # the request of `x-stackd.ready` before they are stopped.
+    # After the reverts, which end the check of the release that they undo. Before phase 3, which may stop the old tasks:
+    # their answer to the request of `x-stackd.ready` is the baseline for the new tasks.
     run(begin_release_checks, draft, dirty)
     return replies
 
@@ -160,6 +160,7 @@ def _schedule(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
     run(requeue_after_scheduling, draft)
     # After the scheduler: a task on a down node may have to give up its traffic as soon as its replacement has a node.
     run(review_tasks_on_down_nodes, draft, dirty)
+    # While a node is disconnected, new tasks may wait for it, because they couldn't reach the database that runs there.
     run(requeue_for_disconnected_nodes, draft)
     # After phase 3, which creates the tasks that must listen where their predecessors did.
     run(inherit_served_ports, draft)
@@ -173,7 +174,7 @@ def _record_results(draft: Draft, dirty: Dirty, run: StageRunner, services: Sequ
     run(mark_changed_slots, draft, dirty)
     for service_id in services:
         run.for_service(service_id, partial(finalize_service, draft, dirty, service_id))
-    # After phases 3 and 4: a renamed service serves until its successor has converged, or finds no room beside it.
+    # After phases 3 and 4: after a rename, the old service stops once the new one has converged or needs its resources.
     run(stop_replaced_services, draft, dirty)
     # After `finalize_service`, which deletes the removed services that a check waits for. Before the outcomes, because a
     # service has converged only once its release has passed the check.
@@ -183,7 +184,7 @@ def _record_results(draft: Draft, dirty: Dirty, run: StageRunner, services: Sequ
 
     # These stages read the services' outcomes. A revert follows a failed revision in phase 1 of the next step.
     run(requeue_release_checks, draft)
-    run(review_ordered_stops, draft, dirty)
+    run(review_ordered_stops, draft, dirty)  # of workers that must stop before their database
     run(finish_revisions, draft, dirty)
     run(requeue_failed_reverts, draft, dirty)
 
@@ -205,7 +206,7 @@ def _collect_garbage(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
 
 
 def _expire_history(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
-    """Delete the definitions and revisions that are too old to return to."""
+    """Delete the revisions that are too old to return to, and their definitions: manifests, task specs and file contents."""
     known_releases = len(draft.releases)
     # First, because it reads old revisions, and the releases that it stores keep their definitions from being deleted.
     run(migrate_legacy_releases, draft)
