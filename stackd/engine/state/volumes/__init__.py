@@ -2,8 +2,8 @@
 
 A *copy* is a volume or host folder on one node, and its record is a `Volume`. The copy's *holders* are the replicas whose
 data it contains. Data *pins* a replica if the replica must not start on a node without that data. The *target* of a mount
-is its path in the container, whereas a *backup target* is a place for snapshots. A name with `{{` is a template that only a
-node can expand.
+is its path in the container, whereas a *backup target* is a place for snapshots. A name with `{{` is a template. Managers
+expand `data-{{.Task.Slot}}` (`slot_volumes`), but record names such as `data-{{.Node.Hostname}}` unexpanded.
 
 `service.submitted` is a service with its newest version, even if that version is still queued behind a dependency.
 `spec.lifecycle` is set if a service follows Compose's rules instead of Swarm's.

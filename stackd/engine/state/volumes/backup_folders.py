@@ -31,7 +31,7 @@ def backup_folders(spec: TaskSpec, settings: BackupSettings | None) -> tuple[str
 
 
 def backed_up_data(view: View, service: str, spec: TaskSpec, settings: ServiceSettings) -> tuple[str, ...]:
-    """Return the names of the data that a service's backups cover: its named volumes, and the folders that it names."""
+    """Return the names of the data that a service's backups cover: its named volumes, and its `backup.folders`."""
     return (*service_volumes(view, service, spec, settings.replicas), *backup_folders(spec, settings.backup))
 
 

@@ -1,7 +1,11 @@
 """Pauses of a volume's scheduled backups after its data was replaced by a restore, or abandoned with `stackd volume release`.
 
-The next backup would overwrite the restored dump, or store an empty volume in place of the day's snapshot. A pause belongs to
-the volume's name and is stored with the cluster, because it must outlive each copy. Only a user ends it.
+Without the pause, the next backup's `before` command, such as `pg_dump`, would overwrite a restored dump that nobody has loaded
+yet. Or an empty volume would become the day's snapshot. Backups also pause if a volume's first backup would hide the backup of
+another cluster (`FOREIGN`).
+
+A pause belongs to the volume's name and is stored with the cluster, because it must outlive each copy. A user ends the pause
+with `stackd backup resume`. A restore that fails cleanly ends its own pause.
 """
 
 from __future__ import annotations

@@ -95,7 +95,8 @@ def lineage_on_disk(copy: Volume, now: Instant) -> str:
 def as_next_generation(view: View, copy: Volume, lineage: str, after: int = 0) -> Volume:
     """Return a copy with a generation above `after`, and above every recorded or reported generation of the volume.
 
-    The result has no confirmed mark, so the node overwrites the mark on its disk.
+    A restore passes its snapshot's generation as `after`. The result has no confirmed mark, so the node overwrites the mark on
+    its disk.
     """
     generations = [after]
     for other in view.copies_of(copy.name):
@@ -103,7 +104,7 @@ def as_next_generation(view: View, copy: Volume, lineage: str, after: int = 0) -
         if other.found is not None and other.found.mark is not None:
             generations.append(other.found.mark.generation)
     identity = DataIdentity(lineage=lineage, generation=max(generations) + 1)
-    # The copy of an anonymous volume inherits the mount path. For other data, `target` is empty.
+    # The copy of an anonymous volume inherits the mount path: `max` picks a nonempty `target`. Other data has none.
     target = max((other.target for other in view.copies_of(copy.name)), default="")
     return replace(
         copy,
@@ -123,7 +124,7 @@ def is_stale(copy: Volume) -> bool:
 
 
 def is_gone(copy: Volume) -> bool:
-    """Return True if a copy's node has reported that it has no data under that name."""
+    """Return True if a copy's node reports that a stale copy is absent, or that data which the node should have is missing."""
     is_absent = copy.found is not None and copy.found.state is DiskState.ABSENT
     if is_absent and is_stale(copy):
         return True
@@ -230,7 +231,8 @@ def unclaimed_copies(view: View, name: str) -> list[Volume]:
 def replaced_copies(view: View, name: str, node_id: NodeId, lineage: str) -> list[Volume]:
     """Return the copies whose replicas move to a node once the node has data of `lineage`.
 
-    These are the other nodes' copies of the same lineage. If there are none, the data replaces all their copies in use.
+    For example, restoring a snapshot of node1's copy on node3 replaces that copy, but not node2's copy of another lineage. If
+    no copy in use on another node has the lineage, all copies in use on other nodes are replaced.
     """
     in_use = [copy for copy in view.copies_of(name) if copy.holders and copy.node_id != node_id]
     in_use.sort(key=lambda copy: copy.key)

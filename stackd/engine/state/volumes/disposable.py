@@ -36,10 +36,10 @@ def disposable_targets(view: View, service: Service, spec: TaskSpec, slot: int |
     if any(holds_database(spec.container, mount.target) for mount in mounts if not mount.read_only):
         return set()  # a database may need its logs to recover
     # A volume or folder is data after all if it is also mounted at an ordinary path. So is a folder that is backed up.
-    protected = {normalize_name(mount.source) for mount in mounts if mount.source and mount not in candidates}
-    protected.update(protected_folders(view, service, spec))
-    unprotected = (mount for mount in candidates if normalize_name(mount.source) not in protected)
-    return {mount.target for mount in unprotected if _may_lose(service.settings, mount)}
+    data_sources = {normalize_name(mount.source) for mount in mounts if mount.source and mount not in candidates}
+    data_sources.update(protected_folders(view, service, spec))
+    remaining = (mount for mount in candidates if normalize_name(mount.source) not in data_sources)
+    return {mount.target for mount in remaining if _may_lose(service.settings, mount)}
 
 
 def writes_only_disposable(view: View, service: Service, spec: TaskSpec) -> bool:
@@ -79,7 +79,7 @@ def _holders_of(view: View, name: str) -> list[Holder]:
 def _disposable_for_each_service(view: View, name: str, holders: Iterable[Holder]) -> list[bool]:
     """Return an answer for each of the holders' services that still mounts the named data: True if it can lose the data."""
     answers = []
-    slot_by_service = {holder.service: holder.slot for holder in holders}
+    slot_by_service = {holder.service: holder.slot for holder in holders}  # one replica answers for its service
     for service_name, slot in slot_by_service.items():
         service = view.service_named(service_name)
         if service is None:
@@ -121,6 +121,7 @@ def _may_lose(settings: ServiceSettings, mount: Mount) -> bool:
     """Return True unless a service's settings pin or back up a mount of this kind."""
     kind = mount_kind(mount)
     if kind in HOST_PATHS or kind is MountKind.PACKED_FILES:
+        # The `defaults` line sets `host_folders: local`, and exempts logs and caches with one of these two values.
         if settings.logs_and_caches in (LogsAndCaches.DISPOSABLE, LogsAndCaches.SHARED):
             return True
         return settings.host_folders is not HostFolders.LOCAL

@@ -2,8 +2,8 @@
 
 Exclusive data keeps a start-first update from running both versions at once, and keeps an automatic rollback from starting
 old code on newer files. All data is exclusive except for the paths in `volumes.shared` and, with `logs_and_caches: shared`,
-logs and caches. `shared: true` exempts nothing, because replicas of one version that share files say nothing about old code
-on newer files.
+logs and caches. `shared: true` exempts nothing: it says that replicas of one version can share their files, but not that old
+code can use the files that a newer version has written.
 
 A mount that two versions can share still counts as data for placement and backups (`task_data`).
 """

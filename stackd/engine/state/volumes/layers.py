@@ -4,7 +4,8 @@ A program that stores data outside any volume loses the data when its container 
 and send a `LayerReport`. The dispatcher asks `layer_owner` which tasks the nodes should examine. Warnings and the scheduler
 read `wanted_folders`, and `stackd cp` reads `rescuable_folders`.
 
-A report's *owner* is the creation time of its stack, which tells the stack from a later stack of the same name.
+A report's `owner` is a time that serves as an ID: the creation time of the stack, or of the service if it has no stack. If
+`shop` is removed and deployed again, the new stack has another time, so the reports about the old stack no longer count.
 """
 
 from __future__ import annotations
@@ -21,19 +22,20 @@ _NO_OWNER = Instant(0)
 
 def layer_owner(view: View, service: Service) -> Instant:
     """Return the `LayerReport.owner` for a service's tasks, or 0 if their files aren't meant to last."""
-    if service.iteration or service.runs is not None:  # a job
+    if service.iteration or service.runs is not None:  # any job has an iteration; scheduled and manual jobs also have `runs`
         return _NO_OWNER
     return _owner(view, service.stack, service.name)
 
 
 def _owner(view: View, stack_name: str, service_name: str) -> Instant:
+    """Return the creation time of a stack, or of a service without a stack. Return 0 if it is gone or temporary."""
     if not stack_name:
         service = view.service_named(service_name)
         return _NO_OWNER if service is None else service.created_at
     stack = view.stacks.get(stack_name)
     if stack is None:
         return _NO_OWNER
-    if stack.preview is not None or is_rehearsal_copy(view, stack_name):  # the stack is temporary
+    if stack.preview is not None or is_rehearsal_copy(view, stack_name):
         return _NO_OWNER
     return stack.created_at
 
@@ -64,10 +66,11 @@ def rescuable_folders(view: View, layer: LayerReport) -> tuple[str, ...]:
 
     While the service has no mount that could take the files, the warning must stay.
     """
-    if view.service_named(layer.service) is None:
+    if view.service_named(layer.service) is None:  # a removed service has no mount to wait for
         return tuple(folder.path for folder in layer.folders)
     mounted = mounted_paths(view, layer.service)
     if not mounted:
         return ()
-    # A volume on a folder with the image's code would hide later releases, so any other mount will do for such a folder.
+    # Normally a mount must cover the folder. But if the image has code there (`has_program`), as in `/app`, a volume would hide
+    # the code of later releases. The warning tells the user to move such data to another path, so any writable mount counts.
     return tuple(folder.path for folder in layer.folders if folder.has_program or is_in_any(folder.path, mounted))

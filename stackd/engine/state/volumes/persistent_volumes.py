@@ -31,19 +31,26 @@ def is_folder(name: str) -> bool:
 
 
 def normalize_name(name: str) -> str:
-    """Return the name under which data is recorded. A host folder's path loses its dots and its extra slashes."""
+    """Return the name under which data is recorded: `/srv//app/../db/` becomes `/srv/db`. A volume's name is unchanged."""
     if not is_folder(name):
         return name
     return posixpath.normpath("/" + name.lstrip("/"))
 
 
 def host_folders(spec: TaskSpec) -> list[Mount]:
-    """Return the bind mounts that may hold a service's own files on its node."""
+    """Return the bind mounts of host folders, without sockets and system paths such as `/proc`.
+
+    Unlike `writable_folders`, the result includes read-only mounts, per-task paths, and the host's own folders such as `/tmp`.
+    """
     return [mount for mount in spec.container.mounts if mount_kind(mount) in FOLDERS]
 
 
 def writable_folders(spec: TaskSpec) -> dict[str, Mount]:
-    """Return the bind mounts that are data if their node finds a directory on its own disk there, by normalized path."""
+    """Return the writable bind mounts that may have a service's data, such as `/srv/db`, by normalized host path.
+
+    A `DATA_FOLDER` is any host path but a socket, a system path, a per-task path, or one of the host's own folders such as
+    `/tmp`.
+    """
     if not spec.container.mounts:
         return {}  # a fast path, because each forecast calls this function for every service
     folders = (mount for mount in spec.container.mounts if mount_kind(mount) is MountKind.DATA_FOLDER)

@@ -27,7 +27,7 @@ from stackd.engine.state.volumes.copies import identity_of, tracks_identity, unc
 from stackd.spec.stack import BackupSettings
 
 DECIDED_MAX = 500
-"""Maximum number of volume names for which a user's decision is remembered. Beyond that, the oldest may be asked again."""
+"""Maximum number of volume names for which a user's decision is remembered. Beyond that, the oldest decision is forgotten."""
 
 
 def data_history(view: View) -> DataHistory:
@@ -137,6 +137,7 @@ def _is_up_to_date(copy: Volume, backup: ForeignBackup) -> bool:
         return True
     on_disk = identity_of(copy)
     same_lineage = (snapshot for snapshot in backup.latest if snapshot.lineage == on_disk.lineage)
+    # A snapshot `follows` the disk if the snapshot is a later state of the same data.
     return any(not snapshot.follows(on_disk) for snapshot in same_lineage)
 
 
@@ -149,9 +150,12 @@ def awaits_survey(view: View, volume: ScheduledVolume) -> bool:
 
 
 def lacks_first_backup(view: View, copy: Volume) -> bool:
-    """Return True if a copy is in use, and has never been backed up."""
+    """Return True if a copy is in use, and has never been backed up.
+
+    Before such a copy's first backup, the backup target must be checked for another cluster's backup of the volume.
+    """
     if 0 < copy.since < data_history(view).tagged_since:
-        return False  # a copy from before the upgrade that introduced identities is adopted as it is
+        return False  # a copy that had data before the cluster began to store identities is exempt from that check
     if not copy.holders:
         return False
     return copy.backup is None or not copy.backup.at

@@ -1,8 +1,9 @@
 """Decides which host folders may come back on a blank disk, as a cloud's instance storage does after a stop (design/volumes).
 
 A folder that is both empty and on another filesystem normally counts as lost data, and its node refuses to start the task.
-A folder that is mounted at `/tmp` or `/var/tmp` needs its disk, but not its content. `copies.expected_copies` tells the
-node so in advance, because a task that the node has refused once might never be restarted.
+A folder that is mounted at `/tmp` or `/var/tmp` needs its disk, but not its content. The same holds for the folders of a
+service with `when_lost: empty`. `copies.expected_copies` tells the node so in advance, because a task that the node has refused
+once might never be restarted.
 """
 
 from __future__ import annotations

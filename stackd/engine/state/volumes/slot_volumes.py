@@ -46,6 +46,7 @@ def with_slot(template: str, service: str, slot: int) -> str:
 
 def is_slot_of(name: str, template: str, service: str) -> bool:
     """Return True if `template` expands to `name` for some replica of a service. A plain name matches only itself."""
+    # Build a pattern from the text around the slot: `db-{{.Task.Slot}}-data` becomes "db-", a positive number, and "-data".
     parts = with_slot(template, service, _ANY_SLOT).split(str(_ANY_SLOT))
     return re.fullmatch(r"[1-9]\d*".join(map(re.escape, parts)), name) is not None
 
@@ -118,26 +119,29 @@ def _needs_expansion(view: View, names: tuple[str, ...]) -> bool:
 def expand_recorded_templates(draft: Draft) -> None:
     """Split each record that an earlier stackd has kept under a slot template into one record for each replica.
 
+    For example, node1's record `data-{{.Task.Slot}}`, held by replicas 1 and 3, becomes `data-1` and `data-3` on node1.
     Nothing changes on the nodes' disks.
     """
-    templates = [copy for copy in draft.volumes.values() if _needs_expansion(draft, (copy.name,)) and not is_folder(copy.name)]
-    for copy in templates:
+    records = [copy for copy in draft.volumes.values() if _needs_expansion(draft, (copy.name,)) and not is_folder(copy.name)]
+    for copy in records:
         users = list(copy.holders)
         if not users:
-            # A stale record doesn't say whose old data its node has, so every replica must keep avoiding that node.
-            users = [holder for other in templates if other.name == copy.name for holder in other.holders]
+            # A record without holders is stale: its node has the outdated data of an unknown replica. So write a stale record
+            # for each replica that holds a copy elsewhere. The scheduler then keeps all of them off this node, as before.
+            users = [holder for other in records if other.name == copy.name for holder in other.holders]
         names = {with_slot(copy.name, holder.service, holder.slot) for holder in users}
-        if names <= {copy.name}:  # no replica is known, or only the node can expand the template
+        # `names` is empty if no replica is known, and has only the old name if `with_slot` couldn't expand the template.
+        if names <= {copy.name}:
             continue
         draft.delete(Volume, copy.key)
         for name in sorted(names):
             _put_expanded_copy(draft, copy, name)
 
 
-def _put_expanded_copy(draft: Draft, template: Volume, name: str) -> None:
-    """Record the volume `name` on the node of a template's record, with the holders for which the template has that name."""
-    blank = replace(template, name=name, holders=(), backup=None, identity=None)
+def _put_expanded_copy(draft: Draft, original: Volume, name: str) -> None:
+    """Record the volume `name` on the node of the unexpanded record `original`, with the holders whose slot gives `name`."""
+    blank = replace(original, name=name, holders=(), backup=None, identity=None)
     copy = draft.volumes.get(blank.key) or blank
     holders = set(copy.holders)
-    holders.update(holder for holder in template.holders if with_slot(template.name, holder.service, holder.slot) == name)
+    holders.update(holder for holder in original.holders if with_slot(original.name, holder.service, holder.slot) == name)
     draft.put(replace(copy, holders=tuple(sorted(holders, key=lambda holder: (holder.service, holder.slot)))))

@@ -69,7 +69,7 @@ def data_of_task(view: View, task: Task) -> tuple[str, ...]:
 def data_of_slot(view: View, service: Service, spec: TaskSpec, slot: int) -> tuple[str, ...]:
     """Return the names of all data that a replica mounts with `spec`."""
     folders = []
-    if slot:  # a global service has no slots, and its folders describe their hosts
+    if slot:  # slot 0 is a global service, whose folders count as part of each host and not as its data
         folders = _reported_folders(view, spec) + protected_folders(view, service, spec)
     return _with_volumes(view, service, spec, slot, folders)
 
