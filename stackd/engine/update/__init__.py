@@ -26,13 +26,17 @@ These terms are used throughout. `engine.slots.readiness` has the exact rules fo
 - A version is *proven* once the first batch of its update is stable.
 - A *turn* is a replica's permission to be updated now. There are `update_config.parallelism` turns.
 - A new task is *prepared* before its turn: its node pulls the image and creates the container. The task then waits in
-  `TaskState.READY`, which is Swarm's name for that state and doesn't mean "ready" as above.
+  `TaskState.READY`, which is Swarm's name for that state and doesn't mean "ready" as above. `held=True` creates such a task.
 - A new task *takes over* at the end of its turn. From then on, the replica no longer needs its old task.
 
-These names come from `engine.state`:
+These names come from `engine.state` and `engine.slots`:
 
 - `draft` is the state with this step's writes, and `draft.former` returns a record as it was before the step.
 - `draft.wake` sets a timer for another pass, and ignores a time that has passed. `draft.more` requests a pass at once.
+- `draft.budgeted` yields items until the step's Raft log entry is full, and then requests another pass.
+- A task is *live* until stackd tells it to stop, even if it hasn't started yet or has just crashed.
+- `slots.stop` keeps a task in the task history, and `slots.remove` deletes its record once the task has stopped.
+- `slots.release` lets a prepared task start now. `slots.start` first waits until the slot's previous task has stopped.
 - `service.next` is a version that is queued, as behind a dependency. `service.submitted` is the service with that version.
 - `service.iteration` is above 0 only for a job. A stored time of 0 means that the event hasn't happened.
 """

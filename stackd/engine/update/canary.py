@@ -45,7 +45,7 @@ def begin_canary(draft: Draft, service: Service) -> None:
     """Start the canary phase of an update, if the changed service has canary settings and the change replaces running tasks.
 
     This is part of the command that changes the service. Otherwise a second change in the same batch of commands could take
-    the untested spec for the stable spec.
+    the untested spec for the spec that works.
     """
     if service.settings.canary is None:
         return
@@ -165,7 +165,7 @@ def record_verdict(draft: Draft, service: Service, rollout: Rollout, verdict: Ca
 
 
 def fail_canary(draft: Draft, service: Service, rollout: Rollout, cause: str, culprit: Task | None = None) -> None:
-    """Stop a failed canary and apply the update's failure action. `culprit` is the task that has ended, if any."""
+    """Stop a failed canary and apply the update's failure action. `culprit` is the task that has failed, if any."""
     action = service.settings.update.failure_action
     tasks = canary_tasks(draft, service)
     for task in tasks:

@@ -10,7 +10,7 @@ A server that listens may still answer every request with 500. `x-stackd.ready` 
   jobs or removed services, the rejection makes the asked service a tier, to bear the failure.
 
 `engine.step` calls `begin_release_checks` before it reconciles services, and `release_check` advances the check afterwards.
-Restarts, rollbacks and scaling open no check, which is why the request never fails them.
+Restarts, rollbacks and manual scaling open no check, which is why the request never fails them.
 """
 
 from __future__ import annotations
@@ -75,8 +75,8 @@ def put_check(draft: Draft, dirty: Dirty, stack: Stack, check: ReleaseCheck | No
         return []
     draft.put(replace(stack, release_check=check))
     concerned = {service.id for service in asked_services(draft, stack)}
-    for version in filter(None, (stack.release_check, check)):
-        concerned.update(id for id in version.tiers if id in draft.services)
+    for old_or_new in filter(None, (stack.release_check, check)):
+        concerned.update(id for id in old_or_new.tiers if id in draft.services)
     dirty.mark(sorted(concerned))
     return sorted(concerned)
 
@@ -95,7 +95,7 @@ def begin_check(view: View, earlier: ReleaseCheck | None, released: Set[ServiceI
         return check
     check = replace(check, tiers=tuple(sorted({*released, *earlier.tiers})), rejection=earlier.rejection)
     if earlier.phase is not CheckPhase.IDLE:
-        # Another release is under way. Keep the answers from before both, or the first bad push would excuse the second.
+        # The earlier release is still under way, like v2 in the example.
         return replace(check, started_at=earlier.started_at, required=earlier.required)
     # The earlier release has failed or is paused. A service that resumes or retries that release stays required. For any other
     # service, such as one that gets a fix, the answers of its running tasks decide afresh.

@@ -64,7 +64,7 @@ def _may_first_batch_fail(slots: SlotSet, rollout: Rollout) -> bool:
     if slots.service.settings.update.failure_action is FailureAction.CONTINUE:
         return False
     succeeded = rollout.done - len(rollout.failed)
-    in_delay = len(rollout.not_before)  # has the end of the `delay` of each recently updated replica
+    in_delay = len(rollout.not_before)  # one entry for each recently updated replica: the end of its `delay`
     return succeeded <= in_delay
 
 

@@ -5,8 +5,9 @@ would apply for the container's whole life. Instead, the agent runs the check it
 
 An early success shows that a program is ready, but not that it lasts. So `engine.step`, after scheduling, grants one of these:
 
-- `EarlyCheck.RUN`, if the version is proven: a success makes the task RUNNING.
-- `EarlyCheck.SERVE`, if the replica has no other task: the task gets traffic, but stays STARTING until a regular check passes.
+- `EarlyCheck.RUN`, if the version is proven and no task has failed in a running update: a success makes the task RUNNING.
+- `EarlyCheck.SERVE`, failing that, if the replica has no other live task: after a success the task gets traffic, but stays
+  STARTING until a regular check passes.
 - No early check otherwise.
 """
 
@@ -133,7 +134,7 @@ def _is_short(interval: Duration) -> bool:
 
 
 def _routed_ports(view: View, service: Service, task: Task) -> tuple[int, ...]:
-    """Return the ports to which a task's routes lead. Return none if its node or a manager is too old to wait for ports."""
+    """Return the ports to which a task's routes lead. Return () if its node or a manager is too old to wait for ports."""
     node = view.node_statuses.get(task.node_id)
     if node is None or LEVEL_9_SPECS not in node.description.features:
         return ()

@@ -5,7 +5,7 @@ that the failure action applies.
 
 Once the release has *opened* a volume, that is, run on it, a pause can't return the replica to the old version. So only a first
 batch of the replicas with volumes starts, and `engine.orchestrate.fill` leaves the other slots empty until the version is
-proven or the update pauses. They don't run the old version meanwhile, because people stop a service to convert its data.
+proven or the update pauses. Those slots don't run the old version meanwhile, because people stop a service to convert its data.
 
 `stackd stop` deletes the tasks, so `Service.data_at_stop` records the slots whose data a release has opened (design/services).
 """
@@ -37,7 +37,7 @@ def watch_first_tasks(slots: SlotSet) -> None:
     if total and _is_untried(draft, service):
         start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=total)
     elif resumed := active_rollout(draft, service):
-        put_rollout(draft, resumed, total=resumed.total or total)
+        put_rollout(draft, resumed, total=resumed.total or total)  # a resumed update begins with a total of 0
 
     if service.data_at_stop and total:
         # The record of the opened volumes matters only while replicas could still return to the old version.
@@ -45,7 +45,8 @@ def watch_first_tasks(slots: SlotSet) -> None:
         if not is_needed:
             draft.put(replace(service, data_at_stop=None))
     if slots.awaits_proof and not _is_on_trial(draft, service):
-        draft.more[service.id] = None  # the wait has just ended, so another pass must fill the empty slots
+        # This pass has left slots empty to wait for the first batch. That wait has just ended, so another pass must fill them.
+        draft.more[service.id] = None
 
 
 def _replica_count(slots: SlotSet) -> int:

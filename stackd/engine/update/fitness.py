@@ -56,7 +56,7 @@ def _task_fitness(slots: SlotSet, slot: Slot, task: Task) -> Fitness:
     if state is TaskState.RUNNING:
         return Fitness.DOUBTFUL  # its health check fails
     if is_trusted or _is_restarted_with_proven_version(slots, task):
-        return Fitness.DOUBTFUL
+        return Fitness.DOUBTFUL  # not running yet, but its version is known to work
     # A first attempt may still succeed. But with start-first, a doubtful task would keep running beside its successor, and
     # might hold a lock that the successor needs.
     is_first_attempt = state is TaskState.STARTING and not follows_failure

@@ -1,8 +1,11 @@
 """Tells Docker nodes which prepared tasks are about to get their turn in an update. `turns` calls this last (design/releases).
 
 Once a task is prepared, most of its remaining time goes to Docker's start of the container. So the node starts the container
-ahead, and holds back only the program. But Docker runs a health check from the container's start, which would use up the
-`start_period` without the program. A container with a health check is therefore started only shortly before its turn.
+ahead, and the *start gate*, a small program inside the container, delays the task's command until the turn.
+
+A container without a health check can wait at the start gate for any time, and needs no notice. But Docker runs a health check
+from the container's start, so a long wait would use up the `start_period`. A container with a health check is therefore started
+only when this module sets `Task.starts_soon`, half a second before the turn.
 
 `Task.starts_soon` is only a hint. No program starts because of it, and a node undoes its work if the turn doesn't come.
 """
@@ -55,8 +58,9 @@ def _expected_ends(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]
     """Return the times, earliest first, at which the tasks that have passed their health check will end their turns."""
     draft = slots.draft
     service = slots.service
+    # A WATCHED replica's new task is ready, so the rest of its turn is a wait of known length.
     watched = [(replica.slot, replica.new) for replica in replicas if replica.new and replica.phase is Phase.WATCHED]
-    # A container without a health check needs no notice, because it can wait for any time.
+    # The prepared tasks have the same version as the watched tasks. If that version has no health check, they need no notice.
     ends = sorted(takes_over_at(draft, service, slot, task) for slot, task in watched if is_checked(draft, task))
     if not ends or has_proof(draft, rollout):
         return ends

@@ -18,7 +18,7 @@ from stackd.engine.update.replicas import Replica
 from stackd.engine.update.rollout import put_rollout
 
 RECOVERY_PROOF = Duration(MINUTE)
-"""Time for which a replica that has failed must stay ready, so that a slow crash loop doesn't count as a recovery."""
+"""Least time for which a replica that has failed must stay ready, so that a slow crash loop doesn't count as a recovery."""
 
 
 def complete_if_recovered(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]) -> None:
@@ -55,4 +55,5 @@ def _has_recovered(slots: SlotSet, rollout: Rollout, replica: Replica) -> bool:
     if replica.slot.key in rollout.failed_slots:
         due = max(due, after(readiness.ready_at(draft, task), RECOVERY_PROOF))
     draft.wake(due, slots.service.id)
+    # A dead node reports no crash, so the task's node must also confirm that the task has outlived `monitor`.
     return due <= draft.now and readiness.is_confirmed(draft, slots.service, task)

@@ -131,7 +131,7 @@ class _StackRedirects:
             return None
         labelled = (service for service in self._former_services if not service.settings.routes)
         if any(route.host == redirect.host for service in labelled for route in routes_of(draft, service)):
-            return None  # a router in labels may protect a path, and can't be kept
+            return None  # a route from proxy labels may protect a path, and a hold keeps only routes of `x-stackd.route`
         kept = tuple(entry for path, entry in sorted(former.items()) if is_below(path, redirect.path))
         return HeldRedirect(host=redirect.host, path=redirect.path, target=target, kept=kept)
 

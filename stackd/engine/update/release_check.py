@@ -49,7 +49,9 @@ from stackd.engine.update.check_failures import (
 from stackd.engine.update.check_opening import asked_services, begin_check, put_check
 
 ANSWER_WAIT = Duration(10 * SECOND)
-"""Longest wait for answers that can't fail a release. An old version that hangs must not hold up its fix."""
+"""Longest wait for the answers of old tasks, and of services that aren't required to pass. Neither can fail a release, and an
+old version that hangs must not hold up its fix.
+"""
 
 
 def advance_release_checks(draft: Draft, dirty: Dirty) -> None:
@@ -130,7 +132,7 @@ class _StackCheck:
         return self._watch_switches()
 
     def _watch_switches(self) -> ReleaseCheck:
-        """Fail the updates whose new tasks keep answering 5xx. Begin the last round once no tier is switching any more."""
+        """Fail the updates whose new tasks keep answering 5xx. Begin the AFTER round once no tier is switching any more."""
         draft = self._draft
         required = {service.id for service in self._asked if self._has_old_version_passed(service)}
         for service in self._asked:
@@ -163,6 +165,7 @@ class _StackCheck:
         is_waiting = False
         for service in self._asked:
             if service.id not in check.required:
+                # This service's old version didn't pass, so a failing answer leads only to a warning.
                 if self._awaits_answer(service):
                     is_waiting = True
                 continue

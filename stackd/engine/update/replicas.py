@@ -44,7 +44,7 @@ class Phase(enum.Enum):
     UPDATED = enum.auto()
     """The new task is ready, and has taken over."""
     UNPLACED = enum.auto()
-    """The new task has no node, and the update isn't the reason."""
+    """The new task has no node, and no old task is left. The replica holds no turn, so the update goes on without it."""
     ENDED = enum.auto()
     """The new task has completed, or has failed and the update tolerates the failure."""
 
@@ -202,8 +202,8 @@ def _lacks_node(slots: SlotSet, slot: Slot, new: Task) -> bool:
         return False
     if not new.replaces or not _has_freed_place(slots, slot):
         return True
-    # A prepared task may have taken the freed place. The replica keeps its turn until `turns` has removed the prepared tasks,
-    # and for as long again.
+    # Another replica's prepared task may have taken the resources that the old task freed. `turns` removes prepared tasks after
+    # one `PREEMPTION_DELAY_NS`. The replica keeps its turn for a second such period, in which its task can find a node.
     due = after(new.created_at, Duration(2 * PREEMPTION_DELAY_NS))
     draft.wake(due, slots.service.id)
     return due <= draft.now

@@ -96,7 +96,7 @@ def open_rollout(draft: Draft, service: Service, outdated: int, switching: int) 
         if rollout.state in PAUSED:
             return rollout
         if rollout.state in ACTIVE:
-            return put_rollout(draft, rollout, total=rollout.total or total)  # a rollback begins without a count
+            return put_rollout(draft, rollout, total=rollout.total or total)  # 0 after a rollback or a resume
     if outdated or _has_pending_handover(service, rollout):
         return start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=total)
     if rollout is not None and _is_superseded(service, rollout):
@@ -205,7 +205,9 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
     """Restore a service's previous spec and settings. Raises LookupError if there is no previous spec.
 
     A manual rollback sets `keep_present`: the current version becomes the previous version, so that the rollback can be undone.
-    A version whose update has failed is never kept. For an automatic rollback, `cause` describes the failure.
+    The exception is a version that has never worked and whose update has failed.
+
+    For an automatic rollback, `cause` describes the failure.
     """
     previous = service.previous
     if previous is None:
@@ -216,7 +218,7 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
     is_rejected = present.is_unproven and has_update_failed
     can_be_undone = keep_present and not is_rejected
     restored = msgspec.structs.replace(
-        before_rollback(draft, service, previous.spec),
+        before_rollback(draft, service, previous.spec),  # the service, with a record of the local image builds being undone
         iteration=next_iteration(service, previous.spec, previous.settings),
         spec=previous.spec,
         settings=previous.settings,

@@ -66,7 +66,7 @@ class Turns:
         outdated = [replica for replica in replicas if replica.phase is Phase.OUTDATED]
         self._adopt_prepared(outdated)
         outdated.sort(key=self._turn_order)
-        # With `x-stackd.ready`, the old version must answer that request before any of its tasks is replaced.
+        # With `x-stackd.ready`, the old tasks get a short time to answer that request before any of them is replaced.
         if not awaits_old_answers(draft, self._service):
             self._start_turns(outdated)
         waiting = [replica for replica in outdated if replica.phase is Phase.OUTDATED]
@@ -148,7 +148,7 @@ class Turns:
                 must_wait = self._ask_dependents_to_stop(replica)
                 if not must_wait:
                     self._start_turn(replica)
-                # A replica that needed no free turn counts too. The next pass frees its turn if the new task has no node.
+                # An UNPLACEABLE replica takes a turn too. The next pass frees that turn if the new task has no node either.
                 allowance.turns -= 1
                 if stops_ready_task:
                     allowance.stops -= 1
@@ -226,7 +226,7 @@ class Turns:
         if self._starts_first(replica):
             # The old task keeps serving, so it is enough that a node has accepted the new task.
             is_prepared = status.state > TaskState.ASSIGNED
-        # An old task that requests can reach isn't given up for a new task on a node that they can't reach.
+        # The turn waits if HTTP requests can reach the old task's node, but not the new task's node.
         return is_prepared and not would_cut_off(draft, self._service, new)
 
     def _start_turn(self, replica: Replica) -> None:

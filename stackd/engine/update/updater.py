@@ -85,13 +85,14 @@ def _load_slots(slots: SlotSet) -> None:
         if any(replica.old or replica.phase is Phase.OUTDATED for replica in read_replicas(slots)):
             slots.widen()  # an update may begin, and must count all its replicas
     elif rollout.total and slots.scope is not None:  # a `scope` of None means that all slots are loaded
-        # The replicas are counted, so a sample is enough: the next batch, and the updated replicas that may prove the version.
+        # `rollout.total` already has the number of replicas, so a sample is enough: the next batch, and the updated replicas
+        # that may prove the version.
         parallelism = update_config_of(slots.service, rollout).parallelism or REPLICAS_MAX
         batch = min(parallelism, REPLICAS_MAX)
-        updated = batch
+        updated_sample = batch
         if readiness.has_proof(slots.draft, rollout):
-            updated = 1
-        load_replicas(slots, rollout, outdated=batch + LOOKAHEAD_MAX, updated=updated)
+            updated_sample = 1
+        load_replicas(slots, rollout, outdated=batch + LOOKAHEAD_MAX, updated=updated_sample)
     else:
         slots.widen()
 
@@ -160,7 +161,8 @@ def _are_all_done(draft: Draft, replicas: Sequence[Replica]) -> bool:
 def _drop_superseded(slots: SlotSet, replica: Replica) -> Replica:
     """End the surplus tasks that a replica has if its service was changed during an update, and return the replica.
 
-    Usually the fittest old task stays, to serve until the replica's turn.
+    Suppose that v3 arrives while a replica's v1 task serves and its v2 task is starting. Both tasks are now old. The fittest,
+    v1, stays to serve until the replica's turn, and v2 stops.
     """
     draft = slots.draft
     slot = replica.slot
@@ -202,6 +204,7 @@ def _retry_broken(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica])
         if replica.prepared or not _is_from_earlier_attempt(slots, rollout, task):
             continue
         if replica.new is not None and fitness_of(slots, slot, [task]) is not Fitness.SERVING:
+            # Setting `replaces` records the turn. If the field is empty, use the slot's latest task that has ended.
             ended = (other.id for other in reversed(slot.tasks) if not is_live(other))
             slots.change(task, "retried by the update", rollout=rollout.generation, replaces=task.replaces or next(ended, ""))
         elif not slot.live and slots.draft.status_of(task.id).state in (TaskState.FAILED, TaskState.REJECTED):
@@ -252,7 +255,8 @@ class _TurnEnd(NamedTuple):
 def _end_turns(slots: SlotSet, rollout: Rollout, replicas: list[Replica], *, is_proven: bool) -> tuple[Rollout, Instant]:
     """End the turns whose new task takes over, has completed or has failed, and refresh their entries in `replicas`.
 
-    Return the rollout with that progress, and the start of the final monitor period in case no turn follows.
+    Return the rollout with that progress, and the start of the final monitor period in case no turn follows. That period
+    comes after the last turn, and `_finish` waits for its end.
     """
     draft = slots.draft
     ends = []
@@ -400,8 +404,8 @@ def _restore_replicas(slots: SlotSet, rollout: Rollout, replicas: Sequence[Repli
 def _restorable_after_failure(slots: SlotSet, rollout: Rollout, replicas: Sequence[Replica]) -> set[SlotKey]:
     """Return the slots that may return to the earlier version because the update has failed.
 
-    A stop-first update keeps the replica that failed first, or all replicas with `parallelism: 0`. The new version may have
-    migrated their data, so only a rollback returns them.
+    With stop-first, the replica that failed first stays on the new version, and with `parallelism: 0` all replicas do. The new
+    version may have migrated their data, so only a rollback returns them.
     """
     has_failed = rollout.state is RolloutState.PAUSED and bool(rollout.cause)  # a pause by a user has no cause
     if not has_failed:
@@ -412,7 +416,7 @@ def _restorable_after_failure(slots: SlotSet, rollout: Rollout, replicas: Sequen
         return keys
     if not config.parallelism:
         return set()
-    # After a missed deadline, no slot may have failed. Then the first replica that has its turn is kept.
+    # After a missed deadline, no slot may have failed. Then the first replica that has its turn stays on the new version.
     tried = [*rollout.failed_slots, *(replica.slot.key for replica in replicas if replica.is_switching)]
     return keys.difference(tried[:1])
 

@@ -5,9 +5,11 @@ Besides its current version, a service keeps:
 - `previous`: the version that a rollback restores. After two broken releases in a row, this is still the version that worked.
 - `outgoing`: other versions that still have tasks. Routes need their settings, to reach each task on its own port.
 
-The commands that change a service call `present_version` and `with_history`. Task records don't last, so these functions read
-from the tasks whether the version has worked, and store the answer with the change. Storing it earlier would cost a Raft log
-entry, and would change the record version that a client has read.
+The commands that change a service call `present_version` and `with_history`. These functions read from the tasks whether the
+version has worked. The answer is stored with the change, because task records are deleted later. Storing it as soon as the
+version works would cost a Raft log entry, and would change the record version that a client has read.
+
+A kept version `is_unproven` if `has_worked` was False when the version was replaced.
 """
 
 from __future__ import annotations
@@ -107,7 +109,7 @@ def rollback_target(service: Service, present: PreviousSpec) -> PreviousSpec:
 
 
 def without_unproven_target(service: Service) -> Service:
-    """Drop the target of a rollback if it has never worked. Its settings are kept for the tasks that may still run it."""
+    """Clear `service.previous` if that version has never worked. It moves to `outgoing`, because tasks may still run it."""
     if service.previous is None or not service.previous.is_unproven:
         return service
     return replace(service, previous=None, outgoing=(*service.outgoing, service.previous))
