@@ -55,7 +55,7 @@ def start_data_rollback(draft: Draft, dirty: Dirty, given: StartDataRollback) ->
     )
     _store(draft, dirty, rollback)
     for stack in given.stacks:
-        settle_revert(draft, stack)
+        settle_revert(draft, stack)  # the user has chosen a version, so `reinstatement` must not bring back a newer one
     for volume in given.volumes:
         draft.event(
             "volume.rollback", volume.saved.name, f"returning to snapshot {volume.saved.snapshot}", principal=given.principal
@@ -111,7 +111,9 @@ def _mark_undone(draft: Draft, rollback: DataRollback, given: RestoreStacks) -> 
             continue
         history = draft.stored_releases(stack.name)
         restored = releases_with(draft, history, stack)
-        # The release with the restored manifest may have begun before the target.
+        # Find the time after which other versions are undone. If the target is Tuesday's commit, and this stack got the
+        # restored manifest on Monday, that time is Monday. Later returns to the manifest don't move the time: `min` caps it
+        # at the target, and the current release, which has no `replaced_at`, is ignored.
         starts = (release.created_at for release in restored if release.replaced_at)
         last_start = max(starts, default=target.created_at)
         undone_since = min(target.created_at, last_start)
@@ -126,7 +128,7 @@ def _mark_undone(draft: Draft, rollback: DataRollback, given: RestoreStacks) -> 
 
 
 def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None:
-    """Stop the services and jobs that use a rollback's volumes.
+    """Move a rollback to the phase `EXCHANGING`, and stop the services and jobs that use its volumes.
 
     `slots.volumes.data_waits` keeps their tasks from starting until the rollback has ended.
     """
@@ -137,8 +139,8 @@ def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None
         if service.is_triggered:  # a job that runs on a schedule or by hand
             end_run(draft, dirty, service, _REASON)
         elif (skip := service.current_skip) is not None:
-            # The rollback has restored this job without running it, and `completed` names the version that really ran last.
-            # The restored data lacks that migration, which must therefore run again if its release returns.
+            # The job went from v2 back to v1 without a run. `skip.completed` still names v2, so deploying v2 again would skip
+            # the migration. The restored data lacks that migration, so record v1 as the last completed version.
             draft.put(replace(service, skipped_run=replace(skip, completed=service.spec)))
         elif not service.iteration:  # not a job
             slots = SlotSet(draft, service, None)
@@ -164,7 +166,8 @@ def report_data_rollback(draft: Draft, dirty: Dirty, given: ReportDataRollback) 
     if (volume := given.volume) is not None:
         volumes = tuple(volume if known.saved == volume.saved else known for known in rollback.volumes)
         rollback = replace(rollback, volumes=volumes)
-        if not volume.is_exchanged:  # the download is listed as a volume of its own
+        if not volume.is_exchanged:
+            # `kept[0]` names the extra volume that receives the download and, in the exchange, the replaced data.
             draft.put(replace(copy_on(draft, volume.kept[0], volume.node_id), since=draft.now))
     _store(draft, dirty, replace(rollback, phase=given.phase or rollback.phase, error=given.error))
     return Applied(changed=True)

@@ -4,7 +4,7 @@
 for a user's files, `deploy_commit` for a source's commit, or `restore_stacks` for a rollback. All three lead to `_deploy`.
 A Refusal discards the command's writes, so some checks run after the writes, on the resulting state.
 
-Only records that differ from the state are written, so deploying an unchanged stack writes nothing.
+Only records that differ from the state are written. A new commit gets a revision even if it changes no stack.
 """
 
 from __future__ import annotations
@@ -57,8 +57,9 @@ from stackd.spec.stack.digest import blob_digest, spec_digest
 
 
 def stage_content(draft: Draft, given: StageContent) -> Applied:
-    """Store the task specs and config or secret data uploaded for a deployment. Raises Refusal if any does not match its
-    digest.
+    """Store the task specs, manifests, and config or secret data uploaded for a deployment.
+
+    Raises Refusal if a spec or unencrypted data does not match its digest.
     """
     changed = False
     for uploaded in given.specs:
@@ -86,6 +87,7 @@ def apply_stacks(draft: Draft, dirty: Dirty, given: ApplyStacks) -> Applied:
         raise Refusal("plan.stale", "the cluster has changed since the plan was made", "run `stackd plan` again")
     if given.alone:  # a standalone service, which gets a stack of its own name
         _check_standalone_name(draft, given)
+    # If the build of a base image has failed, the client may have used an existing image, which can be outdated.
     check_bypassed_bases(draft, given)
     before = {name: draft.stacks.get(name) for name in given.stack_names}
     applied = _deploy(draft, dirty, given, freed=set())
@@ -111,7 +113,7 @@ def deploy_commit(draft: Draft, dirty: Dirty, given: DeployCommit) -> Applied:
     record_approval(draft, given)
     if applied.changed:
         record_tag(draft, given)
-        expect_report(draft, given.source)
+        expect_report(draft, given.source)  # if the leader fails before it stores this poll's result, decide again
     return applied
 
 
@@ -160,7 +162,7 @@ def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> Deploymen
     """
     _check_manifest(draft, given)
     deployment = DeploymentWriter(draft, dirty, given)
-    with checked_isolation(draft, given):
+    with checked_isolation(draft, given):  # refuses the use of another source's volumes and host names
         for stack in given.stacks:
             deployment.put_objects(stack)
         for stack in given.stacks:
@@ -172,6 +174,8 @@ def write_stacks(draft: Draft, dirty: Dirty, given: DeployRevision) -> Deploymen
             record_volume_locations(draft, given.homes)
         for name in given.prune:
             deployment.prune_stack(name)
+    # Some removed services keep running for now: to serve a host name until its new service is ready, or to finish a
+    # migration.
     begin_handovers(draft, deployment.removed)
     let_jobs_finish(draft, deployment.removed, deployment.protected)
     deployment.update_content_users()

@@ -11,6 +11,12 @@ that runs against a newer schema, can leave a schema that no release understands
 - A change waits for a running migration. Only the change is queued, so a rollback can still drop the change.
 - A rollback restores a job's definition without running the job. If the job kept its newer definition, the `git revert`
   that follows would count as a change, and run the old migration.
+
+A rollback can still run a job in these cases:
+
+- `rollback --with-data` has undone the migrations of the rollback's target (`_examine_rollback_target`).
+- The job is created again, and either its whole stack was removed or the target has never worked (`_create`).
+- Neither the target nor the job's last run has succeeded, and the job has a queued version or a skipped run (`_job_rollback`).
 """
 
 from __future__ import annotations
@@ -103,9 +109,12 @@ class DeploymentWriter:
         self._checkpoint: CheckpointRequest
         """The backup that must be made before the changed services start on their data."""
         self._skips_jobs = False
-        """True while a stack is rolled back, unless its data no longer has the migrations of the target."""
+        """True in a rollback. The exception is a rollback without data to a target whose migrations were undone earlier."""
         self._has_run_before = False
-        """True if jobs are skipped and the rollback's target has worked, so services need not wait for their dependencies."""
+        """True if jobs are skipped, and the command reinstates services or restores a manifest that has worked.
+
+        Updates then don't wait for their dependencies.
+        """
 
     def put_objects(self, manifest: StackManifest) -> None:
         """Write a stack's networks, configs and secrets. This happens before any service is written, because other stacks may
@@ -131,6 +140,8 @@ class DeploymentWriter:
         self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._skips_jobs or self._restores_data)
         wrote = self._cancel_removals(manifest)
         wrote |= manifest.name in self._changed_objects
+        # Reinstated services already run the failed release's versions, so a retry of that release may change no service. The
+        # retry must still count as a change, and rerun jobs such as smoke tests.
         is_retry = ends_reinstatement(self._given, draft.stored_releases(manifest.name))
         wrote |= is_retry
 
@@ -156,7 +167,7 @@ class DeploymentWriter:
         wrote |= self._objects.drop_unlisted(manifest)
         self._put_stack_record(manifest, wrote)
         self._checkpoint.store(self._dirty, self.revision_id)
-        record_drill_schedule(draft, manifest.name)
+        record_drill_schedule(draft, manifest.name)  # a drill tests the stack on its restored backups (`rehearsals`)
 
     def _examine_rollback_target(self, manifest: StackManifest) -> None:
         """In a rollback, set `_skips_jobs` and `_has_run_before` from the earlier releases that had this manifest."""
@@ -169,8 +180,9 @@ class DeploymentWriter:
             target = mixture.origin
         releases = releases_with(self._draft, history, target)
         self._skips_jobs = self._restores_data or not lacks_migrations(history, releases)
-        has_converged = any(release.has_worked for release in releases)
-        has_worked = has_converged or bool(releases_that_served(self._draft, history, target))
+        has_worked_as_release = any(release.has_worked for release in releases)
+        # The target may also be a `Release.served` manifest, which has the last working version of each service.
+        has_worked = has_worked_as_release or bool(releases_that_served(self._draft, history, target))
         self._has_run_before = self._skips_jobs and (has_worked or self._reinstates)
 
     def _protect_jobs(self, stack: str) -> None:
@@ -254,9 +266,10 @@ class DeploymentWriter:
         self._draft.event(kind, subject, message, stack=stack, principal=self._given.principal, revision=self.revision_id)
 
     def _resolved(self, stack: StackManifest, wanted: ServiceManifest, present: Service | None) -> ServiceManifest:
-        """Return the service manifest with its external configs and secrets resolved to their current content.
+        """Return the service manifest with the parts of its task spec filled in that depend on the cluster.
 
-        Store the resulting task spec if it is new.
+        These parts are the current content of external configs and secrets, and whether a mounted Docker socket leads to
+        stackd's API or to Docker Engine. Store the resulting task spec if it is new.
 
         Raises Refusal if the service uses a network that does not exist.
         """
@@ -297,7 +310,10 @@ class DeploymentWriter:
         self._emit_event(event, manifest.name, message, manifest.name)
 
     def _with_options(self, stack: Stack, preview: Preview | None) -> Stack:
-        """Return a stack with the command's Compose keys and environment. A command without them changes neither."""
+        """Return a stack with its preview record, and with the command's environment and notes on stack file keys, if any.
+
+        The notes name the ignored keys, the external volumes, and the pins that only the `defaults` line sets (`loose_pins`).
+        """
         keys = self._keys.get(stack.name)
         if keys is not None:
             stack = replace(
@@ -317,6 +333,8 @@ class DeploymentWriter:
             self._add_written(self._create(stack, wanted, allowed, name))
             return True
         if isinstance(self._given, RestoreStacks):
+            # Remember the locally built images that the rollback rejects, so that a later command doesn't pick them up by
+            # tag.
             service = before_rollback(self._draft, service, wanted.spec)
 
         job_rollback = self._job_rollback(stack, service, wanted)
@@ -346,7 +364,8 @@ class DeploymentWriter:
         """Write the result of `_if_unchanged`, and return True, if it differs from the stored service."""
         is_automatic_revert = self._given.is_rollback and self._given.principal == SYSTEM
         if is_automatic_revert and current_rollback(self._draft, service):
-            # The service has already rolled back by itself. A second rollback would restore the reverted release.
+            # The service has already been rolled back from v2 to v1, and may have kept v2 as its `previous` version. Forget
+            # v2 if it has never worked, because a second rollback of the service would return to v2.
             unchanged = without_unproven_target(unchanged)
         if service == unchanged:
             return False
@@ -362,7 +381,8 @@ class DeploymentWriter:
         if job.is_triggered and wanted.settings.run:  # a schedule or a user starts this job, and no deployment does
             return None
         if not self._skips_jobs:
-            # A rollback below `DEPLOYED_RUNS_LEVEL` has left the newer definition. Catching up must not run the old job.
+            # Below `DEPLOYED_RUNS_LEVEL`, a rollback left the job at its newer definition. After an upgrade, deploying the
+            # restored manifest again looks like a change of the job, but must not run the old migration.
             if was_left_by_rollback(draft, job, stack, wanted):
                 return _JobRollback.RESTORE
             return None
@@ -406,8 +426,10 @@ class DeploymentWriter:
     def _if_unchanged(
         self, service: Service, spec: SpecDigest, settings: ServiceSettings, allowed: tuple[str, ...]
     ) -> Service | None:
-        """Return the service with its "changed manually" flag cleared if its current or queued version already has the given
-        spec and settings. Return None if the service needs an update.
+        """Return the record to store if a service's queued or current version is the wanted version, and otherwise None.
+
+        The record loses the mark of a manual change (`override`). If only the current version matches, the queued version is
+        dropped. The settings are copied because `is_same_version` ignores the fields that an upgrade of stackd fills in.
         """
         version = service.next
         if version is not None and spec == version.spec and is_same_version(version.settings, settings):
@@ -449,7 +471,7 @@ class DeploymentWriter:
             spec,
             wanted.settings,
             principal=self._given.principal,
-            is_revert=self._given.is_rollback,
+            is_revert=self._given.is_rollback,  # this parameter covers a user's rollback too: neither has a canary
             revision=self.revision_id,
             override=False,
             allowed=allowed,
@@ -538,6 +560,7 @@ class DeploymentWriter:
             changes=self._changes.kept,
             unlisted=self._changes.unlisted,
             reverts=given.reverts,
+            # A problem that blocks promotion carries over from the previous revision until the leader checks again.
             problem=inherited_problem(self._draft, given.source),
             is_preview=any(stack.preview is not None for stack in stacks),
         )

@@ -84,7 +84,7 @@ def _with_change_details(view: View, revision: Revision, commit: DeployCommit, c
 
 
 def _reverts_services(view: View, given: DeployRevision, changed: Set[str]) -> bool:
-    """Return True if a deployment has changed a stack that asks to be reverted, and that has an earlier release."""
+    """Return True if a deployment has changed a stack that uses `revert-unless-data` and has an earlier release."""
     if given.is_rollback:
         return False
     if isinstance(given, ApplyStacks) and given.keeps_failure:  # `apply --on-failure keep`

@@ -3,6 +3,8 @@
 Below `RELEASES_LEVEL`, a cluster stores only revisions. A stack's releases are *implied* by the revisions, and a rollback
 holds a whole source instead of single stacks. The engine step stores the implied releases. The holds are converted when the
 feature level rises; until then, `deploy` asks `rolled_back_before`.
+
+The holds after a service's `failure_action` are stored only from the next level, `GROUPS_LEVEL` (`store_implied_holds`).
 """
 
 from __future__ import annotations
@@ -37,14 +39,14 @@ def migrate_legacy_releases(draft: Draft) -> None:
     known = {release.stack for release in draft.releases.values()}
     stacks = {stack.name: stack for stack in draft.stacks.values() if stack.name not in known}
     for name, implied in release_histories(draft, stacks).items():
-        if not entry_has_space(draft):
+        if not entry_has_space(draft):  # the call also schedules another garbage collection, which calls this function again
             return
         history = implied or _running_release(draft, stacks[name])
         for release in history:
             draft.put(release)
         if history and not history[-1].has_worked:
-            # An implied release has the result of its whole revision, in which another stack may have failed. Reconciling
-            # any service of this stack has the release judged again.
+            # An implied release has the result of its whole revision, so `shop` may count as failed only because `api`
+            # failed. Queue one service for the next step (`draft.unfilled`), which then computes the stack's own result.
             draft.unfilled.update((service.id, None) for service in draft.services_of_stack(name)[:1])
 
 
@@ -116,13 +118,15 @@ def _holds_between(view: View, hold: Hold, rejected: Revision, restored: Revisio
 
 
 def rolled_back_before(view: View, given: DeployCommit) -> Revision | None:
-    """Return the record of a git source's latest deployment if it was rolled back and the automatic sync is trying the same
-    commit again. Only a user may retry that commit. From `RELEASES_LEVEL`, only the stack is held.
+    """Return the source's latest revision if it has the same commit, and any of its services was rolled back.
+
+    The caller then deploys nothing, so that the failed update isn't repeated.
     """
     latest = latest_revision(view, given.source)
     if latest is None or latest.label != given.label:
         return None
-    if set(latest.left) - set(given.left):  # a stack that had to wait gets its change only now
+    # `left` names the stacks whose changes wait, as for an approval. A stack that no longer waits must be deployed.
+    if set(latest.left) - set(given.left):
         return None
     if has_rolled_back_service(view, latest):
         return latest
@@ -130,7 +134,11 @@ def rolled_back_before(view: View, given: DeployCommit) -> Revision | None:
 
 
 def store_implied_holds(draft: Draft) -> None:
-    """Store the holds after `failure_action: rollback`, which a leader with version 1.2 only derives from the rollouts."""
+    """Store the holds of the services that have rolled back by their `failure_action`.
+
+    A leader from before `GROUPS_LEVEL` (stackd 1.2) only derives these holds from the rollouts. So while the cluster is below
+    that level, this function runs after each change of leader, and when the level rises.
+    """
     for service in list(draft.services.values()):
         rollback = current_rollback(draft, service)
         if rollback is not None and not service.removing:

@@ -96,6 +96,7 @@ def _is_pull_request(view: View, source: str) -> bool:
 def _check_pull_request(view: View, given: DeployRevision) -> None:
     """Raise Refusal if a pull request was closed while its commit was prepared, or if it would take anything over."""
     if not _is_pull_request(view, given.source):
+        # The only sources that deploy previews are those of pull requests, so this source has been removed meanwhile.
         if given.source and _deploys_preview(given):
             raise Refusal("source.not_found", f"cannot deploy the preview {given.source}: it has been removed")
         return

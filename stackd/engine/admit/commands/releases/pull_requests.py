@@ -108,6 +108,8 @@ def _sync_previews(draft: Draft, dirty: Dirty, before: Source, principal: Princi
     for preview in newest_first[parent.previews.max_count :]:
         _remove_preview(draft, dirty, preview, "the number of previews was lowered", principal)
     for preview in newest_first[: parent.previews.max_count]:
+        # A preview is suspended and resumed with its parent, unless the preview was suspended separately. An inherited
+        # suspension equals the parent's earlier suspension.
         has_own_suspension = preview.suspension not in (None, before.suspension)
         if not has_own_suspension:
             preview = replace(preview, suspension=parent.suspension)
@@ -115,7 +117,7 @@ def _sync_previews(draft: Draft, dirty: Dirty, before: Source, principal: Princi
 
 
 def _identity(parent: Source) -> tuple[object, ...]:
-    """Return the settings that determine which stacks a pull request's number stands for."""
+    """Return the settings whose change removes all previews. In another repository, pull request 7 is unrelated code."""
     return parent.location, parent.path, parent.suffix, parent.previews and parent.previews.environment
 
 
@@ -131,6 +133,8 @@ def _update_preview(draft: Draft, parent: Source, preview: Source) -> None:
         approval=preview.approval,
         approved_content=preview.approved_content,
     )
+    # With `auto_builder`, any suitable manager builds, and `builder_history` records the chosen nodes. As for an ordinary
+    # source, that record is reset when the `builder` setting changes.
     if updated.auto_builder and updated.builder == preview.builder:
         updated = replace(updated, builder_history=preview.builder_history)
     if updated != draft.sources.get(preview.name):

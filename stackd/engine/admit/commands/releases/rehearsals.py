@@ -2,7 +2,8 @@
 
 After `start_rehearsal`, `manager.rehearsal` does the work, and reports each phase to `report_rehearsal`: the copy's volumes
 are reserved, its services run, and the copy is removed. The copy is a preview, so its volumes are deleted with it. It has
-no revision, so it never enters the history.
+no revision, so it never enters the history. `blank_copy` and `copies_of` use the word in its other sense: a volume's data on
+one node.
 
 A *drill* is a rehearsal of the deployed version with the stack's own settings. Any other rehearsal is a *trial*.
 """

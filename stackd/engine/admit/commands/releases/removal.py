@@ -25,7 +25,8 @@ def remove_stack(draft: Draft, dirty: Dirty, given: RemoveStack) -> Applied:
     finishing = [service for service in draft.services_of_stack(given.name) if service.iteration and service.keeps_serving]
     for job in finishing:
         dirty.mark([job.id])
-        dirty.mark_dependents(draft, job.id)  # the job's successor can be found only while `keeps_serving` is set
+        # Services of other stacks may wait for the job. Mark them first, because `mark_dependents` reads `keeps_serving`.
+        dirty.mark_dependents(draft, job.id)
         draft.put(replace(job, keeps_serving=False))
         draft.event("job.stopping", job.name, "its stack was removed manually", stack=job.stack, principal=given.principal)
     # A pruned stack has no record any more, although its migration may still run. Stopping that job is no error.
@@ -39,7 +40,8 @@ def remove_service(draft: Draft, dirty: Dirty, given: RemoveService) -> Applied:
     """Remove a service.
 
     Removing a stack's last service also removes its networks, configs and secrets, unless a GitOps source owns the stack and
-    will restore it. The stack record stays, so that removing the stack afterwards succeeds.
+    will restore it, or the command has `keeps_objects`, which the Docker API sets. The stack record stays, so that removing
+    the stack afterwards succeeds.
     """
     service = service_of(draft, given.name)
     if service.one_off is None:  # no source defines a one-off command

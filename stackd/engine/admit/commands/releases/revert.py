@@ -150,7 +150,7 @@ def _failure_of(view: View, group: Revision) -> Release | Revision | None:
 
 
 def _is_still_deployed(view: View, failed: Revision) -> bool:
-    """Return True if a revision was neither reverted nor replaced. Commits for other stacks don't replace it."""
+    """Return True if a failed group wasn't reverted, and at least one of its stacks hasn't been deployed again since."""
     if failed.changed is not None:
         return bool(_unreplaced_histories(view, failed)) and not _was_reverted(view, failed)
     # A revision from below `RELEASES_LEVEL` counts only while no part of it has been replaced.
