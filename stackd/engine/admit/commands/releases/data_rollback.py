@@ -112,8 +112,8 @@ def _mark_undone(draft: Draft, rollback: DataRollback, given: RestoreStacks) -> 
         history = draft.stored_releases(stack.name)
         restored = releases_with(draft, history, stack)
         # Find the time after which other versions are undone. If the target is Tuesday's commit, and this stack got the
-        # restored manifest on Monday, that time is Monday. Later returns to the manifest don't move the time: `min` caps it
-        # at the target, and the current release, which has no `replaced_at`, is ignored.
+        # restored manifest on Monday, that time is Monday. If the stack had the manifest again later, `min` caps the time
+        # at Tuesday. The current release, which has no `replaced_at`, is ignored.
         starts = (release.created_at for release in restored if release.replaced_at)
         last_start = max(starts, default=target.created_at)
         undone_since = min(target.created_at, last_start)
