@@ -117,6 +117,7 @@ SCENARIOS = {
     "pair-staged good partner-crash staging-only": "a change of another environment's file is judged by its stack",
     "pair-window good partner-crash open-window": "a window doesn't join separate pushes",
     "pair-approval good partner-crash approve": "an approval doesn't join separate pushes",
+    "usual.volume.docker crash unplaceable": "a second failed release starts no old code on the data of the first",
     "window git-revert service-rollback kill-task": "a job isn't superseded by the approval of its own commit",
 }
 

@@ -9,9 +9,10 @@ rules for restarts and moves need no second implementation. Returning `slots` it
 
 from __future__ import annotations
 
+from stackd.base.time import Instant
 from stackd.engine.slots.nodes.task_moves import drains_start_first
 from stackd.engine.slots.readiness import was_stable
-from stackd.engine.slots.releases.old_version import has_started_newest
+from stackd.engine.slots.releases.old_version import has_started_newest, has_started_program
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
@@ -20,7 +21,7 @@ from stackd.engine.slots.volumes.data_at_stop import data_before_release
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
 from stackd.engine.state.values import PAUSED, PreviousSpec, RolloutState
 from stackd.engine.state.volumes.task_data import pinning_data
 from stackd.engine.update.versions import earlier_version, has_worked
@@ -90,18 +91,26 @@ def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
 
     During an update from v1 to v2, the first rule that applies decides:
 
-    1. v2 has run on the replica's data: v2.
+    1. v2, or a failed release between v1 and v2, has run on the replica's data: v2.
     2. stackd has stopped a working task in the slot, as for a drain: the version that `for_successor` chooses for a move.
     3. The update is paused, and v1 has worked while v2 hasn't: v1. An example is a slot that scaling adds during the pause.
     4. Otherwise: v2.
     """
-    view = slots.draft
-    service = slots.service
-    rollout = current_rollout(view, service)
+    rollout = current_rollout(slots.draft, slots.service)
     if rollout is None:
         return slots
     if _may_have_migrated(slots, slot):
         return slots  # only a rollback may start an older version on this data
+    version = _last_working_version(slots, slot, rollout)
+    if version is not slots and _has_other_version_taken_data(version, slot):
+        return slots
+    return version
+
+
+def _last_working_version(slots: SlotSet, slot: Slot, rollout: Rollout) -> SlotSet:
+    """Apply rules 2 to 4 of `for_empty_slot`."""
+    view = slots.draft
+    service = slots.service
     stopped = [task for task in slot.tasks if task.desired is TaskState.SHUTDOWN and not task.is_canary]
     for task in reversed(stopped):
         status = view.status_of(task.id)
@@ -158,3 +167,24 @@ def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
         return False
     number, _ = slot.key
     return bool(pinning_data(view, service, slots.wanted.spec, number))
+
+
+def _has_other_version_taken_data(old_version: SlotSet, slot: Slot) -> bool:
+    """Return True if the last program that had the replica's data open was not `old_version`.
+
+    For example, a release has converted the data and crashed, and the next release finds no node. A start-first task that
+    failed beside the old task doesn't count, because the old task has gone on with that data.
+    """
+    view = old_version.draft
+
+    def ran_until(task: Task) -> tuple[bool, Instant]:
+        status = view.status_of(task.id)
+        return not is_terminal(status.state), status.at
+
+    started = [task for task in slot.tasks if has_started_program(view, task)]
+    if not started:
+        return False
+    if old_version.wanted.is_up_to_date(max(started, key=ran_until)):
+        return False
+    number, _ = slot.key
+    return bool(pinning_data(view, old_version.service, old_version.wanted.spec, number))

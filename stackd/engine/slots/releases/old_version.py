@@ -72,5 +72,9 @@ def _lacks_node_after_crash(view: View, old: Task, new: Task) -> bool:
 
 
 def has_started_newest(view: View, service: Service, slot: Slot) -> bool:
-    statuses = (view.status_of(task.id) for task in slot.tasks if task.spec == service.spec)
-    return any(one.running_at or one.exit_code is not None or one.state is TaskState.STARTING for one in statuses)
+    return any(has_started_program(view, task) for task in slot.tasks if task.spec == service.spec)
+
+
+def has_started_program(view: View, task: Task) -> bool:
+    status = view.status_of(task.id)
+    return bool(status.running_at) or status.exit_code is not None or status.state is TaskState.STARTING
