@@ -28,6 +28,7 @@ from stackd.engine.admit.commands.releases.revert_plan import UNRELATED, RevertP
 from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.blame import blamed_services
+from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.failed_reverts import find_displaced
 from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision
@@ -46,7 +47,7 @@ from stackd.engine.state.releases.history import (
 )
 from stackd.engine.state.releases.records import record_revert, restored_release
 from stackd.engine.state.sources.promotion import revisions_of
-from stackd.engine.state.values import SYSTEM, RevisionState
+from stackd.engine.state.values import SYSTEM, RevisionState, RolloutState
 from stackd.engine.state.view import View
 
 FAILED_TO_REVERT = "revision.stays"
@@ -204,7 +205,23 @@ def _build_revert(view: View, failed: Revision, choose: _Choice) -> RestoreStack
     if not failed.reverts:  # only single services ask for the revert, with `revert-unless-data`
         plan = limit_to_returning(view, failed, plan, blamed)
     failed_stacks = {service.stack for service in blamed}.intersection(failed.changed or ())
+    failed_stacks.update(_stacks_rolling_back(view, failed))
     return replace(_command_for_plan(view, failed, plan), failed=tuple(sorted(failed_stacks)), mixtures=plan.mixtures)
+
+
+def _stacks_rolling_back(view: View, failed: Revision) -> Iterator[str]:
+    """Yield the group's stacks in which a service has failed, and is still rolling back by its `failure_action`.
+
+    Such a service is blamed only once its rollback has ended. Its stack must not count as sound meanwhile, or the repair of
+    another stack would deploy the broken version again.
+    """
+    for stack in failed.changed or ():
+        for service in view.services_of_stack(stack):
+            rollback = current_rollback(view, service)
+            if rollback is None or rollback.state is not RolloutState.ROLLBACK_STARTED:
+                continue
+            if rollback.cause and rollback.started_at >= failed.created_at:
+                yield stack
 
 
 def _require_blamed_services(view: View, failed: Revision, targets: Iterable[StackManifest]) -> list[Service]:
