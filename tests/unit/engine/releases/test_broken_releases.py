@@ -133,6 +133,19 @@ def test_only_a_rollback_starts_the_old_version_on_data_that_the_new_one_has_ope
     assert shop.serving() == ["v1"]
 
 
+@pytest.mark.parametrize(
+    ("mounts", "serving"),
+    [((Mount(type=MountType.VOLUME, source="data", target="/data"),), []), ((), ["v1"])],
+    ids=["with data", "without data"],
+)
+def test_a_release_without_a_node_after_a_crashed_one_restores_the_old_version_only_without_data(mounts, serving):
+    shop = Shop(1, nodes=1, spec=with_container(mounts=mounts), progress_deadline_ns=2 * SECOND)
+    shop.release("crash", rounds=8)
+    shop.release("v3", placement=on("node.labels.typo==true"))
+    assert shop.progress() is RolloutState.PAUSED
+    assert shop.serving() == serving
+
+
 def test_scaling_down_removes_broken_replicas_first():
     shop = Shop(4, parallelism=2)
     shop.release("sick")
