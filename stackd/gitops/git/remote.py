@@ -18,7 +18,7 @@ from stackd.spec.files import path_inside
 
 _SCP = re.compile(r"(?:[A-Za-z0-9._-]+@)?(?P<host>[A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\]):(?!:)(?P<path>.+)")
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
-_FORMS = "https://HOST/PATH, ssh://USER@HOST/PATH, USER@HOST:PATH, or the path of a local repository"
+_FORMS = "https://HOST/PATH, ssh://USER@HOST/PATH, USER@HOST:PATH, or, on the manager itself, the path of a repository"
 _BAD_IN_REF = re.compile(r"\.\.|@\{|[\x00-\x20\x7f~^:?*\[\\]|//|\.lock(?:/|$)")
 
 
