@@ -131,4 +131,6 @@ def test_a_scenario_keeps_the_guarantees(scenario):
 @pytest.mark.long
 @pytest.mark.parametrize("scenario", [scenario for scenario in SCENARIOS if not re.search("@|^application", scenario)])
 def test_a_scenario_keeps_the_guarantees_without_the_line(scenario):
-    assert replay(scenario.replace(" ", "@none ", 1)) == {}, SCENARIOS[scenario]
+    # Without the line, the revert begins at the crash, and leaves a later rollback nothing to undo.
+    steps = scenario.replace("both-crash +partner-rollback", "both-crash 1+partner-rollback")
+    assert replay(steps.replace(" ", "@none ", 1)) == {}, SCENARIOS[scenario]
