@@ -20,9 +20,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "executor",
         kinds.choice(*EXECUTORS),
-        "[What runs the tasks](../specification/executors.md#tasks-as-processes). `container` runs the image on any node, and"
-        " `docker` only on Docker Engine. `process` runs the command on the files of a node without Docker. `auto` runs the"
-        " image on nodes with Docker, and the command on the others.",
+        "[How tasks run](../specification/executors.md#tasks-as-processes): from the image on any node (`container`), from"
+        " the image on Docker nodes only (`docker`), or as a plain command on a host without Docker (`process`). `auto`"
+        " means `docker` on nodes with Docker, and `process` on the others.",
         Stored("executor", record=TaskSpec, shown_as="executor"),
         scope=Scope.BOTH,
         default="",
@@ -39,18 +39,19 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "hold_connections",
         kinds.FLAG,
-        "While a service's only task is replaced, new TCP connections"
-        " [wait](../specification/routes.md#requests-wait-for-the-next-task) for the next task. With `true`, connections to a"
-        " [service without a route or published port](../specification/releases.md#inner-tiers) also wait until its new"
-        " program listens. With `false`, connections are refused while no task serves.",
+        "By default, new TCP connections [wait](../specification/routes.md#requests-wait-for-the-next-task) while a"
+        " service's only task is replaced. `false` refuses them instead. For a [service without a route or published"
+        " port](../specification/releases.md#inner-tiers), such as a database, `true` extends the wait from the new task's"
+        " start until it listens.",
         Stored("holds_connections"),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "on_failure",
         kinds.member_of(OnFailure),
-        "With `revert-unless-data`, the service is [rolled back](../specification/releases.md#automatic-reverts) when a"
-        " release of its stack fails, unless its new version may have changed its data.",
+        "What happens to the service when a release of its stack fails. `revert-unless-data` [rolls it"
+        " back](../specification/releases.md#automatic-reverts), unless its new version may have changed its data. With"
+        " `keep`, only the service's own `failure_action` applies.",
         Stored("on_failure"),
         scope=Scope.BOTH,
         default="keep",
@@ -58,7 +59,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "pin_image",
         kinds.FLAG,
-        "`true` [keeps the image's digest](../guides/images-and-registries.md#pin-an-image) until `image` changes.",
+        "With `true`, new tasks [use the same image digest](../guides/images-and-registries.md#pin-an-image) until you"
+        " change `image`, even if the tag moves.",
         Stored("pin_image"),
         scope=Scope.BOTH,
         default=False,
@@ -66,7 +68,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "drain",
         kinds.member_of(UpdateOrder),
-        "`start-first` starts a task's replacement before the task leaves a drained node.",
+        "The order in which a task moves off a drained node. `start-first` starts the replacement before the old task"
+        " stops, and `stop-first` afterwards.",
         Stored("drain_start_first", lambda service: service.extension.drain == UpdateOrder.START_FIRST),
         Stored("drain_stop_first", structured.opts_out_of_start_first_drain),
         scope=Scope.BOTH,
@@ -76,7 +79,7 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "drain_time",
         kinds.DURATION,
-        "How long a task may finish its connections before it gets the stop signal.",
+        "How long open connections get to finish before stackd sends their task the stop signal.",
         Stored("drain_time_ns", record=TaskSpec, shown_as="drain_time"),
         scope=Scope.BOTH,
         default="1s",
@@ -84,7 +87,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "max_restart_delay",
         kinds.DURATION,
-        "While a replica's tasks keep ending within a minute, the restart delay doubles up to this limit.",
+        "The limit for restart backoff. Each time a replica exits within a minute of its start, its restart delay doubles,"
+        " up to this limit. `0s` turns backoff off.",
         Stored("max_restart_delay_ns", to_agent=ToAgent.OPTIONAL_COPY),
         scope=Scope.BOTH,
         default="0s",
@@ -92,22 +96,20 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "unhealthy",
         kinds.member_of(WhenUnhealthy),
-        "What happens to a task whose health check fails. `replace` replaces the task. `keep` leaves it running without"
-        " traffic, unless all of the service's tasks are unhealthy. Without this key, Swarm's dialect replaces the task, and"
-        " Compose's dialect keeps it running with traffic.",
+        "Whether to `replace` or `keep` a task whose health check fails. With `keep`, the task gets no traffic, unless all"
+        " of the service's tasks are unhealthy.",
         Stored("unhealthy", record=TaskSpec),
         scope=Scope.BOTH,
-        default_text="by dialect",
+        default_text="`replace`; with `dialect: compose`, the task keeps running and gets traffic",
     ),
     ExtensionKey(
         "docker_socket",
         kinds.choice(*DOCKER_SOCKETS),
-        "[What answers](../specification/docker.md#a-mounted-socket) on a mounted `/var/run/docker.sock`: the"
-        " Docker-compatible API of the `cluster`, or the bare Docker `engine`.",
+        "The API that a task reaches if it [mounts `/var/run/docker.sock`](../specification/docker.md#a-mounted-socket)."
+        " `cluster` is stackd's Docker-compatible API, and `engine` is the node's own Docker Engine.",
         Stored("docker_socket", record=TaskSpec),
         scope=Scope.BOTH,
         default="cluster",
-        default_text="",
     ),
     ExtensionKey(
         "volumes.when_lost",
@@ -121,8 +123,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.when_missing",
         kinds.choice("empty", "restore"),
-        "`restore` [restores the latest backup](../guides/volumes-and-backups.md#restore-when-missing) of a volume that has"
-        " no data in the cluster.",
+        "How a volume starts if no node has its data: `empty`, or with [its latest"
+        " backup](../guides/volumes-and-backups.md#restore-when-missing) (`restore`).",
         Stored("restores_missing", structured.restores_missing),
         scope=Scope.BOTH,
         default="empty",
@@ -135,33 +137,33 @@ EXTENSION_KEYS = (
         " the task move to another node, and means that you synchronize those folders yourself.",
         Stored("host_folders"),
         scope=Scope.BOTH,
-        default_text="by dialect",
+        default_text="depends on the [dialect](#dialects)",
     ),
     ExtensionKey(
         "volumes.disposable",
         structured.ABSOLUTE_PATHS,
-        "Paths in the container whose files may be lost when the task is replaced. stackd doesn't warn that these [files are"
-        " outside volumes](../specification/volumes.md#files-outside-volumes), and doesn't keep the old container to save"
-        " them.",
+        "Paths in the container whose files you don't need after the task is replaced. stackd normally warns about [files"
+        " written outside volumes](../specification/volumes.md#files-outside-volumes), and keeps the old container to save"
+        " them. It does neither for these paths.",
         Stored("disposable_paths", to_agent=ToAgent.OPTIONAL_COPY),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "volumes.logs_and_caches",
         kinds.member_of(LogsAndCaches),
-        "How to treat mounts at well-known [log and cache paths](../specification/volumes.md#logs-and-caches). `data`"
-        " protects them like any other mount. `disposable` lets a task move without them, even with `host_folders: local`."
-        " `shared` does the same, and also lets [the old and the new version use them at"
-        " once](../specification/volumes.md#mounts-that-two-versions-share).",
+        "Whether stackd protects mounts at well-known log and cache paths, such as `/app/logs`, as it protects data. The"
+        " [values](#values-of-volumeslogs_and_caches) are `data`, `disposable` and `shared`.",
         Stored("logs_and_caches"),
         scope=Scope.BOTH,
+        default_text="[usually `disposable`](../specification/volumes.md#logs-and-caches)",
     ),
     ExtensionKey(
         "volumes.shared",
         structured.SHARED,
-        "`true` declares that several tasks may [write to one directory](../specification/volumes.md#several-writers). A"
-        " list of paths in the container, such as an uploads folder, names the mounts that [the old and the new version may"
-        " use at once](../specification/volumes.md#mounts-that-two-versions-share).",
+        "The mounts that [the old and the new version may use at"
+        " once](../specification/volumes.md#mounts-that-two-versions-share), as paths in the container, such as"
+        " `[/uploads]`. `true` instead of a list only turns off the warning that [several tasks write to one"
+        " directory](../specification/volumes.md#several-writers).",
         Stored("shares_data"),
         Stored("shared_mounts", lambda service: structured.shared_paths(service.extension)),
         scope=Scope.BOTH,
@@ -170,33 +172,34 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.per_node",
         structured.ABSOLUTE_PATHS,
-        "The paths of `volumes.shared` for which replicas on different nodes may have [separate"
-        " copies](../specification/volumes.md#replicas-that-share-files) of the files.",
+        "Replicas normally run on one node to see the same files at a `volumes.shared` path. List the path here too if"
+        " replicas on different nodes may have [separate copies](../specification/volumes.md#replicas-that-share-files).",
         Stored("per_node_mounts"),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "update.progress_deadline",
         kinds.DURATION,
-        "A change fails if it replaces or starts no task for this long. This includes the creation of the service. `0s`"
-        " waits forever.",
+        "An update, or a service's first deployment, fails if no task is replaced or started for this long. `0s` waits"
+        " forever.",
         Stored("ready_deadline_ns", structured.ready_deadline),  # `spec.deploy` also puts it into each `UpdateConfig`
         default="10m",
     ),
     ExtensionKey(
         "update.canary",
         structured.CANARY,
-        "`true`, or [`tasks`, `time` and `then`](../specification/releases.md#canary-settings). Runs new tasks beside the old"
-        " ones first, and updates only if they don't fail or answer with more errors.",
+        "With `true`, an update first runs a new task beside the old tasks. The update continues only if that task stays up"
+        " and answers with no more errors than they do. To adjust this trial, give a mapping of [canary"
+        " settings](../specification/releases.md#canary-settings).",
         Stored("canary"),
         default=False,
     ),
     ExtensionKey(
         "update.group",
         kinds.TEXT,
-        "A name. The replicas of the stack's services with the same group are"
-        " [members](../operations/high-availability.md#numbered-services) of one replicated system, and are stopped in turn."
-        ' `""` is no group.',
+        "A name for services of the stack that form [one replicated"
+        " system](../operations/high-availability.md#numbered-services), such as `db1`, `db2` and `db3`. stackd stops the"
+        ' replicas of a group in turn, rather than together. `""` means no group.',
         Stored("update_group"),
     ),
     ExtensionKey(
@@ -220,26 +223,23 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.wait_for_ports",
         kinds.FLAG,
-        "Normally, a new task is [ready](../specification/releases.md#when-a-task-is-ready) once it listens on the old"
-        " task's ports. `false` turns that wait off. With `true`, stackd never [stops the old task to free a"
-        " lock](../specification/releases.md#a-standby-that-waits-for-a-lock) for the new task, and the release of a [service"
-        " without a route or published port](../specification/releases.md#inner-tiers) fails if it stops listening on its"
-        " `expose` ports.",
+        "Whether an update [waits until the new task listens](#values-of-updatewait_for_ports) on the same ports as the old"
+        " task. It waits unless you set `false`.",
         Stored("wait_for_ports"),
     ),
     ExtensionKey(
         "update.unless_data",
         kinds.subset_of(tuple(UnlessData)),
-        "A list of settings to ignore if the service turns out to keep data in an anonymous volume, such as its image's"
-        " `VOLUME`. It may name `update_config.order`, `rollback_config.order` and `update_config.failure_action`. The"
-        " `defaults` line fills it in.",
+        "Normally set by the `defaults` line. The listed settings are ignored if the service keeps data in an anonymous"
+        " volume, such as its image's `VOLUME`, so that it stops first and isn't rolled back. The list may name"
+        " `update_config.order`, `rollback_config.order` and `update_config.failure_action`.",
         Stored("unless_data"),
         default=[],
     ),
     ExtensionKey(
         "update.finish_time",
         kinds.DURATION,
-        "How long a task that was replaced start-first may finish its [requests in"
+        "In a start-first update, how long the old task gets to finish its [requests in"
         " progress](../specification/routes.md#requests-in-progress).",
         Stored("finish_time_ns"),
         default="0s",
@@ -247,27 +247,25 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.unless_silent",
         kinds.subset_of(ORDER_KEYS),
-        "A list of settings to ignore for a replica that listens on no port, such as a worker, which then stops first. It"
-        " may name `update_config.order` and `rollback_config.order`. The `defaults` line fills it in.",
+        "Normally set by the `defaults` line, so that a worker never runs twice. If it lists `update_config.order`, a"
+        " replica that listens on no port is updated stop-first, whatever that order says. Listing `rollback_config.order`"
+        " has the same effect on rollbacks.",
         Stored("unless_silent"),
         default=[],
     ),
     ExtensionKey(
         "update.members",
         kinds.member_of(Membership),
-        "Whether replicas wait for each other before they stop, as the members of a replicated database do. With `never`,"
-        " they don't wait, whatever their data or `update.group`. With `with-data`, `update.group` applies only if they write"
-        " more than [logs and caches](../specification/volumes.md#logs-and-caches).",
+        "stackd stops replicas that have data or an `update.group` in turn, so that a replicated database stays available."
+        " `never` turns this rule off for the service. `with-data` turns it off if the service writes only [logs and"
+        " caches](../specification/volumes.md#logs-and-caches).",
         Stored("members"),
     ),
     ExtensionKey(
         "run",
         structured.RUN,
-        "When a job runs. `on-change` runs it when its definition changes, and `each-deploy` also when another service of"
-        " the stack changes. `by-hand` leaves it to `stackd run`. A mapping with `schedule`, `time_zone` and `timeout` runs"
-        " it [on a schedule](../specification/jobs.md) instead. To [limit a migration's"
-        " time](../specification/releases.md#while-a-migration-runs), write `{schedule: on-change, timeout: 15m}`, or the"
-        " same with `each-deploy`.",
+        "[When a job runs](#values-of-run): when it changes (`on-change`), when any service of its stack changes"
+        " (`each-deploy`), on request (`by-hand`), or on a schedule.",
         Stored("run"),
         Stored("each_deploy", lambda service: runs_on_each_deploy(service.extension.run)),
         Stored("job_timeout_ns", lambda service: deployed_job_timeout(service.extension.run), shown_as="x-stackd.run.timeout"),
@@ -283,19 +281,21 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "build_env_file",
         structured.BUILD_ENV_FILE,
-        "A file in the build's context, such as `.env`, that gets [the stack's plain"
-        " variables](../specification/builds.md#an-env-file).",
+        "A path in the build context, such as `.env`. Before a build, stackd writes [the stack's unencrypted"
+        " variables](../specification/builds.md#an-env-file) to this file.",
     ),
     ExtensionKey(
         "confirm",
         structured.CONFIRM,
-        "[Ignored Compose keys](#services-that-were-deployed-with-a-key-ignored) that are to take effect now.",
+        "A list of Compose keys to apply now, in a service that [was deployed with these keys"
+        " ignored](#services-that-were-deployed-with-a-key-ignored).",
         default=[],
     ),
     ExtensionKey(
         "route",
         structured.ROUTES,
-        "The [host names](../specification/routes.md) that lead to the service, such as `app.example.com:8000`.",
+        "The [host names](../specification/routes.md) that lead to the service, each with the container's port, such as"
+        " `shop.example.org:8000`.",
         Stored("routes"),
         default=[],
         field="routes",
@@ -303,17 +303,18 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "ready",
         structured.READY,
-        "A [path that a new task must answer](../specification/releases.md#a-declared-request), such as `/up`. Without a"
-        " route, give `path` and `port`: `{path: /up, port: 8000}`.",
+        "An HTTP path, such as `/up`. A new task is ready only once it [answers that"
+        " path](../specification/releases.md#a-declared-request) with a status below 500. If the service has no route, give"
+        " the port too: `{path: /up, port: 8000}`.",
         Stored("ready_path", to_agent=ToAgent.COMPUTED),
         Stored("ready_port", structured.ready_port, shown_as="x-stackd.ready.port"),
     ),
     ExtensionKey(
         "stops_before",
         kinds.NAMES,
-        "A list of this service's direct or indirect dependencies, such as its database. If both have to stop, the"
-        " dependency [waits until this service has"
-        " stopped](../specification/releases.md#a-dependent-stops-before-its-database).",
+        "Dependencies that must keep running [until this service has"
+        " stopped](../specification/releases.md#a-dependent-stops-before-its-database). With `stops_before: [db]` on"
+        " `worker`, a release that replaces both stops `worker` first. Indirect dependencies may be listed too.",
         Stored("stops_before"),
         default=[],
     ),
@@ -345,7 +346,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "env_overrides",
         structured.ENV_OVERRIDES,
-        "For each path under `env_file`, the file that [overrides it](#override-an-env-file).",
+        "Maps an env file to a second file that [overrides its values](#override-an-env-file), as in `{.env:"
+        " .env.production}`.",
         scope=Scope.STACK,
         default={},
         field="",
