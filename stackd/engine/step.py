@@ -125,7 +125,8 @@ def _mark_affected_services(draft: Draft, dirty: Dirty, run: StageRunner) -> Non
     run(record_blocked_paths, draft, dirty)
     # Before phase 3 enforces the progress deadlines: the loss of a node is no failure of a release.
     run(extend_deadlines, draft)
-    # A drain may wait for a migration, and one database member's update for another member. No input names the waiting service.
+    # A task on a drained node may wait for a schema migration, and one database server's update for another server of its
+    # group. The input that ends such a wait doesn't name the waiting service.
     run(mark_waiting_stops, draft, dirty)
     run(mark_waiting_peers, draft, dirty)
 
@@ -160,7 +161,7 @@ def _schedule(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
     run(requeue_after_scheduling, draft)
     # After the scheduler: a task on a down node may have to give up its traffic as soon as its replacement has a node.
     run(review_tasks_on_down_nodes, draft, dirty)
-    # While a node is disconnected, new tasks may wait for it, because they couldn't reach the database that runs there.
+    # A new task waits while a service that it needs, such as its database, is on a disconnected node.
     run(requeue_for_disconnected_nodes, draft)
     # After phase 3, which creates the tasks that must listen where their predecessors did.
     run(inherit_served_ports, draft)
@@ -176,10 +177,10 @@ def _record_results(draft: Draft, dirty: Dirty, run: StageRunner, services: Sequ
         run.for_service(service_id, partial(finalize_service, draft, dirty, service_id))
     # After phases 3 and 4: after a rename, the old service stops once the new one has converged or needs its resources.
     run(stop_replaced_services, draft, dirty)
-    # After `finalize_service`, which deletes the removed services that a check waits for. Before the outcomes, because a
-    # service has converged only once its release has passed the check.
+    # After `finalize_service`, because the site must still answer once a release's removed services are gone. Before the
+    # outcomes, because a service has converged only once its release has passed the check.
     run(advance_release_checks, draft, dirty)
-    run(hold_redirects, draft, dirty)
+    run(hold_redirects, draft, dirty)  # until their new host name has its certificate
     run(record_outcomes, draft, dirty, run.for_service)
 
     # These stages read the services' outcomes. A revert follows a failed revision in phase 1 of the next step.
@@ -189,7 +190,7 @@ def _record_results(draft: Draft, dirty: Dirty, run: StageRunner, services: Sequ
     run(requeue_failed_reverts, draft, dirty)
 
     # These stages read the results that `finish_revisions` has given to releases and revisions.
-    run(redeploy_recovered_stacks, draft)
+    run(redeploy_recovered_stacks, draft)  # that were reverted only because another stack had failed
     run(track_promotion_health, draft, dirty)
     run(track_promotion_candidates, draft, dirty)
 
@@ -206,9 +207,9 @@ def _collect_garbage(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
 
 
 def _expire_history(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
-    """Delete the revisions that are too old to return to, and their definitions: manifests, task specs and file contents."""
+    """Delete the definitions of old revisions (manifests, task specs and file contents), and then the oldest revisions."""
     known_releases = len(draft.releases)
-    # First, because it reads old revisions, and the releases that it stores keep their definitions from being deleted.
+    # After an upgrade, old revisions become releases. That comes first, because a release keeps its definitions alive.
     run(migrate_legacy_releases, draft)
     has_new_releases = len(draft.releases) > known_releases
     run(_collect_unused_definitions, draft)
