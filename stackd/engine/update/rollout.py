@@ -1,7 +1,11 @@
 """Maintains the `Rollout` record of an update: starts it, counts failures, and pauses or rolls back (semantics 8.3, 8.5).
 
     UPDATING --> COMPLETED, PAUSED or ROLLBACK_STARTED
+    PAUSED --> UPDATING (a user resumes), COMPLETED (the tasks recover) or ROLLBACK_STARTED
     ROLLBACK_STARTED --> ROLLBACK_COMPLETED or ROLLBACK_PAUSED
+    ROLLBACK_PAUSED --> ROLLBACK_STARTED (a user resumes) or ROLLBACK_COMPLETED (the tasks recover)
+
+In any state, a new version of the service supersedes the rollout.
 
 `engine.reconcile` calls `count_failures` before failed tasks are restarted. Missed deadlines, failed canaries and failed
 release checks also end in `act_on_failure`. No task is changed here: a rollback restores the service's previous spec, and
@@ -77,7 +81,8 @@ def start_rollout(
         canary=canary,
     )
     if previous is not None and previous.target == service.spec:
-        # The update was resumed, or has got other settings. A failure must still undo its handovers (see `standby`).
+        # The update was resumed, or has got other settings. `handovers` lists the replicas whose old task `standby` has
+        # stopped to free a lock for the new task. If the update fails, those replicas must still get their old version back.
         rollout = msgspec.structs.replace(rollout, handovers=previous.handovers)
     draft.put(rollout)
     _emit_event(draft, rollout)
@@ -96,7 +101,8 @@ def open_rollout(draft: Draft, service: Service, outdated: int, switching: int) 
         if rollout.state in PAUSED:
             return rollout
         if rollout.state in ACTIVE:
-            return put_rollout(draft, rollout, total=rollout.total or total)  # 0 after a rollback or a resume
+            # A rollback or a resume starts its rollout with `total=0`, before the replicas are counted. Fill in the count now.
+            return put_rollout(draft, rollout, total=rollout.total or total)
     if outdated or _has_pending_handover(service, rollout):
         return start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=total)
     if rollout is not None and _is_superseded(service, rollout):
@@ -178,10 +184,12 @@ def after_failed_update(rollback: Rollout | None, cause: str) -> str:
 
 def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: FailureAction, cause: str) -> None:
     """Pause or roll back a rollout that has failed, as `action` says."""
-    # With `unless_data`, an update pauses instead if the new version may have migrated a volume.
+    # If `x-stackd.update.unless_data` lists the failure action, that action gives way ("yields") to a pause for a service with
+    # a volume that the new version may have migrated.
     action = FailureAction.PAUSE if failure_action_yields(draft, service) else action
     if action is FailureAction.CONTINUE:
         return
+    # `may_recover` lets `recovery` complete a paused rollout if all its new tasks become healthy after all.
     rollout = put_rollout(
         draft, rollout, failed_before_start=has_failed_before_start(draft, service, rollout), may_recover=True
     )
@@ -218,13 +226,14 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
     is_rejected = present.is_unproven and has_update_failed
     can_be_undone = keep_present and not is_rejected
     restored = msgspec.structs.replace(
-        before_rollback(draft, service, previous.spec),  # the service, with a record of the local image builds being undone
+        # The service remembers the locally built images that it leaves, so that a later command doesn't pick them up again.
+        before_rollback(draft, service, previous.spec),
         iteration=next_iteration(service, previous.spec, previous.settings),
         spec=previous.spec,
         settings=previous.settings,
         spec_version=previous.spec_version,
-        allowed=previous.allowed,
-        docker_spelling=previous.docker_spelling,
+        allowed=previous.allowed,  # the host paths and privileges that the submitter of that spec was permitted
+        docker_spelling=previous.docker_spelling,  # the form in which a Docker client wrote that spec
         previous=present if can_be_undone else None,
         version=draft.next_version,
         updated_at=draft.now,
@@ -233,7 +242,8 @@ def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, 
     restored = with_history(draft, service, present, restored)
     draft.put(restored, message)
     if not keep_present:
-        hold_after_failure_action(draft, restored, draft.now)  # so that the next sync doesn't deploy the failed release again
+        # The rollback is automatic. Hold the stack, so that the next sync doesn't deploy the failed release again.
+        hold_after_failure_action(draft, restored, draft.now)
     if not restored.iteration:  # a job has no rolling update
         start_rollout(draft, restored, RolloutState.ROLLBACK_STARTED, message, total=0, cause=cause)
 

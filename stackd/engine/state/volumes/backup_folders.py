@@ -43,7 +43,10 @@ def backup_folders_of(view: View, service: Service) -> tuple[str, ...]:
 
 
 def protected_folders(view: View, service: Service, spec: TaskSpec) -> list[str]:
-    """Return the folders of a spec that any service of its stack backs up. All their users wait while one is restored."""
+    """Return the folders of a spec that any service of its stack backs up.
+
+    While such a folder is restored, every service that writes to the folder waits, even a service without backup settings.
+    """
     paths = writable_folders(spec)
     if not paths:
         return []
@@ -56,7 +59,10 @@ def protected_folders(view: View, service: Service, spec: TaskSpec) -> list[str]
 
 
 def reaches_folder(spec: TaskSpec, name: str) -> bool:
-    """Return True if `name` is a host folder, and a task mounts that folder, a subfolder, or a writable parent folder."""
+    """Return True if `name` is a host folder, and a task mounts that folder, a subfolder, or a writable parent folder.
+
+    For `/srv/db`, any mount of `/srv/db` or `/srv/db/logs` counts, even a read-only mount. `/srv` counts only if writable.
+    """
     if not is_folder(name):
         return False
     for mount in host_folders(spec):

@@ -5,7 +5,7 @@ yet. Or an empty volume would become the day's snapshot. Backups also pause if a
 another cluster (`FOREIGN`).
 
 A pause belongs to the volume's name and is stored with the cluster, because it must outlive each copy. A user ends the pause
-with `stackd backup resume`. A restore that fails cleanly ends its own pause.
+with `stackd backup resume`. A failed restore ends its own pause only if its error shows that no partly restored data remains.
 """
 
 from __future__ import annotations

@@ -10,8 +10,12 @@ whenever one copy takes the place of another.
 4. If a later report contradicts the confirmed mark, the copy is *disputed*, and no task starts on the copy until a user
    chooses the data. stackd doesn't pick the highest generation itself, because both copies may have been written to.
 
-A node overwrites a mark only if the mark matches, or if none is confirmed. Clearing `confirmed` is therefore how a user's
-choice reaches the disk. A host folder belongs to the user and gets no mark, so its filesystem is compared instead.
+A second kind of dispute begins when a node reports an unknown copy that may be newer than the copy in use
+(`Candidacy.DISPUTED`). No task then starts on any copy of the volume until a user chooses.
+
+A mark needs rewriting when the identity changes, for example because it counts the copy's backups. A node refuses to rewrite
+a mark that contradicts `confirmed`. Clearing `confirmed` is therefore how a user's choice reaches the disk. A host folder
+belongs to the user and gets no mark, so its filesystem is compared instead.
 
 A copy's `holders` are the replicas whose data it contains, and `since` is 0 until it has data. A copy without holders is
 *stale*, unless its `candidacy` says that a replica may still get it, as after a restore.
@@ -151,7 +155,7 @@ def mismatch_of(copy: Volume) -> Mismatch | None:
 
 def is_disputed(copy: Volume) -> bool:
     """Return True if no task may start on a copy before a user has chosen the data to use."""
-    if copy.candidacy is Candidacy.DISPUTED:  # the copy has a later generation than the copy in use
+    if copy.candidacy is Candidacy.DISPUTED:  # the copy may be newer than the copy in use
         return True
     return bool(copy.holders) and mismatch_of(copy) is not None
 
@@ -191,8 +195,8 @@ def expected_copies(view: View, node_id: NodeId) -> tuple[ExpectedCopy, ...]:
             continue
         if "{{" in copy.name:  # a template stands for volumes that only the node knows
             continue
-        # A node answers each changed expectation with a report. With the feature level in the expectation, an upgraded
-        # cluster gets the fields that it couldn't store before.
+        # An upgrade raises the feature level, which changes the expectation, so the node reports its copies again. The managers
+        # then get the fields of `FoundCopy` that they couldn't store at the old level, such as `filesystem`.
         expected.append(replace(_expectation_for_node(view, copy), feature_level=view.feature_level))
     return tuple(expected)
 
@@ -204,18 +208,23 @@ def _expectation_for_node(view: View, copy: Volume) -> ExpectedCopy:
         return expectation_of(accepting_any_disk(copy))
     return replace(
         expectation_of(copy),
-        # A node keeps the tasks that run on a disputed copy, but must still stop the services that a user has stopped.
-        is_disputed=is_disputed(copy) and not _are_users_stopped(view, copy.name),
+        # While this flag is set, the agent keeps a task on the copy running even if the node's assignments omit the task.
+        # After a cluster restore, such a task may have the latest data. Clearing the flag lets the agent stop that task too
+        # when a user stops the services.
+        is_disputed=is_disputed(copy) and not _are_holders_stopped(view, copy.name),
         accepts_blank_disk=accepts_blank_disk(view, copy),
     )
 
 
 def accepting_any_disk(copy: Volume) -> Volume:
-    """Return a copy's record without its confirmed mark, so that nothing on its node's disk contradicts it."""
+    """Return a copy's record without its confirmed mark, so that nothing on its node's disk contradicts it.
+
+    `filesystem` can stay, because `find_mismatch` compares nothing for a copy with an identity but no confirmed mark.
+    """
     return replace(copy, identity=identity_of(copy), confirmed=None)
 
 
-def _are_users_stopped(view: View, name: str) -> bool:
+def _are_holders_stopped(view: View, name: str) -> bool:
     """Return True if services hold copies of a volume, and all those services are stopped."""
     service_names = (holder.service for copy in view.copies_of(name) for holder in copy.holders)
     services = list(filter(None, map(view.service_named, service_names)))
@@ -223,7 +232,10 @@ def _are_users_stopped(view: View, name: str) -> bool:
 
 
 def unclaimed_copies(view: View, name: str) -> list[Volume]:
-    """Return the restored and found copies of a volume that wait for a replica, the latest generation first."""
+    """Return the copies of a volume that wait for a replica, the latest generation first.
+
+    Such a copy was restored from a backup, or was discovered on a node while the cluster had no record of the copy.
+    """
     copies = (copy for copy in view.copies_of(name) if copy.candidacy in (Candidacy.RESTORED, Candidacy.FOUND))
     return sorted(copies, key=lambda copy: (-identity_of(copy).generation, copy.key))
 
@@ -231,8 +243,9 @@ def unclaimed_copies(view: View, name: str) -> list[Volume]:
 def replaced_copies(view: View, name: str, node_id: NodeId, lineage: str) -> list[Volume]:
     """Return the copies whose replicas move to a node once the node has data of `lineage`.
 
-    For example, restoring a snapshot of node1's copy on node3 replaces that copy, but not node2's copy of another lineage. If
-    no copy in use on another node has the lineage, all copies in use on other nodes are replaced.
+    Replicas on different nodes can each have their own data under one volume name. The lineage tells whose data the node gets:
+    restoring a snapshot of node1's copy on node3 replaces that copy, and node2's replica keeps its copy of another lineage.
+    If the lineage matches no copy in use on another node, it singles out no replica, and all those copies are replaced.
     """
     in_use = [copy for copy in view.copies_of(name) if copy.holders and copy.node_id != node_id]
     in_use.sort(key=lambda copy: copy.key)

@@ -40,23 +40,26 @@ def record_applied_commits(draft: Draft, given: ApplyStacks, before: Mapping[str
 
 
 def _has_new_content(draft: Draft, stack: Stack) -> bool:
-    """Return True if a stack's last revision has changed more than the path of its checkout."""
+    """Return True if a stack's last revision has changed the stack's definition.
+
+    The path of the applied file doesn't count, so applying the same files from another directory is no change.
+    """
     releases = draft.stored_releases(stack.name)
     if len(releases) < 2 or releases[-1].revision != stack.revision:
-        return False
+        return False  # there is no previous release to compare with, or the revision has added no release
     return content_of(draft, releases[-1].manifest) != content_of(draft, releases[-2].manifest)
 
 
-def _commit_to_store(earlier: AppliedCommit, commit: AppliedCommit, *, has_changed: bool) -> AppliedCommit:
-    """Return the record that a stack keeps when `commit` is applied after `earlier`."""
-    if commit.precedes(earlier):
+def _commit_to_store(stored: AppliedCommit, commit: AppliedCommit, *, has_changed: bool) -> AppliedCommit:
+    """Return the record that a stack keeps when `commit` is applied. `stored` is from the previous `apply`."""
+    if commit.precedes(stored):  # `commit` is older in git history, although it is applied later
         if not has_changed:  # the outdated checkout has undone nothing
-            return earlier
-        return replace(commit, replaced=earlier.id)
-    if commit.id == earlier.id and not has_changed:
-        return earlier
-    if earlier.id in (commit.id, *commit.ancestors):
+            return stored
+        return replace(commit, replaced=stored.id)
+    if commit.id == stored.id and not has_changed:
+        return stored  # repeating an `apply` keeps `replaced`, and thus any `older-commit` notice
+    if stored.id in (commit.id, *commit.ancestors):
         # A shallow clone knows only the commit's parents, so keep the ancestors that are already known.
-        ancestors = tuple(dict.fromkeys((*commit.ancestors, *earlier.ancestors)))
+        ancestors = tuple(dict.fromkeys((*commit.ancestors, *stored.ancestors)))
         return replace(commit, ancestors=ancestors[:ANCESTORS_KEPT])
     return commit

@@ -106,11 +106,12 @@ def _reinstate(draft: Draft, dirty: Dirty, release: Release, not_started: Set[st
         stacks=(mixed_stack,),
         principal=SYSTEM,
         subject=f"{', '.join(sorted(not_started))} of {release.stack} back on release {failed_release.number}",
-        back_from=failed_release.label,
-        # This revision becomes the source's latest, from which retries and listings read the repository's `on_failure: revert`.
+        back_from=failed_release.label,  # like the revert, this revision is recorded as a rollback of the failed commit
+        # `reverts` is the repository's setting `on_failure: revert`. Retries and listings read the setting from the source's
+        # latest revision, which this revision becomes.
         reverts=latest is not None and latest.reverts,
-        is_partial=bool(source),
-        # The history shows the result as the old release, except for the services that have `stayed` on the failed release.
+        is_partial=bool(source),  # the command restores one stack, not the whole source
+        # The history shows the old release, "except for" the services in `stayed`, which have the failed release's version.
         mixtures=(Mixture(origin=old_stack, stayed=tuple(sorted(reinstated))),),
         reinstates=True,
     )
@@ -125,12 +126,17 @@ def _reinstate(draft: Draft, dirty: Dirty, release: Release, not_started: Set[st
 def _services_to_reinstate(
     view: View, old_stack: StackManifest, new_stack: StackManifest, not_started: Set[str], displaced: Set[str]
 ) -> set[str]:
-    """Return the keys of the `not_started` services, and of the dependencies with which their new versions have worked."""
+    """Return the keys of the services that return to their state in the failed release, `new_stack`.
+
+    These are the `not_started` services, their possible successors under another name, their displaced dependencies that may
+    change, and any dependencies that exist only in `new_stack`.
+    """
     keys = set(not_started)
     # Suppose that the failed release renamed `web` to `app`. The revert has displaced `app`, but the service that doesn't start
     # is `web`. Renames aren't recorded, so all displaced services that the revert has removed come back.
-    only_in_old_stack = not_started - displaced
-    if only_in_old_stack:
+    # `reinstatement_times` reports a service that isn't displaced only if the failed release lacks the service, like `web`.
+    possibly_renamed = not_started - displaced
+    if possibly_renamed:
         old_keys = {service.name for service in old_stack.services}
         removed_by_revert = displaced - old_keys
         keys |= removed_by_revert
@@ -146,7 +152,10 @@ def _services_to_reinstate(
 
 
 def _may_change_dependency(view: View, service: Service, dependency: Service) -> bool:
-    """Return False if reinstating a background worker would change a dependency on which the site's visitors rely."""
+    """Return True if `service` serves the site's visitors, or `dependency` doesn't.
+
+    Reinstating a background worker must not change a dependency on which visitors rely.
+    """
     return serves_visitors(view, service) or not serves_visitors(view, dependency)
 
 
