@@ -40,9 +40,9 @@ EXTENSION_KEYS = (
         "hold_connections",
         kinds.FLAG,
         "By default, new TCP connections [wait](../specification/routes.md#requests-wait-for-the-next-task) while a"
-        " service's only task is replaced. `false` refuses them instead. For a [service without a route or published"
-        " port](../specification/releases.md#inner-tiers), such as a database, `true` extends the wait from the new task's"
-        " start until it listens.",
+        " service's only task is replaced. `false` refuses the connections instead. `true` matters for a [service without a"
+        " route or published port](../specification/releases.md#inner-tiers): connections wait until the new task listens,"
+        " rather than only until it starts.",
         Stored("holds_connections"),
         scope=Scope.BOTH,
     ),
@@ -115,7 +115,7 @@ EXTENSION_KEYS = (
         "volumes.when_lost",
         kinds.member_of(WhenLost),
         "[What a task does](../guides/volumes-and-backups.md#data-that-may-be-lost) when the node with its data is down:"
-        " `wait` for it, start `empty` elsewhere, or `restore` the last backup elsewhere.",
+        " `wait` for that node, start `empty` elsewhere, or `restore` the last backup elsewhere.",
         Stored("when_lost", shown_as="when_lost"),
         scope=Scope.BOTH,
         default="wait",
@@ -133,8 +133,8 @@ EXTENSION_KEYS = (
         "volumes.host_folders",
         kinds.member_of(HostFolders),
         "`local` keeps a task on the node that has its writable [bind"
-        " mounts](../specification/volumes.md#host-folders-and-anonymous-volumes), as Compose's dialect does. `synced` lets"
-        " the task move to another node, and means that you synchronize those folders yourself.",
+        " mounts](../specification/volumes.md#host-folders-and-anonymous-volumes), and is the default with `dialect:"
+        " compose`. `synced` lets the task move to another node, and means that you synchronize those folders yourself.",
         Stored("host_folders"),
         scope=Scope.BOTH,
         default_text="depends on the [dialect](#dialects)",
@@ -143,16 +143,16 @@ EXTENSION_KEYS = (
         "volumes.disposable",
         structured.ABSOLUTE_PATHS,
         "Paths in the container whose files you don't need after the task is replaced. stackd normally warns about [files"
-        " written outside volumes](../specification/volumes.md#files-outside-volumes), and keeps the old container to save"
-        " them. It does neither for these paths.",
+        " written outside volumes](../specification/volumes.md#files-outside-volumes), and keeps the old container so that"
+        " you can recover them. Files at the listed paths are discarded without a warning.",
         Stored("disposable_paths", to_agent=ToAgent.OPTIONAL_COPY),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "volumes.logs_and_caches",
         kinds.member_of(LogsAndCaches),
-        "Whether stackd protects mounts at well-known log and cache paths, such as `/app/logs`, as it protects data. The"
-        " [values](#values-of-volumeslogs_and_caches) are `data`, `disposable` and `shared`.",
+        "Whether a mount at a well-known log or cache path, such as `/app/logs`, counts as data, which keeps a task on its"
+        " node. The [values](#values-of-volumeslogs_and_caches) are `data`, `disposable` and `shared`.",
         Stored("logs_and_caches"),
         scope=Scope.BOTH,
         default_text="[usually `disposable`](../specification/volumes.md#logs-and-caches)",
@@ -162,8 +162,8 @@ EXTENSION_KEYS = (
         structured.SHARED,
         "The mounts that [the old and the new version may use at"
         " once](../specification/volumes.md#mounts-that-two-versions-share), as paths in the container, such as"
-        " `[/uploads]`. `true` instead of a list only turns off the warning that [several tasks write to one"
-        " directory](../specification/volumes.md#several-writers).",
+        " `[/uploads]`. The value `true` has a different purpose: it only turns off the warning that [several tasks write"
+        " to one directory](../specification/volumes.md#several-writers).",
         Stored("shares_data"),
         Stored("shared_mounts", lambda service: structured.shared_paths(service.extension)),
         scope=Scope.BOTH,
@@ -172,8 +172,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.per_node",
         structured.ABSOLUTE_PATHS,
-        "Replicas normally run on one node to see the same files at a `volumes.shared` path. List the path here too if"
-        " replicas on different nodes may have [separate copies](../specification/volumes.md#replicas-that-share-files).",
+        "Paths in the container for which each node may have [its own"
+        " files](../specification/volumes.md#replicas-that-share-files). If `/uploads` is listed only in `volumes.shared`,"
+        " replicas normally run on one node to see the same files. List it here too to let them spread.",
         Stored("per_node_mounts"),
         scope=Scope.BOTH,
     ),
@@ -188,8 +189,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.canary",
         structured.CANARY,
-        "With `true`, an update first runs a new task beside the old tasks. The update continues only if that task stays up"
-        " and answers with no more errors than they do. To adjust this trial, give a mapping of [canary"
+        "With `true`, an update first runs a new task beside the old tasks. The update continues only if the new task stays"
+        " up and answers with no more errors than the old tasks. To adjust this trial, give a mapping of [canary"
         " settings](../specification/releases.md#canary-settings).",
         Stored("canary"),
         default=False,
@@ -206,7 +207,7 @@ EXTENSION_KEYS = (
         "update.max_crashes",
         kinds.COUNT,
         "A service's first deployment fails once a replica has crashed this many times. Crashes count only after the"
-        " services in `depends_on` have converged. The replica is still restarted afterwards.",
+        " services in `depends_on` have converged. stackd keeps restarting the replica after the deployment has failed.",
         Stored("max_crashes"),
         default=0,
         default_text="`0`: no limit",
@@ -215,8 +216,8 @@ EXTENSION_KEYS = (
         "update.switch_at_once",
         kinds.FLAG,
         "With `true`, the new task of a start-first update takes over [all new requests from the old"
-        " task](../specification/routes.md#two-versions-during-a-release) once it has answered a request. With `false`, the"
-        " two tasks share the requests.",
+        " task](../specification/routes.md#two-versions-during-a-release) after its first response. With `false`, the two"
+        " tasks share the requests.",
         Stored("switches_at_once"),
         default=False,
     ),
@@ -224,15 +225,15 @@ EXTENSION_KEYS = (
         "update.wait_for_ports",
         kinds.FLAG,
         "Whether an update [waits until the new task listens](#values-of-updatewait_for_ports) on the same ports as the old"
-        " task. It waits unless you set `false`.",
+        " task. The update waits unless you set `false`.",
         Stored("wait_for_ports"),
     ),
     ExtensionKey(
         "update.unless_data",
         kinds.subset_of(tuple(UnlessData)),
-        "Normally set by the `defaults` line. The listed settings are ignored if the service keeps data in an anonymous"
-        " volume, such as its image's `VOLUME`, so that it stops first and isn't rolled back. The list may name"
-        " `update_config.order`, `rollback_config.order` and `update_config.failure_action`.",
+        "A list of settings to ignore if the service keeps data in an anonymous volume, such as its image's `VOLUME`. An"
+        " ignored `update_config.order` or `rollback_config.order` becomes `stop-first`, and an ignored"
+        " `update_config.failure_action` becomes `pause`. The `defaults` line normally sets this key.",
         Stored("unless_data"),
         default=[],
     ),
@@ -247,18 +248,18 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.unless_silent",
         kinds.subset_of(ORDER_KEYS),
-        "Normally set by the `defaults` line, so that a worker never runs twice. If it lists `update_config.order`, a"
-        " replica that listens on no port is updated stop-first, whatever that order says. Listing `rollback_config.order`"
-        " has the same effect on rollbacks.",
+        "A list with `update_config.order`, `rollback_config.order` or both. Each listed order becomes `stop-first` for a"
+        " replica that listens on no port, so that a background worker's old and new task never overlap. The `defaults`"
+        " line normally sets this key.",
         Stored("unless_silent"),
         default=[],
     ),
     ExtensionKey(
         "update.members",
         kinds.member_of(Membership),
-        "stackd stops replicas that have data or an `update.group` in turn, so that a replicated database stays available."
-        " `never` turns this rule off for the service. `with-data` turns it off if the service writes only [logs and"
-        " caches](../specification/volumes.md#logs-and-caches).",
+        "Replicas with data or an `update.group` count as members of a replicated database, so stackd stops them in turn."
+        " With `never`, this service's replicas aren't members. With `with-data`, they are members only if they store more"
+        " than [logs and caches](../specification/volumes.md#logs-and-caches).",
         Stored("members"),
     ),
     ExtensionKey(
@@ -363,8 +364,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "rehearse",
         structured.REHEARSAL,
-        "The [settings and schedule of rehearsals](../specification/volumes.md#rehearsals), which run a copy of the stack on"
-        " its backups. An included file's `rehearse` applies only if the stack has none of its own.",
+        "The [settings and schedule of rehearsals](../specification/volumes.md#rehearsals), which run a copy of the stack"
+        " on its backups. The stack file's `rehearse` replaces that of an included file.",
         Stored("rehearse", structured.rehearsal_of_backup),
         scope=Scope.STACK,
     ),

@@ -167,7 +167,7 @@ PLAIN_KEYS = (
     PlainKey(
         "cgroup_parent",
         kinds.TEXT,
-        "The cgroup or systemd slice to run in, such as batch.slice. Its limits apply to all its tasks together.",
+        "The cgroup or systemd slice to run in, such as batch.slice. All tasks in that cgroup share its limits.",
         DockerField(_HOST, "CgroupParent", varies=True),
         _DOCKER_ONLY,
         host_access="joins the host's cgroup {value}",  # it leaves the limits that the host sets for all containers
