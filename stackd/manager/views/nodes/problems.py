@@ -56,7 +56,11 @@ def _remedies(view: View, status: NodeStatus) -> Remedies:
     removal = f"`stackd node rm {argument}`"
     if status.manager is not None:
         removal = f"`stackd node demote {argument}`, then {removal}"
-    return (f"run `sudo systemctl restart stackd` on {name}", f"if it is gone for good, run {removal}")
+    restart = f"run `sudo systemctl restart stackd` on {name}"
+    remove = f"if it is gone for good, run {removal}"
+    if any(node_name(view, other.id) == name for other in view.nodes_in(NodeState.READY)):
+        return (remove, restart)  # the host has probably joined again as a new node, so a restart would change nothing
+    return (restart, remove)
 
 
 def _with_stopped_builds(view: View, status: NodeStatus, problem: ProblemView) -> ProblemView:
