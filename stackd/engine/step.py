@@ -149,7 +149,8 @@ def _add_dependents(draft: Draft, dirty: Dirty, service_id: ServiceId, services:
 
 def _schedule(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
     """Phase 4: give the new tasks their addresses and nodes, and the conditions under which they become ready."""
-    # After phase 3, where a move that ends makes room for the next move. Before the rest, because a move creates a task.
+    # After phase 3, where moves end: the cluster limits the number of concurrent moves, so the next move may have waited for
+    # that. Before the rest, because a move creates a task.
     run(rebalance, draft, dirty, run.for_service)
     # Before the scheduler: a task that gets no address must get no node.
     run(allocate_addresses, draft, dirty, run.for_service)
@@ -165,7 +166,7 @@ def _schedule(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
     run(requeue_for_disconnected_nodes, draft)
     # After phase 3, which creates the tasks that must listen where their predecessors did.
     run(inherit_served_ports, draft)
-    # After the scheduler: only some nodes can run a health check early.
+    # After the scheduler: only some nodes can run a health check early, that is, before Docker's first `interval` has passed.
     run(grant_early_health_checks, draft)
 
 
@@ -180,17 +181,20 @@ def _record_results(draft: Draft, dirty: Dirty, run: StageRunner, services: Sequ
     # After `finalize_service`, because the site must still answer once a release's removed services are gone. Before the
     # outcomes, because a service has converged only once its release has passed the check.
     run(advance_release_checks, draft, dirty)
-    run(hold_redirects, draft, dirty)  # until their new host name has its certificate
+    # A route that a release turns into a redirect keeps serving the site until the new host name has its certificate.
+    run(hold_redirects, draft, dirty)
     run(record_outcomes, draft, dirty, run.for_service)
 
     # These stages read the services' outcomes. A revert follows a failed revision in phase 1 of the next step.
     run(requeue_release_checks, draft)
-    run(review_ordered_stops, draft, dirty)  # of workers that must stop before their database
+    # A worker may have to stop before its database. While such a stop is pending, a change requeues both services.
+    run(review_ordered_stops, draft, dirty)
     run(finish_revisions, draft, dirty)
     run(requeue_failed_reverts, draft, dirty)
 
     # These stages read the results that `finish_revisions` has given to releases and revisions.
-    run(redeploy_recovered_stacks, draft)  # that were reverted only because another stack had failed
+    # A stack that was reverted only because another stack had failed is deployed again once that other stack recovers.
+    run(redeploy_recovered_stacks, draft)
     run(track_promotion_health, draft, dirty)
     run(track_promotion_candidates, draft, dirty)
 

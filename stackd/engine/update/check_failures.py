@@ -115,7 +115,8 @@ def _is_expected_to_run(view: View, service: Service) -> bool:
 def failure_time(asked: Service, since: Instant, tiers: Sequence[Service] = ()) -> Instant:
     """Return the time at which errors that began at `since` fail a release, or 0 if the stack file turns the limit off.
 
-    `asked` is the service that declares `x-stackd.ready`, and whose tasks answer with errors. The limit is the first of:
+    `asked` is the service that declares `x-stackd.ready`, and whose tasks answer with errors. `tiers` are services that the
+    release has changed. The errors may last for the first of these durations that exists:
 
     1. the `progress_deadline` of `asked`, if its stack file sets one. That explicit value is stored as `ready_deadline_ns`;
     2. the longest `progress_deadline` of the `tiers` that differs from the default;
@@ -172,7 +173,9 @@ def fail_switched_tier(draft: Draft, tier: Service, cause: str) -> None:
     total = desired_task_count(draft, tier)
     action = _failure_action(tier)
     if tier.previous is not None and tier.previous.spec == tier.spec:
-        action = FailureAction.PAUSE  # a rollback would undo only a later change of its settings
+        # The tier's settings, such as `replicas`, have changed since its update, so `previous` already has the failing spec. A
+        # rollback would restore the earlier settings, and leave the failing tasks running.
+        action = FailureAction.PAUSE
     reopened = start_rollout(draft, tier, RolloutState.UPDATING, "update reopened", total=total)
     reopened = put_rollout(draft, reopened, done=total)
     act_on_failure(draft, tier, reopened, action, cause)
@@ -181,5 +184,7 @@ def fail_switched_tier(draft: Draft, tier: Service, cause: str) -> None:
 def _failure_action(service: Service) -> FailureAction:
     action = service.settings.update.failure_action
     if action is FailureAction.CONTINUE:
-        return FailureAction.PAUSE  # a task that isn't ready keeps its turn, so the update couldn't continue
+        # A task that fails the request never becomes ready, and the update waits for that task before it moves on to the next
+        # replica. So the update can't continue.
+        return FailureAction.PAUSE
     return action

@@ -39,25 +39,27 @@ def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
     version = earlier_version(slots.service, task)
     if version is None or slots.wanted.is_up_to_date(task):
         return slots
-    old_version = slots.at_version(version, task.revision)
-    if not _may_fill(old_version, slot_key(task)):
+    old_slots = slots.at_version(version, task.revision)
+    if not _may_fill(old_slots, slot_key(task)):
         return slots
-    if rollout.state in PAUSED:
-        return old_version
+    if rollout.state in PAUSED:  # a paused update or a paused rollback
+        return old_slots
     if rollout.state is not RolloutState.UPDATING:
         return slots  # the task has the version that is being rolled back
     if version.is_unproven:
         return slots  # the old version has never worked, so it is no safer
     if _lacks_new_image(slots):
-        return old_version  # the replica would be down for as long as the pull fails
+        return old_slots  # the replica would be down for as long as the pull fails
 
     is_in_doubt = _may_first_batch_fail(slots, rollout)
     if is_moving:
-        keeps_version = is_in_doubt or drains_start_first(old_version)
+        # A start-first move keeps the task's version (`task_moves.may_move`). With the newest version, the drain would stop the
+        # task before its replacement runs.
+        keeps_version = is_in_doubt or drains_start_first(old_slots)
     else:
         # The replica is down anyway, so it may try the new version, unless other replicas are already trying it.
         keeps_version = is_in_doubt and _is_on_trial_elsewhere(slots, task)
-    return old_version if keeps_version else slots
+    return old_slots if keeps_version else slots
 
 
 def _may_first_batch_fail(slots: SlotSet, rollout: Rollout) -> bool:
@@ -70,7 +72,11 @@ def _may_first_batch_fail(slots: SlotSet, rollout: Rollout) -> bool:
 
 
 def _lacks_new_image(slots: SlotSet) -> bool:
-    """Return True if a node is failing to pull the update's image, even for a task that was just removed."""
+    """Return True if a node is failing to pull the update's image.
+
+    Tasks that are marked for removal count too. `orchestrate.lifecycle` removes the pulling task when its replica keeps the
+    old version, but the image is still missing then.
+    """
     view = slots.draft
     pulling = (task for task in view.tasks_without_image() if task.service_id == slots.service.id)
     return any(task.spec == slots.service.spec and not is_lost(view, task) for task in pulling)
@@ -95,16 +101,22 @@ def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
     2. stackd has stopped a working task in the slot, as for a drain: the version that `for_successor` chooses for a move.
     3. The update is paused, and v1 has worked while v2 hasn't: v1. An example is a slot that scaling adds during the pause.
     4. Otherwise: v2.
+
+    Rules 2 and 3 give v2 instead of v1 in these cases:
+
+    - The restart policy forbids replacing the slot's stopped v1 task.
+    - The service is global, and v1's constraints exclude the slot's node.
+    - In rule 3, the service has data, and nothing shows that v1 was the last version to use it (`_at_working_version`).
     """
     rollout = current_rollout(slots.draft, slots.service)
     if rollout is None:
         return slots
     if _may_have_migrated(slots, slot):
         return slots  # only a rollback may start an older version on this data
-    version = _last_working_version(slots, slot, rollout)
-    if version is not slots and _has_other_version_taken_data(version, slot):
+    chosen_slots = _last_working_version(slots, slot, rollout)
+    if chosen_slots is not slots and _has_other_version_taken_data(chosen_slots, slot):
         return slots
-    return version
+    return chosen_slots
 
 
 def _last_working_version(slots: SlotSet, slot: Slot, rollout: Rollout) -> SlotSet:
@@ -124,7 +136,7 @@ def _last_working_version(slots: SlotSet, slot: Slot, rollout: Rollout) -> SlotS
         if has_served and status.state not in SELF_TERMINATED:
             return for_successor(slots, task, is_moving=True)
 
-    if rollout.state is not RolloutState.PAUSED:
+    if rollout.state is not RolloutState.PAUSED:  # rule 3 covers only a paused update, and not a paused rollback
         return slots
     if slots.fallback is None:  # cached, because the answer reads all tasks and is the same for every slot
         slots.fallback = _at_working_version(slots, service.previous)
@@ -133,10 +145,10 @@ def _last_working_version(slots: SlotSet, slot: Slot, rollout: Rollout) -> SlotS
     return slots
 
 
-def _may_fill(version: SlotSet, key: SlotKey) -> bool:
-    """Return False for a global service's slot on a node that the version's constraints exclude."""
+def _may_fill(slots: SlotSet, key: SlotKey) -> bool:
+    """Return False for a global service's slot on a node that the constraints of the desired spec exclude."""
     _, node_id = key
-    return not node_id or node_matches(version.draft, version.wanted.spec, node_id)
+    return not node_id or node_matches(slots.draft, slots.wanted.spec, node_id)
 
 
 def _at_working_version(slots: SlotSet, previous: PreviousSpec | None) -> SlotSet:
@@ -150,9 +162,12 @@ def _at_working_version(slots: SlotSet, previous: PreviousSpec | None) -> SlotSe
     for task in view.tasks_of_service(service.id):
         if task.spec == previous.spec and is_live(task):
             return slots.at_version(previous, task.revision)
+    # No task of the old version is left, so the newest version may have converted all the data. Only the record of a `stackd
+    # stop` can rule that out: it lists the slots on whose data another version may have run, and `_may_have_migrated` has
+    # already excluded those slots. The answer is cached for all slots, so slot 1 stands for any replica.
     has_data = bool(pinning_data(view, service, slots.wanted.spec, slot=1))
     if has_data and not data_before_release(service):
-        return slots  # neither a live task nor the record of a stop shows that the old version can still read the data
+        return slots
     return slots.at_version(previous, service.revision)
 
 
@@ -160,8 +175,8 @@ def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
     """Return True if the newest version has run on the replica's data."""
     view = slots.draft
     service = slots.service
-    data_at_stop = data_before_release(service)  # `stackd stop` deletes the tasks, and leaves this record instead
-    if data_at_stop is not None and slot.key in data_at_stop.opened:
+    stop_record = data_before_release(service)  # `stackd stop` deletes the tasks, and leaves this record instead
+    if stop_record is not None and slot.key in stop_record.opened:
         return True
     if not has_started_newest(view, service, slot):
         return False
@@ -169,13 +184,13 @@ def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
     return bool(pinning_data(view, service, slots.wanted.spec, number))
 
 
-def _has_other_version_taken_data(old_version: SlotSet, slot: Slot) -> bool:
-    """Return True if the last program that had the replica's data open was not `old_version`.
+def _has_other_version_taken_data(old_slots: SlotSet, slot: Slot) -> bool:
+    """Return True if the last program that had the replica's data open was not the version of `old_slots`.
 
     For example, a release has converted the data and crashed, and the next release finds no node. A start-first task that
     failed beside the old task doesn't count, because the old task has gone on with that data.
     """
-    view = old_version.draft
+    view = old_slots.draft
 
     def ran_until(task: Task) -> tuple[bool, Instant]:
         status = view.status_of(task.id)
@@ -184,7 +199,7 @@ def _has_other_version_taken_data(old_version: SlotSet, slot: Slot) -> bool:
     started = [task for task in slot.tasks if has_started_program(view, task)]
     if not started:
         return False
-    if old_version.wanted.is_up_to_date(max(started, key=ran_until)):
+    if old_slots.wanted.is_up_to_date(max(started, key=ran_until)):
         return False
     number, _ = slot.key
-    return bool(pinning_data(view, old_version.service, old_version.wanted.spec, number))
+    return bool(pinning_data(view, old_slots.service, old_slots.wanted.spec, number))

@@ -3,11 +3,17 @@
 The updater finds no outdated replica then. So `engine.reconcile` calls `watch_first_tasks`, which starts a rollout anyway, so
 that the failure action applies.
 
-Once the release has *opened* a volume, that is, run on it, a pause can't return the replica to the old version. So only a first
-batch of the replicas with volumes starts, and `engine.orchestrate.fill` leaves the other slots empty until the version is
-proven or the update pauses. Those slots don't run the old version meanwhile, because people stop a service to convert its data.
+When a failed update pauses, replicas normally return to the old version. A replica can't return if the release has *opened* its
+volume, that is, run on it, because the release may have converted the data. So with `failure_action: pause`, only a first batch
+of the replicas with volumes starts. `engine.orchestrate.fill` leaves the other slots empty until the version is proven or the
+update pauses.
 
-`stackd stop` deletes the tasks, so `Service.data_at_stop` records the slots whose data a release has opened (design/services).
+The waiting slots don't run the old version meanwhile, because people stop a service to convert its data. The one exception is
+a replicated database whose first batch doesn't become ready without the other members (`for_needed_member`).
+
+`stackd stop` deletes the tasks, so `Service.data_at_stop` records the last working version, and the slots whose data another
+version has opened (design/services). `data_before_release` returns that same record, but only while the service has a newer
+release and could still return to the recorded version.
 """
 
 from __future__ import annotations
@@ -63,6 +69,8 @@ def waits_for_first_batch(slots: SlotSet, key: SlotKey) -> bool:
     data = data_before_release(service)
     if data is None or key in data.opened:
         return False  # the slot has no untouched data to protect
+    # The wait keeps volumes unopened so that a pause can return their replicas to the old version. `rollback` may start the old
+    # version on an opened volume too, and `continue` never returns to the old version.
     if config.failure_action is not FailureAction.PAUSE:
         return False
     if not config.parallelism:

@@ -119,6 +119,8 @@ def _clear_turn(slots: SlotSet, task: Task) -> None:
 def _advance(slots: SlotSet, rollout: Rollout, replicas: list[Replica]) -> None:
     """Advance a running update: record the proof, end turns, and then either finish or start further turns."""
     draft = slots.draft
+    # `Service.has_worked` is stored when the service changes. It is True if the desired spec had already worked by then, as
+    # after a change from A to B and back. So only an update to a spec that isn't known to work retries broken replicas.
     if _has_just_begun(draft, rollout) and not slots.service.has_worked:
         rollout = _retry_broken(slots, rollout, replicas)
         replicas = read_replicas(slots)

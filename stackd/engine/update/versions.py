@@ -7,9 +7,11 @@ Besides its current version, a service keeps:
 
 The commands that change a service call `present_version` and `with_history`. These functions read from the tasks whether the
 version has worked. The answer is stored with the change, because task records are deleted later. Storing it as soon as the
-version works would cost a Raft log entry, and would change the record version that a client has read.
+version works would need an extra write of the service. That write would cost a Raft log entry, and would make a client's update
+conflict if the client had read the service before the write.
 
-A kept version `is_unproven` if `has_worked` was False when the version was replaced.
+The stored answer is `Service.has_worked` for the current version. For a version in `previous` or `outgoing`, it is the opposite
+flag, `is_unproven`: True means that the version had not worked by the time it was replaced.
 """
 
 from __future__ import annotations
@@ -118,22 +120,30 @@ def without_unproven_target(service: Service) -> Service:
 def with_history(view: View, before: Service, present: PreviousSpec, changed: Service) -> Service:
     """Return the `changed` service with the facts that it must keep about its earlier versions.
 
-    `before` is the service before the change, and `present` is the `present_version` of `before`.
+    `before` is the service before the change, and `present` is the `present_version` of `before`. The caller has already set
+    `changed.previous`. This function sets three more fields:
+
+    - `served_by_versions`: the ports on which the working versions listened.
+    - `has_worked`: whether the spec of `changed` is already known to work.
+    - `outgoing`: the versions that still have live tasks, apart from the new current version and `changed.previous`.
     """
     if not present.is_unproven and changed.spec != before.spec:
         # A rollback waits for the ports that this version served. By then, a crash loop may have pushed the version's tasks
         # out of the task history.
         changed = replace(changed, served_by_versions=remember_start_ports(view, before))
     # The spec needn't be new: a change of settings keeps the present spec, and a rollback returns to the previous spec.
-    known = filter(None, (present, before.previous))
-    working_specs = {version.spec for version in known if not version.is_unproven}
+    known_versions = filter(None, (present, before.previous))
+    working_specs = {version.spec for version in known_versions if not version.is_unproven}
     in_use = _versions_in_use(view, before, present, except_spec=changed.spec)
     outgoing = tuple(version for version in in_use if version != changed.previous)
     return replace(changed, has_worked=changed.spec in working_specs, outgoing=outgoing)
 
 
 def _versions_in_use(view: View, service: Service, present: PreviousSpec, *, except_spec: SpecDigest) -> list[PreviousSpec]:
-    """Return a version for each spec that a live task of the service has."""
+    """Return the versions that the service's live tasks run, one for each spec other than `except_spec`.
+
+    `service` is the record before a change, and `present` is its version. `except_spec` is the spec after the change.
+    """
     wanted = DesiredSpec(view, service) if service.spec in view.specs else None
     task_by_spec = {task.spec: task for task in view.tasks_of_service(service.id) if is_live(task) and task.spec != except_spec}
     versions = []

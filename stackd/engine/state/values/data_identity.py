@@ -137,7 +137,11 @@ class Candidacy(enum.StrEnum):
     FOUND = "found"
     """Its node reported it without the cluster having a record. It also goes to the first replica that needs the volume."""
     DISPUTED = "disputed"
-    """It is of a later generation than the copy that the cluster has recorded as current."""
+    """It may be newer than the copy that the cluster has recorded as current, so a user must choose between them.
+
+    Either it has a later generation, or it has the same lineage and generation while the current copy is gone or on a node
+    that isn't ready. The second case arises when a disk is moved to another node, or duplicated.
+    """
 
 
 class ForeignBackup(Record):

@@ -1,9 +1,13 @@
 """Finds the data that two versions of a service can't share (design/volumes).
 
 Exclusive data keeps a start-first update from running both versions at once, and keeps an automatic rollback from starting
-old code on newer files. All data is exclusive except for the paths in `volumes.shared` and, with `logs_and_caches: shared`,
-logs and caches. `shared: true` exempts nothing: it says that replicas of one version can share their files, but not that old
-code can use the files that a newer version has written.
+old code on newer files. All data is exclusive by default. `logs_and_caches: shared` exempts logs and caches.
+
+The key `x-stackd.volumes.shared` takes either a list or a boolean:
+
+- A list, such as `shared: [/app/uploads]`, exempts those paths.
+- `shared: true` exempts nothing. It says that replicas of one version can share their files, but not that old code can use the
+  files that a newer version has written.
 
 A mount that two versions can share still counts as data for placement and backups (`task_data`).
 """
@@ -44,7 +48,11 @@ def keeps_exclusive_volume(view: View, service: Service, spec: TaskSpec, slot: i
 
 
 def exclusive_volume_targets(settings: ServiceSettings, spec: TaskSpec) -> list[str]:
-    """Return the container paths of the local named volumes that two versions can't share, including read-only mounts."""
+    """Return the container paths of the local named volumes that two versions can't share.
+
+    Any such path makes an update stop-first (`replacement_order`). Unlike `exclusive_data`, this function counts read-only
+    mounts, and leaves out host folders, anonymous volumes and network volumes.
+    """
     names = persistent_volumes(spec)
     targets = (mount.target for mount in spec.container.mounts if mount.source in names)
     return [target for target in targets if not is_shareable(settings, spec.container, target)]

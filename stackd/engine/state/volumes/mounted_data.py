@@ -17,7 +17,11 @@ from stackd.spec.volumes.mount_kinds import HOST_PATHS, is_socket_name, mount_ki
 
 
 class MountedData(NamedTuple):
-    """The data behind a mount: a volume or a directory of the host."""
+    """The data behind a mount: a named volume, or a directory on the host or on a file server.
+
+    `name` is the volume's name if `is_volume`, and otherwise the directory's path. `is_written` means that the mount isn't
+    read-only.
+    """
 
     is_volume: bool
     name: str

@@ -106,6 +106,8 @@ def own_anonymous_volumes(view: View, service: Service, slot: int | None = None)
     copies = []
     for copy in view.anonymous_volumes(service.name, slot):
         copy_slot = int(copy.name.split(".")[-2])  # the name is SERVICE.SLOT.DIGEST
+        # DIGEST is a hash of the service's ID and the mount path. A removed service of the same name had another ID, so the
+        # names of its volumes don't match.
         if copy.name == kept_volume_name(service.id, service.name, copy_slot, copy.target):
             copies.append(copy)
     return copies
@@ -120,17 +122,18 @@ def expand_recorded_templates(draft: Draft) -> None:
     """Split each record that an earlier stackd has kept under a slot template into one record for each replica.
 
     For example, node1's record `data-{{.Task.Slot}}`, held by replicas 1 and 3, becomes `data-1` and `data-3` on node1.
-    Nothing changes on the nodes' disks.
+    A record's `holders` are the replicas whose current data is on that node. Nothing changes on the nodes' disks.
     """
     records = [copy for copy in draft.volumes.values() if _needs_expansion(draft, (copy.name,)) and not is_folder(copy.name)]
     for copy in records:
-        users = list(copy.holders)
-        if not users:
-            # A record without holders is stale: its node has the outdated data of an unknown replica. So write a stale record
-            # for each replica that holds a copy elsewhere. The scheduler then keeps all of them off this node, as before.
-            users = [holder for other in records if other.name == copy.name for holder in other.holders]
-        names = {with_slot(copy.name, holder.service, holder.slot) for holder in users}
-        # `names` is empty if no replica is known, and has only the old name if `with_slot` couldn't expand the template.
+        replicas = list(copy.holders)
+        if not replicas:
+            # The node has outdated data, and the record doesn't say of which replica. So assume that it could be any replica.
+            # For example, if replicas 1 and 2 hold copies on other nodes, this node gets `data-1` and `data-2` without holders.
+            # The scheduler then keeps both replicas off this node, as before.
+            replicas = [holder for other in records if other.name == copy.name for holder in other.holders]
+        names = {with_slot(copy.name, holder.service, holder.slot) for holder in replicas}
+        # Keep the record if there is no new name: either no replica is known, or `with_slot` couldn't expand the template.
         if names <= {copy.name}:
             continue
         draft.delete(Volume, copy.key)
@@ -140,6 +143,8 @@ def expand_recorded_templates(draft: Draft) -> None:
 
 def _put_expanded_copy(draft: Draft, original: Volume, name: str) -> None:
     """Record the volume `name` on the node of the unexpanded record `original`, with the holders whose slot gives `name`."""
+    # Add the holders to the node's record of `name`, if there is one. A new record starts without a backup or an identity, as
+    # volumes that were recorded under a template had neither.
     blank = replace(original, name=name, holders=(), backup=None, identity=None)
     copy = draft.volumes.get(blank.key) or blank
     holders = set(copy.holders)

@@ -35,12 +35,18 @@ class Directory(NamedTuple):
 
 
 def written_directories(service: Service, spec: TaskSpec, node_id: NodeId) -> Iterator[tuple[Directory, Mount]]:
-    """Yield each directory that a task on a node writes to, with its mount. A bind mount may turn out to be a single file."""
+    """Yield each directory that a task on a node writes to, with its mount.
+
+    Host folders come first, and then named volumes. A spec doesn't say whether a bind mount's source is a directory or a file,
+    so a yielded host folder may really be a file.
+    """
     for path, mount in writable_folders(spec).items():
         if not _is_per_replica(path):
             name = expand_volume_name(path, service.name, service.id)
             yield Directory(name, "", node_id), mount
     for mount in spec.container.mounts:
+        # Only writable named volumes count here, whether local or remote. No other replica mounts an anonymous volume, or a
+        # volume that is named after one task.
         if not writes_to(mount, LASTING_VOLUMES):
             continue
         if _is_per_replica(mount.source):

@@ -74,7 +74,11 @@ def retry_services(draft: Draft, dirty: Dirty, given: RetryServices) -> Applied:
 
 
 def _reopen_results(draft: Draft, services: Sequence[Service]) -> None:
-    """Set the failed revisions and releases of retried services back to `ROLLING`, so that they are judged again."""
+    """Set the failed revisions and releases of retried services back to `ROLLING`, so that they are judged again.
+
+    A revision is one deployment, which may cover several stacks. It is reopened only if a retried service caused its failure.
+    A release is an entry in one stack's history. It is reopened whichever of the stack's services caused its failure.
+    """
     stacks = {service.stack for service in services}
     names = {service.name for service in services}
     for revision in open_revisions(draft, stacks):
@@ -119,7 +123,7 @@ def _attempts_to_forget(view: View, service: Service, slot: Slot, *, even_if_sta
         return ()
     if slot.live:  # a task of another version still runs, and must stay
         return attempts
-    return slot.tasks
+    return slot.tasks  # no task is live, so empty the slot, including the ended tasks of other versions
 
 
 def _has_failed(view: View, tasks: Sequence[Task]) -> bool:
