@@ -19,6 +19,7 @@ from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.releases.port_waits import find_port_wait
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live, is_lost, slots_of
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import CauseKind, OutcomeState
 from stackd.engine.state.releases.history import last_served_stack
@@ -173,6 +174,10 @@ def _has_started_everywhere(view: View, service: Service) -> bool:
             return False
         return bool(status.started_at or status.running_at) or status.state is TaskState.FAILED
 
+    # One replica that has never started is the usual answer, and spares sorting thousands of pending tasks into slots.
+    pending = next((task for task in view.each_task_of_service(service.id) if is_live(task) and not has_started(task)), None)
+    if pending is not None and not any(map(has_started, view.tasks_in_slots(service.id, {slot_key(pending)}))):
+        return False
     slots = [slot for slot in slots_of(view, service).values() if slot.live or has_started(slot.latest)]
     return bool(slots) and all(any(map(has_started, slot.tasks)) for slot in slots)
 
