@@ -220,7 +220,7 @@ def decide(store: Store, changes: Sequence[tuple[Row, bool]], accounts: Callable
         dirty = Dirty()
         dirty.mark_all(draft)
         patch.setattr(scheduler, "NodeSet", accounts)
-        scheduler.assign(draft, dirty, lambda _, work: work())
+        scheduler.schedule_tasks(draft, dirty, lambda _, work: work())
         return draft.transaction()
 
 
