@@ -72,7 +72,7 @@ def test_docker_forms_a_cluster_and_reaches_it_over_ssh_and_tls(tmp_path):
         other, forming = user.cluster[1], PAGE["Forming a cluster"]
         user.follow(PAGE[START], 0)
         user.words["STKN-1-..."] = re.findall(r"STKN-1-\S+", user.follow(forming, 0, 1))[-1]
-        user.follow(forming, 2, on=other)
+        user.follow(forming, 2, on=other, words={"203.0.113.7": user.manager.host_of.address})
         user.cluster.until_ready(2)
         user.follow(forming, 3, on=other)
         user.until(lambda: list(user.manager.nodes()) == ["node1"], "the node has left")
