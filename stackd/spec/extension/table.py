@@ -20,9 +20,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "executor",
         kinds.choice(*EXECUTORS),
-        "[How tasks run](../specification/executors.md#tasks-as-processes): from the image on any node (`container`), from"
-        " the image on Docker nodes only (`docker`), or as a plain command on a host without Docker (`process`). `auto`"
-        " means `docker` on nodes with Docker, and `process` on the others.",
+        "Whether a task runs in a container or [directly on the host](../specification/executors.md#tasks-as-processes)."
+        " `container` runs the image on any node, and `docker` only on nodes with Docker. `process` runs the `command`"
+        " without the image. With `auto`, the choice depends on the node.",
         Stored("executor", record=TaskSpec, shown_as="executor"),
         scope=Scope.BOTH,
         default="",
@@ -39,19 +39,18 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "hold_connections",
         kinds.FLAG,
-        "By default, new TCP connections [wait](../specification/routes.md#requests-wait-for-the-next-task) while a"
-        " service's only task is replaced. `false` refuses the connections instead. `true` matters for a [service without a"
-        " route or published port](../specification/releases.md#inner-tiers): connections wait until the new task listens,"
-        " rather than only until it starts.",
+        "Whether new TCP connections [wait](../specification/routes.md#requests-wait-for-the-next-task) while a service's"
+        " only task is replaced. They wait unless you set `false`. For a service without a route or published port, `true`"
+        " extends the wait from the new task's start until its program listens.",
         Stored("holds_connections"),
         scope=Scope.BOTH,
     ),
     ExtensionKey(
         "on_failure",
         kinds.member_of(OnFailure),
-        "What happens to the service when a release of its stack fails. `revert-unless-data` [rolls it"
-        " back](../specification/releases.md#automatic-reverts), unless its new version may have changed its data. With"
-        " `keep`, only the service's own `failure_action` applies.",
+        "Whether the service is [rolled back with its stack](../specification/releases.md#automatic-reverts) when a release"
+        " fails. `revert-unless-data` rolls it back, unless its new version may have changed its data. With `keep`, the"
+        " service just follows its `update_config.failure_action`, as in Swarm.",
         Stored("on_failure"),
         scope=Scope.BOTH,
         default="keep",
@@ -74,7 +73,7 @@ EXTENSION_KEYS = (
         Stored("drain_stop_first", structured.opts_out_of_start_first_drain),
         scope=Scope.BOTH,
         default="",
-        default_text="the update's `order`, [where safe](../specification/semantics.md#9-restarts)",
+        default_text="as `update_config.order`, with [exceptions such as volumes](../specification/semantics.md#9-restarts)",
     ),
     ExtensionKey(
         "drain_time",
@@ -96,11 +95,11 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "unhealthy",
         kinds.member_of(WhenUnhealthy),
-        "Whether to `replace` or `keep` a task whose health check fails. With `keep`, the task gets no traffic, unless all"
-        " of the service's tasks are unhealthy.",
+        "What happens to a task whose health check fails. `replace` replaces the task. `keep` leaves it running, and sends"
+        " its traffic to the healthy replicas, if there are any.",
         Stored("unhealthy", record=TaskSpec),
         scope=Scope.BOTH,
-        default_text="`replace`; with `dialect: compose`, the task keeps running and gets traffic",
+        default_text="depends on the [dialect](#dialects)",
     ),
     ExtensionKey(
         "docker_socket",
@@ -132,12 +131,12 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.host_folders",
         kinds.member_of(HostFolders),
-        "`local` keeps a task on the node that has its writable [bind"
-        " mounts](../specification/volumes.md#host-folders-and-anonymous-volumes), and is the default with `dialect:"
-        " compose`. `synced` lets the task move to another node, and means that you synchronize those folders yourself.",
+        "Whether a task with a writable [bind mount](../specification/volumes.md#host-folders-and-anonymous-volumes) may"
+        " move to another node. `local` keeps the task on its node. `synced` lets it move, so you must synchronize the folder"
+        " between nodes yourself.",
         Stored("host_folders"),
         scope=Scope.BOTH,
-        default_text="depends on the [dialect](#dialects)",
+        default_text="`local` with `dialect: compose` or the `defaults` line",
     ),
     ExtensionKey(
         "volumes.disposable",
@@ -151,19 +150,19 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.logs_and_caches",
         kinds.member_of(LogsAndCaches),
-        "Whether a mount at a well-known log or cache path, such as `/app/logs`, counts as data, which keeps a task on its"
-        " node. The [values](#values-of-volumeslogs_and_caches) are `data`, `disposable` and `shared`.",
+        "Whether a task may move to another node and leave behind a mounted log or cache folder, such as `/app/logs`. See"
+        " [the three values](#values-of-volumeslogs_and_caches).",
         Stored("logs_and_caches"),
         scope=Scope.BOTH,
-        default_text="[usually `disposable`](../specification/volumes.md#logs-and-caches)",
+        default_text="`disposable`, with [exceptions](../specification/volumes.md#logs-and-caches)",
     ),
     ExtensionKey(
         "volumes.shared",
         structured.SHARED,
         "The mounts that [the old and the new version may use at"
-        " once](../specification/volumes.md#mounts-that-two-versions-share), as paths in the container, such as"
-        " `[/uploads]`. The value `true` has a different purpose: it only turns off the warning that [several tasks write"
-        " to one directory](../specification/volumes.md#several-writers).",
+        " once](../specification/volumes.md#mounts-that-two-versions-share), as paths in the container, such as `[/uploads]`."
+        " `true` instead of a list turns off the checks for [several tasks that write to one"
+        " directory](../specification/volumes.md#several-writers).",
         Stored("shares_data"),
         Stored("shared_mounts", lambda service: structured.shared_paths(service.extension)),
         scope=Scope.BOTH,
@@ -172,9 +171,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.per_node",
         structured.ABSOLUTE_PATHS,
-        "Paths in the container for which each node may have [its own"
-        " files](../specification/volumes.md#replicas-that-share-files). If `/uploads` is listed only in `volumes.shared`,"
-        " replicas normally run on one node to see the same files. List it here too to let them spread.",
+        "Paths in the container, such as `[/uploads]`, at which each node may have [separate"
+        " files](../specification/volumes.md#replicas-that-share-files). Replicas may then spread over several nodes, instead"
+        " of running on one node to share those files.",
         Stored("per_node_mounts"),
         scope=Scope.BOTH,
     ),
@@ -231,9 +230,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.unless_data",
         kinds.subset_of(tuple(UnlessData)),
-        "A list of settings to ignore if the service keeps data in an anonymous volume, such as its image's `VOLUME`. An"
-        " ignored `update_config.order` or `rollback_config.order` becomes `stop-first`, and an ignored"
-        " `update_config.failure_action` becomes `pause`. The `defaults` line normally sets this key.",
+        "Protects data in an anonymous volume, such as an image's `VOLUME`. If the service has such data, the settings that"
+        " you list here return to Swarm's defaults, `stop-first` and `pause`. You can list `update_config.order`,"
+        " `rollback_config.order` and `update_config.failure_action`.",
         Stored("unless_data"),
         default=[],
     ),
@@ -248,25 +247,23 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "update.unless_silent",
         kinds.subset_of(ORDER_KEYS),
-        "A list with `update_config.order`, `rollback_config.order` or both. Each listed order becomes `stop-first` for a"
-        " replica that listens on no port, so that a background worker's old and new task never overlap. The `defaults`"
-        " line normally sets this key.",
+        "Keeps a background worker's old and new task from running together. With `[update_config.order]`, a replica that"
+        " listens on no port is always updated stop-first. Add `rollback_config.order` to cover rollbacks too.",
         Stored("unless_silent"),
         default=[],
     ),
     ExtensionKey(
         "update.members",
         kinds.member_of(Membership),
-        "Replicas with data or an `update.group` count as members of a replicated database, so stackd stops them in turn."
-        " With `never`, this service's replicas aren't members. With `with-data`, they are members only if they store more"
-        " than [logs and caches](../specification/volumes.md#logs-and-caches).",
+        "stackd stops replicas with data in turn, because they may form a replicated database. `never` lets this service's"
+        " replicas stop together. `with-data` lets them stop together if they store only [logs and"
+        " caches](../specification/volumes.md#logs-and-caches).",
         Stored("members"),
     ),
     ExtensionKey(
         "run",
         structured.RUN,
-        "[When a job runs](#values-of-run): when it changes (`on-change`), when any service of its stack changes"
-        " (`each-deploy`), on request (`by-hand`), or on a schedule.",
+        "[When a job runs](#values-of-run): `on-change`, `each-deploy`, `by-hand`, or on a schedule.",
         Stored("run"),
         Stored("each_deploy", lambda service: runs_on_each_deploy(service.extension.run)),
         Stored("job_timeout_ns", lambda service: deployed_job_timeout(service.extension.run), shown_as="x-stackd.run.timeout"),
@@ -288,8 +285,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "confirm",
         structured.CONFIRM,
-        "A list of Compose keys to apply now, in a service that [was deployed with these keys"
-        " ignored](#services-that-were-deployed-with-a-key-ignored).",
+        "A service that came from Swarm may [still ignore some Compose"
+        " keys](#services-that-were-deployed-with-a-key-ignored), such as `network_mode`. List those keys here to apply them.",
         default=[],
     ),
     ExtensionKey(
@@ -364,8 +361,8 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "rehearse",
         structured.REHEARSAL,
-        "The [settings and schedule of rehearsals](../specification/volumes.md#rehearsals), which run a copy of the stack"
-        " on its backups. The stack file's `rehearse` replaces that of an included file.",
+        "The [settings and schedule of rehearsals](../specification/volumes.md#rehearsals), which run a copy of the stack on"
+        " its backups. If an included file also sets `rehearse`, the main file wins.",
         Stored("rehearse", structured.rehearsal_of_backup),
         scope=Scope.STACK,
     ),

@@ -48,7 +48,7 @@ PLAIN_KEYS = (
         kinds.OPTIONAL_FLAG,
         "If true, runs an init process in the container that reaps zombie processes.",
         DockerField(_HOST, "Init"),
-        ProcessSupport(Need.NAMESPACES, "{name}: false", when=lambda value: value is False, condition="if false"),
+        ProcessSupport(Need.NAMESPACES, "{name}: false", when=lambda value: value is False, condition="for `init: false`"),
     ),
     PlainKey(
         "tty",
