@@ -148,6 +148,7 @@ def lose_leader(cluster: Cluster, release: str, order: str) -> None:
     cluster.eventually(lambda: {task.id for task in node.running_tasks("many_web")} - before, "the update is under way")
     leader.kill()
     leader.start_soon()
+    cluster.leader([node])  # commands are refused during the election
     deploy(node, release, order)
     leader.wait_started()
     cluster.until_ready(len(cluster.nodes))
