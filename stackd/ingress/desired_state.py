@@ -62,6 +62,8 @@ class RouteBackend(Record):
     """
     node: str = ""
     """The ID of the task's node, or "" from a leader with stackd 1.4."""
+    also_relieves: TaskId | None = None
+    """A second predecessor, if the replica was moving to another node. A node with stackd 1.4 ignores this."""
 
 
 class AuthService(Record):

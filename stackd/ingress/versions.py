@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from itertools import cycle
 from typing import NamedTuple
 
+from stackd.base.ids import TaskId
 from stackd.ingress.desired_state import RouteBackend
 
 ASSET_EXTENSIONS = (
@@ -25,12 +26,16 @@ class FirstChoice(NamedTuple):
 
 def first_choices(tasks: Sequence[RouteBackend]) -> list[FirstChoice]:
     """Return the tasks that get a route's new requests once they have answered, or [] if all of them do."""
-    relieved = {task.relieves for task in tasks}
-    predecessors = {task.task: task for task in tasks if task.task in relieved}
+    relieved = _relieved_by(tasks)
+    predecessors: dict[TaskId | None, RouteBackend] = {task.task: task for task in tasks if task.task in relieved}
     if not predecessors:
         return []
     chosen = (task for task in tasks if task.task not in predecessors)
-    return [FirstChoice(task, predecessors.get(task.relieves) if task.relieves else None) for task in chosen]
+    return [FirstChoice(task, predecessors.get(task.relieves) or predecessors.get(task.also_relieves)) for task in chosen]
+
+
+def _relieved_by(tasks: Sequence[RouteBackend]) -> set[TaskId]:
+    return {relieved for task in tasks for relieved in (task.relieves, task.also_relieves) if relieved}
 
 
 def unproven_tasks(tasks: Sequence[RouteBackend]) -> list[RouteBackend]:
@@ -38,7 +43,7 @@ def unproven_tasks(tasks: Sequence[RouteBackend]) -> list[RouteBackend]:
 
     A task can outlast its predecessor without having answered, so this isn't limited to those that relieve another.
     """
-    relieved = {task.relieves for task in tasks}
+    relieved = _relieved_by(tasks)
     return [task for task in tasks if not task.has_passed_check and task.task not in relieved]
 
 

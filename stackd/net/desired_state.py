@@ -43,6 +43,8 @@ class NetworkMember(Record):
     """The path between this node and the task's is blocked, so virtual IPs lead to it only while they have no other."""
     relieves: TaskId | None = None
     """The predecessor to which virtual IPs don't lead while they lead to this task. An older node uses both."""
+    also_relieves: TaskId | None = None
+    """A second predecessor, if the replica was moving to another node. A node with stackd 1.4 ignores this."""
 
     @property
     def is_in_dns(self) -> bool:

@@ -33,7 +33,14 @@ def test_inner_tier_that_does_not_switch_is_found(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    "scenario", ["start-first good rollback", "start-first good +good", "canary good", "application kill-task good rollback"]
+    "scenario",
+    [
+        "start-first good rollback",
+        "start-first good +good",
+        "canary good",
+        "application kill-task good rollback",
+        "paths blocked-release +drain",
+    ],
 )
 def test_pages_stay_whole(scenario):
     assert replay(scenario) == {}

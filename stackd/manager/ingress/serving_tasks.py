@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId, SpecDigest
 from stackd.engine.state.model import Task
-from stackd.engine.state.routes.traffic import is_failing, relieved_task
+from stackd.engine.state.routes.traffic import is_failing, relieved_moving_task, relieved_task
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import RouteBackend
 
@@ -31,6 +31,7 @@ def serving_task(view: View, task: Task, address: str) -> ServingTask:
         address=address,
         is_canary=task.is_canary,
         relieves=relieved_task(view, task),
+        also_relieves=relieved_moving_task(view, task),
         is_failing=is_failing(view, task),
         has_passed_check=_has_passed_check(view, task),
         node=task.node_id,

@@ -18,7 +18,7 @@ from stackd.engine.state.networks.blocked_paths import is_blocked, network_path
 from stackd.engine.state.networks.encryption import current_stage
 from stackd.engine.state.networks.network_keys import active_key, pending_key
 from stackd.engine.state.nodes.addresses import host_of
-from stackd.engine.state.routes.traffic import relieved_task, takes_traffic
+from stackd.engine.state.routes.traffic import relieved_moving_task, relieved_task, takes_traffic
 from stackd.engine.state.services.member_groups import has_members
 from stackd.engine.state.services.template_values import TaskIdentity, template_values
 from stackd.engine.state.status import NodeStatus, TaskStatus
@@ -335,6 +335,7 @@ def memberships(view: View, task: Task | AttachedContainer) -> dict[ServiceKey, 
         is_standby=is_starting and _is_reached_before_health(view, task),
         seeks_peers=is_starting and bool(status.missing_ports),
         relieves=relieved_task(view, task),
+        also_relieves=relieved_moving_task(view, task),
     )
     return {(attachment.network, task.service_id): _with_addresses(member, attachment) for attachment in held}
 

@@ -7,10 +7,11 @@ Existing connections keep their backend. A virtual IP without backends rejects c
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import ip_address
 
+from stackd.base.ids import TaskId
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
 
 VipBackends = Mapping[str, tuple[str, ...]]
@@ -39,8 +40,14 @@ def chosen_members(service: NetworkService) -> list[NetworkMember]:
     serving = [member for member in service.members if member.balanced]
     serving = serving or [member for member in service.members if member.is_standby]
     serving = [member for member in serving if not member.is_cut_off] or serving
-    relieved = {member.relieves for member in serving if member.balanced}
+    relieved = relieved_by(serving)
     return [member for member in serving if member.task_id not in relieved] or serving
+
+
+def relieved_by(members: Iterable[NetworkMember]) -> set[TaskId]:
+    """Return the tasks whose new connections go to one of `members` instead."""
+    successors = (member for member in members if member.balanced and member.relieves)
+    return {relieved for member in successors for relieved in (member.relieves, member.also_relieves) if relieved}
 
 
 def service_backends(service: NetworkService) -> VipBackends:

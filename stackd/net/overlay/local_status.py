@@ -10,7 +10,7 @@ import msgspec
 
 from stackd.base.ids import NetworkId, ServiceId, TaskId
 from stackd.net.desired_state import DesiredNetwork, DesiredNetworks, NetworkMember, NetworkService
-from stackd.net.overlay.load_balancer import VipBackends, service_backends, waiting_vips
+from stackd.net.overlay.load_balancer import VipBackends, relieved_by, service_backends, waiting_vips
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ class EffectiveNetworks:
                 pair = member, _member_with_status(network, member, self._local.get(id, ABSENT))
             tasks[id] = pair
         service = msgspec.structs.replace(described, members=tuple([corrected for _, corrected in tasks.values()]))
-        relieved = {member.relieves for member in service.members if member.balanced}
+        relieved = relieved_by(service.members)
         unused = (member for member in service.members if not member.balanced or member.task_id in relieved)
         retiring = (member for member in unused if self._local.get(member.task_id, ABSENT).serves)
         addresses = frozenset(address for one in retiring for address in (one.v4, one.v6) if address)

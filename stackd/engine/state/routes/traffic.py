@@ -47,3 +47,18 @@ def relieved_task(view: View, task: Task) -> TaskId | None:
     if task.is_canary or task.failures or lacks_port or is_failing(view, task):
         return None
     return predecessor.id
+
+
+def relieved_moving_task(view: View, task: Task) -> TaskId | None:
+    """Return a second task that `task` relieves, because the update has reached a replica that is moving to another node.
+
+    Such a replica has two old tasks: the one that leaves its node, and its replacement, which is the `relieved_task`.
+    """
+    relieved = relieved_task(view, task)
+    predecessor = view.tasks.get(relieved) if relieved else None
+    if predecessor is None:
+        return None
+    leaving = view.tasks.get(predecessor.replaces)
+    if leaving is None or leaving.spec != predecessor.spec:
+        return None
+    return leaving.id

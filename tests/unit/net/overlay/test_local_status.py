@@ -64,3 +64,17 @@ def test_predecessor_gets_connections_only_while_its_successor_cannot(successor,
     effective.set_status("new", LocalTaskStatus(serves=serves, networks=frozenset({FRONT})))
     effective.refresh({FRONT: DesiredNetwork(id=FRONT, name="front", services=(service,))})
     assert effective.backends[FRONT] == {"10.0.1.1": (chosen, "10.0.0.3")}
+
+
+@pytest.mark.parametrize("has_arrived", [False, True])
+def test_new_version_relieves_both_tasks_of_a_replica_that_is_moving(has_arrived):
+    remote = {"node_id": "m", "slot": 1, "host": "192.0.2.2"}
+    members = (
+        NetworkMember(task_id="leaving", v4="10.0.0.1", **remote),
+        NetworkMember(task_id="moved", v4="10.0.0.2", balanced=has_arrived, **remote),
+        NetworkMember(task_id="new", v4="10.0.0.3", relieves="moved", also_relieves="leaving", **remote),
+    )
+    service = NetworkService(id="web", name="web", stack="", v4="10.0.1.1", members=members)
+    effective = EffectiveNetworks()
+    effective.refresh({FRONT: DesiredNetwork(id=FRONT, name="front", services=(service,))})
+    assert effective.backends[FRONT] == {"10.0.1.1": ("10.0.0.3",)}
