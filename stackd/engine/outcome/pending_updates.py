@@ -130,9 +130,9 @@ def _is_superseded_version_stopping(view: View, service: Service) -> bool:
 
     A result that came first would leave out a version that runs. The tasks' drain time and grace period limit the wait.
     """
-    tasks = view.tasks_of_service(service.id)
-    staying = {service.spec, *(task.spec for task in tasks if is_live(task))}
-    return any(_is_in_transition(view, service, task) for task in tasks if task.spec not in staying)
+    outdated = [task for task in view.tasks_of_service(service.id) if task.spec != service.spec]
+    staying = {task.spec for task in outdated if is_live(task)}
+    return any(_is_in_transition(view, service, task) for task in outdated if task.spec not in staying)
 
 
 def _is_in_transition(view: View, service: Service, task: Task) -> bool:

@@ -6,6 +6,7 @@ from typing import assert_never
 
 from stackd.engine.slots.jobs.runs import runs_of, wanted_completions
 from stackd.engine.slots.slots import is_finished, is_live, slots_of
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
@@ -36,8 +37,14 @@ def describe_task_counts(view: View, service: Service) -> str:
     if not wanted and not view.stranded_tasks(service.id):
         return "scaled to 0 tasks"
     running = min(view.ledger.running.count(service.id), wanted)
-    slots = slots_of(view, service).values() if running < wanted else ()
-    done = sum(is_finished(view, slot) and view.status_of(slot.latest.id).state is TaskState.COMPLETE for slot in slots)
+    done = _completed_replicas(view, service) if running < wanted else 0
     others = {"completed": done, "unknown": len(view.stranded_tasks(service.id))}
     rest = "".join(f", {number} {word}" for word, number in others.items() if number)
     return f"{running} of {wanted} task{'s' if wanted != 1 else ''} running{rest}"
+
+
+def _completed_replicas(view: View, service: Service) -> int:
+    """Count the replicas whose program has exited successfully, and isn't restarted."""
+    with_ended_task = {slot_key(task) for task in view.tasks_of_service(service.id) if not is_live(task)}
+    slots = slots_of(view, service, with_ended_task).values()
+    return sum(is_finished(view, slot) and view.status_of(slot.latest.id).state is TaskState.COMPLETE for slot in slots)

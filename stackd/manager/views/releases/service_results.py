@@ -104,7 +104,7 @@ def _service_result(
             return spec == service.submitted.spec and current_rollback(view, service) is None
         return new is not None and has_program(view, service, spec, new)
 
-    tasks = (task for task in view.each_task_of_service(service.id) if task.node_id)
+    tasks = (task for task in view.tasks_of_service(service.id) if task.node_id)
     versions = [is_new(task.spec) for task in tasks if _is_working(view, service, task, is_new=is_new(task.spec))]
     is_unchanged = new is not None and old is not None and has_program(view, service, new.spec, old)
     if service.iteration or service.is_triggered:
