@@ -41,6 +41,9 @@ CONNECT_SECONDS = 10.0
 
 _POLL_INTERVAL_SECONDS = 0.1
 
+_SLOW_POLL_INTERVAL_SECONDS = 2.0
+"""Each poll opens a gRPC channel. On one slow core, frequent polls would take half of the CPU from the starting daemon."""
+
 _USER = click.option("--user", is_flag=True, help="Use a systemd user service, which doesn't need root.")
 _ROOT = click.option(
     "--root",
@@ -223,7 +226,7 @@ def _wait_for_daemon(invocation: Invocation, data_dir: Path, manager: ServiceMan
     response = poll_until(lambda: _running_daemon(invocation, data_dir), START_SECONDS, _POLL_INTERVAL_SECONDS)
     if response is None and manager.is_on_first_attempt():
         click.echo("The daemon is still starting.", err=True)
-        response = poll_until(lambda: _running_daemon(invocation, data_dir), SLOW_START_SECONDS, _POLL_INTERVAL_SECONDS)
+        response = poll_until(lambda: _running_daemon(invocation, data_dir), SLOW_START_SECONDS, _SLOW_POLL_INTERVAL_SECONDS)
     if response is None:
         command = " ".join(("journalctl", *manager.scope, "--unit", UNIT))
         message = f"the service started, but the daemon on {data_dir} is not responding"
