@@ -70,5 +70,7 @@ def test_one_manager_and_then_all_hosts_get_other_addresses(tmp_path):
         for node in managers:
             start_daemon(node, user.reworded(everyone.command(0), {"10.1.0.1": addresses[node], addresses[node]: "10.1.0.1"}))
         start_daemon(worker, everyone.command(1))
+        wanted = {f"{addresses[node]}:2377" for node in managers}
+        user.until(lambda: wanted <= {node.manager_address for node in user.manager.nodes().values()}, "all addresses are new")
         user.cluster.until_ready(3)
         assert "node4" in user.type(f"stackd node ls --context ./ann.json {PAGE.quoted('--host')}", on=worker)
