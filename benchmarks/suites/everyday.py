@@ -138,7 +138,8 @@ def measure_stackd(samples: Samples, network: Network, home: Path, *, on_docker:
         _stackd(node, "node", "update", "--entry", "on", "self")
         site = Site(node.host_of, 80)
         extension: dict[str, Any] = {"route": {"host": SITE, "port": 8000, "tls": "off"}}
-        if has_ready_key(stackd.tree or PROJECT):
+        knows_ready = has_ready_key(stackd.tree or PROJECT)
+        if knows_ready:
             extension["ready"] = "/"
         shop = Shop(home, stackd.defaults, {"x-stackd": extension})
         apply = partial(_stackd, node, "apply", "-f", shop.file, "--yes")
@@ -146,7 +147,7 @@ def measure_stackd(samples: Samples, network: Network, home: Path, *, on_docker:
         if "rollback" in samples.parts:
             roll_back = partial(_stackd, node, "rollback", "shop", "--yes")
             _measure_rollback(samples, site, shop, apply, partial(apply, code=FAILED_EXIT_CODE), roll_back)
-        if "application" in samples.parts and stackd.tree is None:
+        if "application" in samples.parts and knows_ready:
             _remove_stack(node)
             application = ExampleApplication(home, node.load_image)
             application.measure(samples, site, partial(_stackd, node, "apply", "-f", application.folder, "--yes"))
@@ -455,7 +456,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--timer-rounds", type=int, default=1, help="the same for Swarm and Nomad (default: %(default)s)")
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
-    parser.add_argument("--base", metavar="COMMIT", help="also measure this commit's stackd, except for the application")
+    parser.add_argument("--base", metavar="COMMIT", help="also measure this commit's stackd (the application needs 1.4)")
     parser.add_argument("--base-defaults", default="1.3", help="its `defaults` line (default: %(default)s)")
     options = parser.parse_args(arguments)
     if missing := {program for name in options.systems for program in SYSTEMS[name][1] if not shutil.which(program, path=PATH)}:
