@@ -69,6 +69,7 @@ def test_failed_run_ends_with_the_names_of_its_failed_tests(run, tmp_path):
     assert done.stdout.splitlines()[-1] == "FAILED test_a.py::test_bad"
 
 
+@pytest.mark.skipif(pytest.version_tuple < (9, 2), reason="CI copies bytecode only for the locked pytest, which corrects paths")
 def test_tests_that_are_compiled_in_a_copy_run_in_the_checkout_without_being_compiled_again(run, tmp_path):
     for root in (tmp_path, tmp_path / "copy"):
         (root / "tests").mkdir(parents=True, exist_ok=True)
