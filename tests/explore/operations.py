@@ -118,6 +118,9 @@ async def deploy(run, *options):
 async def install(run):
     """Add the sources, and deploy the first commit."""
     shape, add = run.shape, ("source", "add", "--detach", "--git", run.world.repository)
+    if shape.task_history:
+        command = await run.stackd("cluster", "update", "--history", str(shape.task_history), "-o", "json")
+        assert command.exit_code == 0, command.output
     if shape.is_built:
         add = (*add, *await run.world.builder_options())
     has_second_stack = shape.has_neighbour or shape.is_directory

@@ -132,6 +132,8 @@ class Shape:
     has_schedule: bool = False
     has_staging: bool = False
     has_rows: bool = False
+    task_history: int = 0
+    """If set, the number of task records that the cluster keeps for each replica."""
     data_mount: str = NAMED
     migrates_rows: bool = False
     is_declared: bool = False
@@ -528,6 +530,14 @@ SHAPES = {
             is_usual=True,
             has_volume=True,
             data_mount=DATABASE,
+        ),
+        _small(
+            "short-history",
+            "crash early-crash unplaceable unpullable kill-task",
+            is_usual=True,
+            has_volume=True,
+            data_mount=DATABASE,
+            task_history=1,
         ),
         _application(),
         *_with_declared_request(),

@@ -118,6 +118,8 @@ SCENARIOS = {
     "pair-window good partner-crash open-window": "a window doesn't join separate pushes",
     "pair-approval good partner-crash approve": "an approval doesn't join separate pushes",
     "usual.volume.docker crash unplaceable": "a second failed release starts no old code on the data of the first",
+    "database crash unpullable unplaceable": "tasks that never start don't push the data's last writer out of the history",
+    "short-history crash unplaceable": "a history of one task keeps the data's last writer beside the baseline",
     "pair-window both-crash partner-crash open-window": "a stack that is still rolling back has failed too",
     "window git-revert service-rollback kill-task": "a job isn't superseded by the approval of its own commit",
 }

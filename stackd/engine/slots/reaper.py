@@ -15,6 +15,8 @@ from stackd.base.time import MINUTE, Duration, Instant, after
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.ordering.stop_order import is_ready_to_stop, waits_for_dependents
 from stackd.engine.slots.releases.manifest_retention import entry_has_space, retain_manifests
+from stackd.engine.slots.releases.old_version import has_started_program
+from stackd.engine.slots.releases.started_tasks import may_have_started
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live
@@ -108,7 +110,9 @@ def _trim_history(draft: Draft, service: Service, slots: Iterable[Slot]) -> None
         surplus = len(tasks) - limit
         starting = (task for task in slot.live if draft.status_of(task.id).state <= TaskState.STARTING)
         kept = {slot.latest.id, *(task.replaces for task in starting)}  # they return if their successor can't start
-        kept.update(_needed_baseline(draft, service, tasks))
+        if baseline := _needed_baseline(draft, service, tasks):
+            # Without the later tasks, the baseline's version would seem to be the last that has had the data open.
+            kept.update(baseline, _last_to_open_data(draft, tasks))
         for task in tasks:
             if surplus > 0 and task.id not in kept and not is_live(task) and _may_delete(draft, task):
                 _delete_task(draft, task)
@@ -121,6 +125,14 @@ def _needed_baseline(view: View, service: Service, tasks: list[Task]) -> list[Ta
         return []
     old = (task for task in tasks if task.spec == service.previous.spec)
     return [task.id for task in old if view.status_of(task.id).baseline is not None][-1:]
+
+
+def _last_to_open_data(view: View, tasks: list[Task]) -> list[TaskId]:
+    """Return the last ended task that has run its program, and the last one that may have. Usually they are the same."""
+    ended = [task for task in tasks if is_terminal(view.status_of(task.id).state)]
+    certain = [task.id for task in ended if has_started_program(view, task)]
+    possible = [task.id for task in ended if may_have_started(view, task)]
+    return certain[-1:] + possible[-1:]
 
 
 def _history_limit(view: View, service: Service) -> int:
