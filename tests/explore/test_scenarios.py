@@ -120,6 +120,7 @@ SCENARIOS = {
     "usual.volume.docker crash unplaceable": "a second failed release starts no old code on the data of the first",
     "database crash unpullable unplaceable": "tasks that never start don't push the data's last writer out of the history",
     "short-history crash unplaceable": "a history of one task keeps the data's last writer beside the baseline",
+    "usual.volume.docker@1.2 unpullable +add-service": "a failure is reported after a new service's program has started",
     "pair-window both-crash partner-crash open-window": "a stack that is still rolling back has failed too",
     "window git-revert service-rollback kill-task": "a job isn't superseded by the approval of its own commit",
 }

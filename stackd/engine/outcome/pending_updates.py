@@ -172,6 +172,8 @@ def _has_started_everywhere(view: View, service: Service) -> bool:
         status = view.status_of(task.id)
         if task.spec != service.spec or task.iteration != service.iteration:
             return False
+        if status.state is TaskState.STARTING:  # a node reports this state before it starts the program
+            return bool(status.pid or status.checked_since)
         return bool(status.started_at or status.running_at) or status.state is TaskState.FAILED
 
     # One replica that has never started is the usual answer, and spares sorting thousands of pending tasks into slots.
