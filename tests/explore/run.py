@@ -320,7 +320,10 @@ class Run:
                 running_at = process.healthy_at if self.shape.has_check else min(process.started_at, process.healthy_at)
                 earlier.append(max(process.ended_at - running_at, 0))
             elif len(earlier) >= 2 and is_serving and process.build.is_good:
-                until = max(until, process.healthy_at + 2 * max(earlier[-2:]) + REPORT_SECONDS)
+                proof_seconds = 2 * max(earlier[-2:])
+                if self.shape.task_history in (1, 2):  # the user has chosen to delete the records of both run times
+                    proof_seconds = 60
+                until = max(until, process.healthy_at + proof_seconds + REPORT_SECONDS)
         return until
 
     async def settle(self, quiet_seconds=None):
