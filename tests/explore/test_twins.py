@@ -12,6 +12,7 @@ SCENARIOS = {
     "twin-revert crash blog-readme": "a README commit doesn't redeploy a reverted release, or repeat its migration",
     "twin-revert blog-breaks good blog-crash": "a neighbour's revert undoes no good release",
     "twin-revert good blog-busy crash": "a busy neighbour doesn't erase the target of a revert",
+    "twin-approval good blog-busy approve": "a commit that waits keeps its status beside a busy neighbour",
     "twin blog-stop good": "a stopped neighbour fails no later commit",
     "twin good stack-rollback blog-good": "a rollback holds through a neighbour's release",
     "twin-staged blog-crash good": "a neighbour that fails on staging holds up no promotion",

@@ -106,10 +106,12 @@ def without_statuses(sent: Iterable[SentNotification]) -> tuple[SentNotification
 
 def with_statuses(sent: Iterable[SentNotification], new: Iterable[SentNotification]) -> tuple[SentNotification, ...]:
     """Merge the records of newly posted commit statuses into those already `sent`. Return them oldest first, keeping only the
-    last COMMITS_REMEMBERED commits.
+    last COMMITS_REMEMBERED commits, and as many older ones whose result is yet to be posted.
     """
     records = {one.subject: one for one in sent if one.key.startswith(_STATUS)}
     for one in new:
         records.pop(one.subject, None)
         records[one.subject] = one
-    return tuple(records.values())[-COMMITS_REMEMBERED:]
+    oldest_first = list(records.values())
+    unfinished = [record for record in oldest_first[:-COMMITS_REMEMBERED] if not record.is_over]
+    return (*unfinished[-COMMITS_REMEMBERED:], *oldest_first[-COMMITS_REMEMBERED:])

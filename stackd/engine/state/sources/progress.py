@@ -51,6 +51,9 @@ def deferred_changes(before: SourceStatus | None, status: SourceStatus) -> tuple
     earlier = {gate.stack: gate.definition for change in progress_of(before).pending for gate in change.gates}
     if before is not None:
         earlier |= undeployed_stacks(before)
+    # A commit whose change still waits counts as recent, so that the commits of a busy neighbour don't push it out.
+    waiting = {change.commit for change in progress_of(status).pending}
+    known = dict(sorted(known.items(), key=lambda item: item[0] in waiting))
     present = undeployed_stacks(status)
     if present:
         entry = known.pop(status.seen, DeferredChanges(commit=status.seen))

@@ -4,7 +4,8 @@ import pytest
 
 from stackd.engine.slots.releases import manifest_retention
 from stackd.engine.state.sources.progress import COMMITS_KEPT
-from stackd.manager.notify.pending import statuses_due
+from stackd.manager.notify.pending import COMMITS_REMEMBERED, statuses_due, with_statuses
+from stackd.notify.commit_status import Outcome
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import ROLLS_BACK
 
@@ -223,6 +224,32 @@ def test_waiting_commit_keeps_its_result_when_a_neighbour_deploys_it(tell, image
         await team.push(shop=app("app:3"))
         await team.run("approve main --yes", 0)
         await team.wait(ours, code)
+
+    tell(story, "{approval: manual, on_failure: revert}")
+
+
+@pytest.mark.parametrize(("image", "result"), [("app:2", Outcome.DONE), ("bad", Outcome.FAILED)])
+def test_waiting_commit_gets_its_status_after_many_commits_of_a_neighbour(tell, image, result):
+    async def story(team):
+        posted = ()
+        shown = {}
+
+        def post():
+            nonlocal posted
+            view = team.manager.view
+            due = statuses_due(view, view.sources["main"], posted, view.now)
+            posted = with_statuses(posted, [record for _, record in due])
+            shown.update({status.commit: status.outcome for status, _ in due})
+
+        ours = await team.push(shop=app(image))
+        for number in range(COMMITS_KEPT + COMMITS_REMEMBERED):
+            post()
+            assert shown[ours] is Outcome.WAITING
+            await team.push(blog=app(f"blog:{number}"))
+        await team.run("approve main --yes")
+        post()
+        assert shown[ours] is result
+        assert len(posted) <= COMMITS_REMEMBERED + 1
 
     tell(story, "{approval: manual, on_failure: revert}")
 
