@@ -15,7 +15,7 @@ from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRequest
 from stackd.api.rpc.method import Empty
 from tests.explore.shapes import Build
-from tests.explore.world import HEALTHY_SECONDS, MIGRATION_SECONDS, NODES, UNHEALTHY_SECONDS, Command, Process
+from tests.explore.world import HEALTHY_SECONDS, KILLED, MIGRATION_SECONDS, NODES, UNHEALTHY_SECONDS, Command, Process
 from tests.support.builders.sources import Repository
 from tests.support.hosts.cluster import cluster_of
 
@@ -43,6 +43,7 @@ class RealWorld:
     """Implements `World`, without deployment windows, requests to routes and a git host."""
 
     def __init__(self, cluster, directory, commands):
+        self._killed = set()
         self.repository = str(directory)
         self._cluster, self._manager, self._commands = cluster, cluster[0], commands
         self._began = time.monotonic()
@@ -123,7 +124,7 @@ class RealWorld:
                     self._observe(int(pid), *found.partition(b"\0")[0].decode().split())
         for task in self._processes.keys() - self._pids.keys():
             process = self._processes[task]
-            process.exit_code = _UNKNOWN_EXIT_CODE
+            process.exit_code = KILLED if task in self._killed else _UNKNOWN_EXIT_CODE
             process.ended_at = min(process.ended_at, self.now())
         return list(self._processes.values())
 
@@ -139,6 +140,7 @@ class RealWorld:
             process.healthy_at = min(process.healthy_at, self.now())
 
     def kill(self, process):
+        self._killed.update(task for task, known in self._processes.items() if known is process)
         for pid in (pid for task, pids in self._pids.items() if self._processes[task] is process for pid in pids):
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
