@@ -11,10 +11,10 @@ from stackd.engine.admit.inputs import PauseService, RemoveStack, ReportNode, Up
 from stackd.engine.state.model import ENTRY_LABEL, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, NodeState, RolloutState
-from stackd.spec.stack import RestartCondition, Route, ServiceMode, ServiceSpec, UpdateOrder
+from stackd.spec.stack import Mount, MountType, OnFailure, RestartCondition, Route, ServiceMode, ServiceSpec, UpdateOrder
 from tests.support.simulator.canaries import canary_waits_for_a_decision
 from tests.support.simulator.cluster import Violation
-from tests.support.simulator.scenario_driver import ScenarioDriver
+from tests.support.simulator.scenario_driver import ScenarioDriver, with_task
 from tests.support.simulator.stacks import a_service
 
 MIGRATED, HANGING = "exits-0-after-2s", "starts-in-900s"
@@ -180,6 +180,28 @@ async def database_fails_after_its_worker_has_stopped(driver: ScenarioDriver) ->
     await driver.deploy(*_with_database(3))
 
 
+async def database_fails_more_often_than_history_holds(driver: ScenarioDriver) -> None:
+    """Let a database's new version write and crash until the task history is trimmed. The old task keeps its record, which
+    has the baseline of the write check.
+    """
+
+    def database(image: str) -> ServiceSpec:
+        service = a_service(image=image)
+        volume = Mount(type=MountType.VOLUME, target="/var/lib/postgresql/data", source="shop_data")
+        service = with_task(service, container=replace(service.task.container, mounts=(volume,)))
+        return replace(service, settings=replace(service.settings, on_failure=OnFailure.REVERT_UNLESS_DATA))
+
+    await driver.deploy(database("db:v1"))
+    (old,) = driver.running
+    await driver.start_deploy(database("db:exits-1-after-2s"))
+    await driver.until(lambda: driver.tasks_in(TaskState.FAILED), "the new version has crashed")
+    (first_failure,) = driver.tasks_in(TaskState.FAILED)
+    await driver.until(lambda: first_failure.id not in driver.cluster.view.tasks, "the history is trimmed")
+    if driver.cluster.view.status_of(old.id).baseline is None:
+        raise Violation("the history lost the baseline of the write check")
+    await driver.deploy(database("db:v3"))
+
+
 def _is_running(driver: ScenarioDriver, task: Task) -> bool:
     container = driver.node_of(task).host.containers.get(task.id)
     return container is not None and container.running
@@ -188,6 +210,7 @@ def _is_running(driver: ScenarioDriver, task: Task) -> bool:
 DEPLOYMENT_SCENARIOS = (
     worker_stops_before_its_database,
     database_fails_after_its_worker_has_stopped,
+    database_fails_more_often_than_history_holds,
     last_node_is_drained,
     registry_fails_for_a_while,
     daemon_hangs_during_release,
