@@ -36,20 +36,7 @@ from stackd.util import oom_score
 from stackd.util.syscalls import memfd_create
 
 RESTIC = "restic"
-_EXIT_WITH_PARENT = (
-    "setpriv",
-    "--pdeathsig",
-    "INT",
-    "--",
-    "/bin/sh",
-    "-c",
-    'exec "$@" 3</proc/self/fd/1 4</proc/self/fd/2',
-    "sh",
-)
-"""Command prefix that sends SIGINT to a program when its parent exits, so that restic releases its lock. The program holds the
-read ends of its own output pipes, because SIGPIPE would otherwise kill it at its first message about that signal.
-"""
-
+_SETPRIV = "setpriv"
 _LOW_PRIORITY = ("nice", "-n", "10")
 _LOW_MEMORY_ENV = {"GOMAXPROCS": "1", "GOGC": "20"}
 """Go runtime settings that halve restic's memory use at a small cost in time, to favour the node's workloads."""
@@ -103,7 +90,7 @@ def is_installed() -> bool:
     """Return True if this host has the programs needed for backups: restic, and setpriv, which makes restic exit with the
     daemon.
     """
-    return all(map(shutil.which, (RESTIC, _EXIT_WITH_PARENT[0])))
+    return all(map(shutil.which, (RESTIC, _SETPRIV)))
 
 
 class Restic:
@@ -349,7 +336,7 @@ class Restic:
                 "backup.restic.missing", "restic is not installed on the node", hint="run `apt install restic` on the node"
             )
         options = ("--json", *(() if self._cache else ("--no-cache",)), *self._options)
-        command = (*_EXIT_WITH_PARENT, *(_LOW_PRIORITY if low_priority else ()), RESTIC, *options, *words)
+        command = (*_exit_with_parent(), *(_LOW_PRIORITY if low_priority else ()), RESTIC, *options, *words)
         process = await asyncio.create_subprocess_exec(
             *command,
             stdin=asyncio.subprocess.DEVNULL,
@@ -401,6 +388,17 @@ class Restic:
             **({"RESTIC_CACHE_DIR": str(self._cache)} if self._cache else {}),
             "RESTIC_PROGRESS_FPS": "1",
         }
+
+
+def _exit_with_parent() -> tuple[str, ...]:
+    """Return a command prefix that sends SIGINT to a program when this process exits, so that restic releases its lock."""
+    script = (
+        # No signal comes if the parent has exited before setpriv asked for it.
+        f'[ "$PPID" = {os.getpid()} ] || exit 1',
+        # The program holds the read ends of its own output pipes, or SIGPIPE would kill it at its first message about SIGINT.
+        'exec "$@" 3</proc/self/fd/1 4</proc/self/fd/2',
+    )
+    return (_SETPRIV, "--pdeathsig", "INT", "--", "/bin/sh", "-c", "; ".join(script), "sh")
 
 
 async def _read_output(

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
+import signal
 import subprocess
 import sys
 from contextlib import suppress
@@ -73,6 +75,38 @@ def test_restic_releases_its_lock_when_the_daemon_dies(tmp_path):
         file.truncate(20 << 30)
     assert subprocess.run([sys.executable, "-c", BACK_UP_AND_DIE], cwd=tmp_path, check=False).returncode == 9
     poll_until(lambda: not os.listdir(tmp_path / "repository/locks"), "the lock is gone", 20, str)
+
+
+OPEN = """
+import asyncio
+from stackd.backup.repository import Repository
+from stackd.backup.restic import Restic
+
+with Restic(Repository(location="/repository", password="test"), None) as restic:
+    asyncio.run(restic.open())
+"""
+
+LATE_SETPRIV = """#!/bin/sh
+# The daemon dies before setpriv has asked for a signal at its death.
+kill -KILL $PPID
+while [ ! -e daemon-is-gone ]; do sleep 0.05; done
+{setpriv} "$@"
+touch ended
+"""
+
+
+def test_restic_does_not_start_if_the_daemon_has_died_meanwhile(tmp_path):
+    """Its snapshot would count as consistent, although the paused tasks resume when the daemon is back."""
+    programs = {"setpriv": LATE_SETPRIV.format(setpriv=shutil.which("setpriv")), "restic": "#!/bin/sh\ntouch started\n"}
+    for name, text in programs.items():
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    daemon = subprocess.run([sys.executable, "-c", OPEN], cwd=tmp_path, env=environment, check=False)
+    (tmp_path / "daemon-is-gone").touch()
+    assert daemon.returncode == -signal.SIGKILL
+    poll_until((tmp_path / "ended").exists, "the command has ended", 20, str)
+    assert not (tmp_path / "started").exists()
 
 
 def test_names_of_folders_and_snapshots_never_become_options(tmp_path):

@@ -138,8 +138,8 @@ def test_database_volume_is_backed_up_under_writes_then_restored_and_moved(clust
     home.start()
     wait_for_writes(cluster, home)
     cluster.eventually(lambda: not (home.data / "agent/paused").exists(), "the agent has resumed the service")
-    (kept,) = manager.cli("volume", "snapshots", "db_data", "-o", "json").json()["items"]
-    assert kept["id"] == made.json()["snapshot"]
+    kept = manager.cli("volume", "snapshots", "db_data", "-o", "json").json()["items"]
+    assert [one["id"] for one in kept] == [made.json()["snapshot"]], kept
     assert "(last attempt failed)" in next(line for line in manager.cli("volume", "ls").out.splitlines() if "db_data" in line)
 
     # Restore the snapshot on the same node.
