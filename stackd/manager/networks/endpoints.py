@@ -80,6 +80,9 @@ class MemberIndex:
         """Return the networks that have at least one task attached."""
         return self._members.keys()
 
+    def services_on(self, network: NetworkId) -> Set[ServiceId]:
+        return self._members.get(network, {}).keys()
+
     def of(self, network: NetworkId, service: ServiceId) -> Iterable[NetworkMember]:
         return self._members.get(network, {}).get(service, {}).values()
 
@@ -157,6 +160,10 @@ class ClusterEndpoints:
         if known is not None and known.id == network:
             self._encrypted[network] = known.spec.is_encrypted
         return self._encrypted.get(network, True)
+
+    def services_on(self, network: NetworkId) -> Set[ServiceId]:
+        """Return the services that have a task on an overlay network."""
+        return self._members.services_on(network)
 
     def remote_members(self, network: NetworkId, service: ServiceId, node_id: NodeId) -> list[NetworkMember]:
         """Return the tasks of a service on an overlay network that run on nodes other than `node_id` and are reachable from

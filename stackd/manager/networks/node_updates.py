@@ -210,6 +210,14 @@ class NetworkDirectory:
             )
 
 
+def _nameless_service(id: ServiceId) -> NetworkService:
+    """Return an entry that only carries the addresses of a service's tasks.
+
+    Every release of the agent needs some name. As in a preview, the tasks' host names yield to those of other services.
+    """
+    return NetworkService(id=id, name=f"{id}.stackd", stack="", is_preview=True)
+
+
 class NodeNetworkUpdates:
     """Tracks which networks, services and task addresses one node's agent has been sent in its current session, and computes
     the messages that bring it up to date.
@@ -328,9 +336,11 @@ class NodeNetworkUpdates:
         )
 
     def _whole(self, network: NetworkId) -> DesiredNetwork | None:
-        head, services = self._directory.network(network), self._directory.services(network)
+        head = self._directory.network(network)
         if head is None:
             return None
+        with_tasks = self._own.services_on(network) | self._directory.endpoints.services_on(network)
+        services = self._services(network, {*self._directory.services(network), *with_tasks})
         ordered = sorted(services.values(), key=lambda service: (service.name, service.id))
         return msgspec.structs.replace(head, services=tuple(self._with_members(head, service) for service in ordered))
 
@@ -338,18 +348,34 @@ class NodeNetworkUpdates:
         """Return an incremental update of one network for the agent, which contains only the changed services and tasks in
         `parts`.
         """
-        head, services = self._directory.network(network), self._directory.services(network)
+        head = self._directory.network(network)
         if head is None:
             return None
         tasks: dict[ServiceId, set[TaskId]] = {}
         for service, task in sorted(parts):
             tasks.setdefault(service, set()).add(task)
+        services = self._services(network, tasks)
         return msgspec.structs.replace(
             head,
             services=tuple(self._with_changed(head, services[id], several) for id, several in tasks.items() if id in services),
             complete=False,
             gone=tuple(id for id in tasks if id not in services),
         )
+
+    def _services(self, network: NetworkId, ids: Iterable[ServiceId]) -> dict[ServiceId, NetworkService]:
+        """Return the entries of those services in `ids` that are on a network.
+
+        A service that was removed, or has left the network, stays without its names until its last task there has ended.
+        Otherwise other nodes couldn't route packets to those tasks, and their open connections would hang.
+        """
+        named = self._directory.services(network)
+        found = {}
+        for id in ids:
+            if id in named:
+                found[id] = named[id]
+            elif id in self._own.services_on(network) or id in self._directory.endpoints.services_on(network):
+                found[id] = _nameless_service(id)
+        return found
 
     def _with_changed(self, network: DesiredNetwork, service: NetworkService, tasks: set[TaskId]) -> NetworkService:
         """Return a service's part of an incremental network update: only its changed `tasks`, or all its tasks if the service

@@ -26,6 +26,7 @@ from tests.support.builders.manager import NOW, a_service, a_spec, a_spec_row, a
 
 FRONT = NetworkId("front")
 SPEC = msgspec.structs.replace(a_spec(), networks=(NetworkAttachment(network="shop_front"),))
+SERVICE = msgspec.structs.replace(a_service(), spec=spec_digest(SPEC))
 HERE, THERE = "n1", "n2"
 
 
@@ -47,7 +48,7 @@ class EndpointHarness:
         self._store = Store()
         spec = NetworkSpec(name="shop_front", driver_options=options)
         self._write(
-            msgspec.structs.replace(a_service(), spec=spec_digest(SPEC)),
+            SERVICE,
             a_spec_row(SPEC),
             Network(name="shop_front", id=FRONT, spec=spec, created_at=NOW, updated_at=NOW),
             NetworkStatus(id=FRONT, name="shop_front", vni=4096, pools=(Pool(subnet="10.0.0.0/24", gateway="10.0.0.1"),)),
@@ -81,6 +82,17 @@ def test_remote_task_joins_the_overlay_once_assigned_and_is_load_balanced_while_
     assert harness.after() == [("192.0.2.2", False)]
     assert harness.after(a_task_status("t2", TaskState.RUNNING)) == [("192.0.2.2", True)]
     assert harness.after(a_member("t2", THERE, desired=TaskState.SHUTDOWN)) == [("192.0.2.2", False)]
+    assert harness.after(a_task_status("t2", TaskState.SHUTDOWN)) == []
+
+
+@pytest.mark.parametrize("change", [{"removing": True}, {"spec": spec_digest(a_spec())}], ids=["removed", "left"])
+def test_tasks_of_a_service_that_is_gone_from_a_network_stay_reachable_until_they_end(change):
+    harness = EndpointHarness(a_spec_row(a_spec()), a_task_status("t2", TaskState.RUNNING))
+    stopping = [a_member(id, node, desired=TaskState.REMOVE) for id, node in (("t1", HERE), ("t2", THERE))]
+    assert harness.after(msgspec.structs.replace(SERVICE, **change), *stopping) == [("192.0.2.2", False)]
+    (entry,) = harness.known[FRONT].services
+    assert entry.name != SERVICE.name
+    assert (entry.aliases, entry.v4) == ((), "")
     assert harness.after(a_task_status("t2", TaskState.SHUTDOWN)) == []
 
 
