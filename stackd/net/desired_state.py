@@ -62,6 +62,7 @@ class NetworkService(Record):
     list only the changed `members` and the removed ones in `left`.
 
     `limited_users` can change the service. They and `is_preview` weaken its right to its aliases (`dns.precedence`).
+    Managers also set `is_preview` for a service that is leaving the network, so that its names yield to any other's.
     """
 
     id: ServiceId

@@ -12,9 +12,10 @@ from collections.abc import Callable, Iterable, Mapping, Set
 import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.engine.slots.ordering.stop_order import is_ready_to_stop
 from stackd.engine.slots.routes.request_waits import connections_wait
 from stackd.engine.state.limited_access import limited_deployers
-from stackd.engine.state.model import AttachedContainer, Cluster, Network, Service, Stack, User
+from stackd.engine.state.model import AttachedContainer, Cluster, Network, Service, Stack, Task, User
 from stackd.engine.state.networks.encryption import current_stage
 from stackd.engine.state.networks.properties import has_managed_addresses
 from stackd.engine.state.sources.ownership import is_preview
@@ -105,6 +106,8 @@ class NetworkDirectory:
                         changed.setdefault(network, set()).add(WHOLE)
                 case Service():
                     services[row.id] = None
+                case Task() if self._is_shutting_down(row.service_id):
+                    services[row.service_id] = None  # it may have begun or ceased to wait for its dependents
                 case Endpoint():
                     services[row.service_id] = None
                 case AttachedContainer():
@@ -125,6 +128,10 @@ class NetworkDirectory:
             if not self._services.get(network):
                 self._services.pop(network, None)
         return changed
+
+    def _is_shutting_down(self, id: ServiceId) -> bool:
+        service = self._view.services.get(id)
+        return service is not None and service.is_shutting_down
 
     def _with_other_owners(self, changes: Changes) -> list[ServiceId]:
         """Return the services whose limited users, or whose status as a preview, may have changed."""
@@ -184,8 +191,13 @@ class NetworkDirectory:
                 yield held.network, NetworkService(id=id, name=guest.name, stack="", aliases=guest.aliases_on(held.network))
         service = self._view.services.get(id)
         row = self._view.specs.get(service.spec) if service is not None else None
-        if service is None or row is None or service.is_shutting_down:
+        if service is None or row is None:
             return
+        # A removed database keeps its names while its dependents finish their jobs. They then lead directly to its tasks.
+        if service.is_shutting_down and not is_ready_to_stop(self._view, service):
+            return
+        # The record of a removed stack may be gone, and with it the fact that it was a preview.
+        has_weak_claim = service.is_shutting_down or is_preview(self._view, service.stack)
         endpoint = self._view.endpoints.get(id)
         virtual = {one.network: one for one in endpoint.virtual} if endpoint is not None else {}
         for attachment in row.spec.networks:
@@ -204,7 +216,7 @@ class NetworkDirectory:
                     v6=v6,
                     limited_users=limited_deployers(self._view, service.stack),
                     hostnames=member_hostnames(service, row.spec),
-                    is_preview=is_preview(self._view, service.stack),
+                    is_preview=has_weak_claim,
                     waits=id in self._waiting.ids,
                 ),
             )

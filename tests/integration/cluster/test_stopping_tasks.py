@@ -65,6 +65,10 @@ def move_worker_to_another_network(cluster, stack, db, worker):
     apply(cluster, stack, db=db, worker=worker | {"networks": ["front"], "command": ["sleep", "1000"]})
 
 
+def remove_stack(cluster, stack, db, worker):
+    run(cluster, "stack", "rm", stack)
+
+
 @pytest.fixture(scope="module")
 def cluster():
     with cluster_of(2) as cluster:
@@ -72,7 +76,7 @@ def cluster():
         yield cluster
 
 
-@pytest.mark.parametrize("change", [remove_worker, move_worker_to_another_network])
+@pytest.mark.parametrize("change", [remove_worker, move_worker_to_another_network, remove_stack])
 def test_stopping_worker_finishes_its_job_on_the_database_of_another_node(cluster, change, tmp_path):
     stack = change.__name__.replace("_", "-")
     db = service(DATABASE, "node2")

@@ -129,6 +129,7 @@ class State:
             spec=spec_digest(spec),
             desired=rng.choice(sorted(DESIRED)),
             created_at=NOW,
+            ready_to_stop_at=rng.choice([Instant(0), NOW]),
             node_id=known.node_id if known else rng.choice([NODE, NODE, NodeId("n2")]),
             attachments=known.attachments if known else attachments(2 + TASKS.index(name), spec),
         )

@@ -19,6 +19,7 @@ from stackd.engine.state.values import Attachment, NodeDescription, NodeState
 from stackd.manager.networks.endpoints import member_hostnames
 from stackd.manager.networks.node_updates import NetworkDirectory, NodeNetworkUpdates
 from stackd.net.desired_state import NodeNetworks, WireGuardPeer, merge_update
+from stackd.net.dns.precedence import PREVIEW_NAME, claim_to
 from stackd.net.overlay.load_balancer import vip_backends
 from stackd.spec.stack import ContainerSpec, NetworkAttachment, NetworkSpec, Pool, ServiceSettings, TaskSpec
 from stackd.spec.stack.digest import spec_digest
@@ -94,6 +95,18 @@ def test_tasks_of_a_service_that_is_gone_from_a_network_stay_reachable_until_the
     assert entry.name != SERVICE.name
     assert (entry.aliases, entry.v4) == ((), "")
     assert harness.after(a_task_status("t2", TaskState.SHUTDOWN)) == []
+
+
+def test_removed_database_keeps_its_name_only_while_it_waits_for_its_dependents():
+    harness = EndpointHarness(msgspec.structs.replace(SERVICE, removing=True), a_task_status("t2", TaskState.RUNNING))
+    waiting = msgspec.structs.replace(a_member("t2", THERE), ready_to_stop_at=NOW)
+    assert harness.after(waiting) == [("192.0.2.2", True)]
+    (entry,) = harness.known[FRONT].services
+    assert entry.name == SERVICE.name
+    assert claim_to(entry, "db") == (PREVIEW_NAME, ())
+    harness.after(msgspec.structs.replace(waiting, desired=TaskState.REMOVE))
+    (entry,) = harness.known[FRONT].services
+    assert entry.name != SERVICE.name
 
 
 def test_the_path_mtu_reaches_a_node_at_once_and_in_each_new_session() -> None:
