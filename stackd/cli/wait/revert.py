@@ -82,7 +82,11 @@ def revert_reports(
     followed = records.revert.id
     deployment = OwnRevision(lambda revision: revision.id == failed_id, source=records.failed.source)
     names = {*reverted, *(verdict.name for verdict in earlier)}
-    for services in polls(lambda: _try_to_list(daemon, tuple(sorted(names))), timeout):
+
+    def list_services() -> tuple[ServiceView, ...]:
+        return _try_to_list(daemon, tuple(sorted(names)))
+
+    for listed in polls(list_services, timeout):
         latest = _try_to_find(daemon, deployment)
         if latest is None or latest.revert is None:
             break
@@ -91,6 +95,9 @@ def revert_reports(
         records = latest
         reverted |= {change.service for change in latest.revert.changes}
         names.update(reverted)
+        services = listed
+        if latest.revert.result != "rolling":  # it may have ended after the listing, and the last report must show that
+            services = list_services() or listed
         others = [verdict for verdict in earlier if verdict.name not in reverted]
         yield _progress(services, reverted, others, latest.failed)
         if is_corrected or latest.revert.may_reinstate:
