@@ -54,12 +54,18 @@ LIST_COMMANDS = (
 _EMPTY_RAW_TABLE = re.compile(r"table ip raw \{\s+chain PREROUTING \{\s+type filter [^\n]+\s+\}\s+\}\n")
 """Matches the table that Docker 28 creates for its first container, and leaves empty."""
 
+_LOOPBACK_PORT_RULE = r'iifname != "lo" ip daddr 127\.0\.0\.1 \w+ dport \d+ counter drop'
+"""Matches the rule that Docker 28 adds to that table for a port that it publishes on 127.0.0.1."""
+
 
 def network_objects(engine: PrivateDockerd | None) -> list[str]:
-    """List the namespace's network objects, except dockerd's bridge and veth interfaces, which a killed dockerd can leak."""
+    """List the namespace's network objects, except dockerd's own interfaces and rules, which a killed dockerd can leak."""
     outputs = [subprocess.run(command, check=True, capture_output=True, text=True).stdout for command in LIST_COMMANDS]
-    lines = [line for text in outputs for line in _EMPTY_RAW_TABLE.sub("", text).splitlines()]
-    return [line for line in lines if engine is None or not re.search(rf"{engine.group}|\bveth[0-9a-f]{{7}}\b", line)]
+    lines = "".join(outputs).splitlines(keepends=True)
+    if engine is not None:
+        belongs_to_dockerd = re.compile(rf"{engine.group}|\bveth[0-9a-f]{{7}}\b|{_LOOPBACK_PORT_RULE}").search
+        lines = [line for line in lines if not belongs_to_dockerd(line)]
+    return _EMPTY_RAW_TABLE.sub("", "".join(lines)).splitlines()
 
 
 def waits_at_start_gate(pid: int) -> bool:
