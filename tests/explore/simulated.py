@@ -161,6 +161,7 @@ class SimulatedWorld:
         self._broken_until = {}
         self._tasks = []
         self._inspections = 0
+        self._inspected_at = -math.inf
         self._commit_statuses = {}
         self._posted = ()
         self._manager = self.cluster.managers[0]
@@ -208,6 +209,7 @@ class SimulatedWorld:
                 return await inspect(*arguments)
             finally:
                 self._inspections -= 1
+                self._inspected_at = self.now()
 
         return counted
 
@@ -341,11 +343,10 @@ class SimulatedWorld:
     async def start(self, *arguments):
         command = Command(arguments)
         self._tasks.append(self._group.create_task(virtual_cli.run_command(command, self)))
-        is_submitting = True
-        while is_submitting:  # a change of a service with data is submitted only once its node has answered
-            was_inspecting = self._inspections
+        await asyncio.sleep(0.02)
+        # A change of a service with data is submitted only once its node has answered, and takes a moment to be stored.
+        while self._inspections or self.now() < self._inspected_at + 0.019:
             await asyncio.sleep(0.02)
-            is_submitting = was_inspecting or self._inspections
         return command
 
     async def dashboard(self):

@@ -70,6 +70,7 @@ SCENARIOS = {
     "application kill-task 14+kill-task": "a tier that loads slowly is healthy again after two crashes",
     "application shared-change rollback": "no request fails while the database, web and the worker are replaced together",
     "application restart-stack +drain": "a tier whose restart waits for the database is still drained start-first",
+    "paths-volume blocked-release +new-leader": "a release is followed however long its node takes to inspect the data",
     "paths-volume partitions +good": "a node that returns from a partition doesn't fail a release as unreachable",
     "pipeline good +relabel": "a label change waits for the running migration",
     "group sick +kill-task": "a member that restarts during a bad release doesn't get it",
