@@ -489,6 +489,9 @@ class SimulatedWorld:
     async def remove_node(self, node):
         await self._manager.writer.execute(RemoveNode(id=self.cluster.nodes[node].id, principal=_USER.principal, force=True))
 
+    def is_cut_off(self, node):
+        return not self.cluster.nodes[node].reachable
+
     def cut_off(self, node, seconds):
         self.cluster.nodes[node].cut_off(True)
         self._loop.call_later(seconds, self.cluster.nodes[node].cut_off, False)

@@ -25,3 +25,7 @@ def test_a_commit_late_in_a_step_is_not_charged_to_the_earlier_result():
 @pytest.mark.parametrize("shape", ["start-first", "canary"])
 def test_the_result_waits_until_the_version_of_an_interrupted_update_has_stopped(shape):
     assert replay(f"{shape} good +unpullable") == {}
+
+
+def test_a_replaced_task_may_stop_when_its_node_returns_after_the_result():
+    assert replay("paths partition +blocked-release") == {}

@@ -82,9 +82,19 @@ class Aftermath(Check):
     def _serving_at(self, time):
         builds = defaultdict(set)
         for process in filter(self._is_watched, self.world.processes()):
-            if process.build.is_good and process.healthy_at <= time < process.ended_at:
+            is_serving = process.build.is_good and process.healthy_at <= time < process.ended_at
+            if is_serving and not self._is_left_on_disconnected_node(process):
                 builds[_service_of(process)].add(process.build)
         return builds
+
+    def _is_left_on_disconnected_node(self, process):
+        """Return True if a process has been replaced, and only runs because its node can't be told to stop it."""
+        is_replaced = any(one.slot == process.slot and one.started_at > process.started_at for one in self.world.processes())
+        return self.exempt(
+            is_replaced and self.world.is_cut_off(process.node),
+            "time the node returns, stackd stops the outdated task",
+            "specification/nodes.md",
+        )
 
 
 def _service_of(process):
