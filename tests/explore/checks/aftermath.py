@@ -89,7 +89,8 @@ class Aftermath(Check):
 
     def _is_left_on_disconnected_node(self, process):
         """Return True if a process has been replaced, and only runs because its node can't be told to stop it."""
-        is_replaced = any(one.slot == process.slot and one.started_at > process.started_at for one in self.world.processes())
+        successors = [one for one in self.world.processes() if one.slot == process.slot and one.started_at > process.started_at]
+        is_replaced = any(one.ended_at > self.world.now() for one in successors)
         return self.exempt(
             is_replaced and self.world.is_cut_off(process.node),
             "time the node returns, stackd stops the outdated task",
