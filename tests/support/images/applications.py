@@ -396,5 +396,6 @@ def _layer(
     for path, target in (links or {}).items():
         entries[path] = entry(path[1:], kind=tarfile.SYMTYPE, link=target)
     for parent in {str(parent) for path in entries for parent in PurePath(path).parents} - {"/", *entries}:
-        entries[parent] = entry(parent[1:], kind=tarfile.DIRTYPE)
+        mode = 0o1777 if parent == "/tmp" else 0o755  # the checkout may be there, and PostgreSQL 18 is copied from it
+        entries[parent] = entry(parent[1:], kind=tarfile.DIRTYPE, mode=mode)
     return layer(*(entries[path] for path in sorted(entries)))
