@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from stackd.agent.layers.watcher import SETTLING_TIME
+from stackd.base.time import SECOND
+from tests.support.builders.spec import as_yaml
 from tests.support.clients.steady_requests import Requests
 from tests.support.hosts.compose_project import ComposeProject
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
@@ -122,6 +126,27 @@ def test_container_taken_over_from_compose_is_restarted_updated_and_removed_like
     assert node.cli("apply", "-f", file).code == 0
     assert node.cli("stack", "rm", "shop").code == 0
     node.eventually(lambda: not node.containers(), "no containers")
+
+
+@pytest.mark.parametrize("is_container_kept", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_anonymous_volume_that_was_taken_over_outlasts_its_stack(
+    engine: PrivateDockerd, node: RunningNode, project: ComposeProject, file: Path, is_container_kept: bool
+) -> None:
+    container = project.run("cache", IMAGE, *SLEEP, options=("-v", "/data"))
+    (volume,) = engine.inspect(container)["Mounts"]
+    engine.docker("exec", container, "sh", "-c", "echo paid > /data/orders")
+    service = {"image": IMAGE, "command": list(SLEEP), "volumes": ["old:/data"]}
+    file.write_bytes(as_yaml({"services": {"cache": service}, "volumes": {"old": {"external": True, "name": volume["Name"]}}}))
+    assert node.cli("apply", "-f", file, "--in-place", "--yes").code == 0
+    assert node.tasks("shop_cache")[0].container_id == container
+    if is_container_kept:
+        time.sleep(SETTLING_TIME / SECOND)  # earlier files count as the program's own
+        engine.docker("exec", container, "sh", "-c", "mkdir -p /app/uploads; echo one > /app/uploads/first")
+        assert node.cli("service", "rm", "shop_cache").code == 0
+        node.eventually(lambda: engine.inspect(container)["Name"].startswith("/stackd-layer-"), "the container is set aside")
+    assert node.cli("stack", "rm", "shop").code == 0
+    node.eventually(lambda: container not in engine.docker("ps", "--all", "--quiet", "--no-trunc"), "the container is removed")
+    assert Path(volume["Source"], "orders").read_text() == "paid\n"
 
 
 def test_apply_takes_over_no_running_containers_without_the_in_place_option(

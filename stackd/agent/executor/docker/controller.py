@@ -391,8 +391,9 @@ class DockerController:
         self._container.id, self._started_container = "", None
 
     async def _remove_container(self, container_id: str) -> None:
+        is_foreign = container_id in self._host.adoption.store.containers
         try:
-            await self._container.call(self._engine.remove, container_id)
+            await self._container.call(partial(self._engine.remove, is_foreign=is_foreign), container_id)
         except DockerApiError as error:
             if error.status not in (404, 409):  # 409: removal is already in progress
                 raise TaskFault("agent.docker.remove", error.message) from error

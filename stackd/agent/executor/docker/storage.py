@@ -88,7 +88,7 @@ class DockerStorage:
 
     async def remove_kept(self, layer: Layer) -> None:
         try:
-            await asyncio.wrap_future(self._host.engine.remove(layer.place))
+            await asyncio.wrap_future(self._host.engine.remove(layer.place, is_foreign=bool(layer.foreign_since)))
         except DockerApiError as error:
             if error.status != 404:
                 raise TaskFault("agent.docker.remove", error.message) from error

@@ -215,9 +215,12 @@ class DockerEngine:
     def unpause(self, container_id: str) -> Future[None]:
         return self.submit(Lane.CONTROL, lambda client: client.unpause(container_id))
 
-    def remove(self, container_id: str) -> Future[None]:
-        """Kill and remove a container with its anonymous volumes."""
-        return self.submit(Lane.REMOVE, lambda client: client.remove_container(container_id, v=True, force=True))
+    def remove(self, container_id: str, *, is_foreign: bool) -> Future[None]:
+        """Kill and remove a container with its anonymous volumes.
+
+        Those of a container that Compose or Swarm has created stay, because a stack file may mount them by name.
+        """
+        return self.submit(Lane.REMOVE, lambda client: client.remove_container(container_id, v=not is_foreign, force=True))
 
     def remove_volume(self, name: str) -> Future[None]:
         """Delete a named volume, if it exists."""
