@@ -8,13 +8,15 @@ from __future__ import annotations
 import asyncio
 import tarfile
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
+from dataclasses import replace
+from typing import ParamSpec, TypeVar
 
 from stackd.base.errors import Refused, StackdError
 from stackd.content.archive import ROOT
 from stackd.engine.state.model import Source
-from stackd.gitops.snapshot import Preview, SnapshotProvider
+from stackd.gitops.snapshot import Preview, SnapshotProvider, SourceSnapshot
 from stackd.gitops.sources.ancestry import CommitGraph
 from stackd.gitops.sources.git_source import GitSource
 from stackd.manager.core.writer import Writer
@@ -29,6 +31,9 @@ MAX_COMPARED_ARCHIVE_BYTES = 16 * 1024 * 1024
 
 Both versions are read into memory.
 """
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
 
 
 class MirrorPreviews:
@@ -52,7 +57,8 @@ class MirrorPreviews:
     async def read(self, source: Source, ref: str, commit: str = "") -> Preview:
         async with self._open(source) as origin:
             if isinstance(origin, GitSource):
-                return await origin.merged(ref) if ref else Preview(await origin.snapshot(commit))
+                preview = await origin.merged(ref) if ref else Preview(await origin.snapshot(commit))
+                return Preview(self._with_remote_access(source, origin, preview.snapshot), preview.base)
             if ref:
                 message = f"cannot plan {ref}: source {source.name} is a directory, not a git repository"
                 raise Refused("source.git.needed", message, hint="omit --ref")
@@ -61,6 +67,30 @@ class MirrorPreviews:
     async def graph(self, source: Source) -> CommitGraph:
         async with self._open(source) as origin:
             return await origin.graph() if isinstance(origin, GitSource) else {}
+
+    def _with_remote_access(self, source: Source, origin: GitSource, snapshot: SourceSnapshot) -> SourceSnapshot:
+        """Let the snapshot's lookups fetch after `read` has returned, which closes the credentials and frees the mirror."""
+
+        def reopening(lookup: Callable[_P, Awaitable[_T]] | None) -> Callable[_P, Awaitable[_T]] | None:
+            if lookup is None:
+                return None
+
+            async def look_up(*arguments: _P.args, **options: _P.kwargs) -> _T:
+                async with self._locks[source.name]:
+                    try:
+                        await origin.open()
+                        return await lookup(*arguments, **options)
+                    finally:
+                        await origin.close()
+
+            return look_up
+
+        return replace(
+            snapshot,
+            descends_from=reopening(snapshot.descends_from),
+            has_files_of=reopening(snapshot.has_files_of),
+            keeps_change=reopening(snapshot.keeps_change),
+        )
 
     @asynccontextmanager
     async def _open(self, source: Source) -> AsyncIterator[SnapshotProvider]:

@@ -37,6 +37,8 @@ _CERTIFICATES = {
 
 _SSH = "ssh -F none -o BatchMode=yes -o StrictHostKeyChecking=yes -o ConnectTimeout=20"
 
+_REMOTE_COMMANDS = ("fetch", "ls-remote")
+
 _FILE_TOO_LARGE = os.strerror(errno.EFBIG)
 """The error text that git prints in the C locale when it hits the file size limit."""
 
@@ -80,6 +82,10 @@ class GitCommand:
 
         Raises StackdError `source.git.*` or `source.too_large`.
         """
+        is_closed = self._credential_files is None
+        if is_closed and self._credentials.parts and arguments[0] in _REMOTE_COMMANDS:
+            # The settings name file descriptors, which may hold another repository's credentials by now.
+            raise StackdError("source.git.failed", f"git {arguments[0]}: the source has been closed", retry=Retry.LATER)
         process = await self._start(["git", *options, *arguments])
         oom_score.expose(process.pid)
         if file_limit_bytes is not None:

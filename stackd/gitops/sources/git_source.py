@@ -167,6 +167,12 @@ class GitSource:
     async def changed(self) -> None:
         await asyncio.sleep(self._interval_seconds)
 
+    async def open(self) -> None:
+        """Prepare the mirror and the credentials, unless that is done. Raises StackdError `source.git.*`."""
+        if not self._prepared:
+            await self._git.prepare()
+            self._prepared = True
+
     async def close(self) -> None:
         self._git.close()
         self._prepared = False
@@ -175,9 +181,7 @@ class GitSource:
         """Look up a branch, tag or commit on the remote, and return the ref to fetch and its commit ID. A branch
         takes precedence over a tag with the same name.
         """
-        if not self._prepared:
-            await self._git.prepare()
-            self._prepared = True
+        await self.open()
         if _COMMIT_ID.fullmatch(ref):
             return ref, ref
         if self._tags is not None and ref == self._ref:
