@@ -141,7 +141,7 @@ def sync(
 def _only_source(invocation: Invocation) -> str:
     """Return the name of the cluster's single source. Raises UsageError if the user has to choose."""
     with invocation.daemon() as daemon:
-        names = [source.name for source in daemon.call(STATUS, Empty()).sources]
+        names = [source.name for source in selected_sources(daemon.call(STATUS, Empty()), "")]
     if len(names) == 1:
         return names[0]
     message = "--retry, --rebuild, --commit and --stack require a source name"

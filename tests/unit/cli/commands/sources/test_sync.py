@@ -8,7 +8,7 @@ from stackd.api.control.commits import COMMIT_RESULT, SYNC_STACKS, CommitResultV
 from stackd.api.control.revisions import EvidenceView
 from stackd.api.control.service import SyncRequest
 from stackd.api.rpc.method import Empty
-from tests.support.fakes.control_service import a_revision
+from tests.support.fakes.control_service import a_revision, a_source, a_status
 
 
 @pytest.mark.parametrize("line", ["main --stack shop", "main --wait --stack shop --adopt"])
@@ -24,6 +24,14 @@ def test_log_of_a_failed_commit_is_taken_from_the_history_of_an_older_manager(st
     )
     ended = stackd("sync", "main", "--wait", "--commit", "abcdef0")
     assert (ended.code, ended.err.count("exit 1"), ended.err.count("no db")) == (6, 1, 1)
+
+
+def test_open_pull_request_does_not_make_the_only_source_ambiguous(stackd):
+    stackd.control.state = a_status(sources=(a_source(), a_source(name="main-pr-7", preview_of="main")))
+    result = CommitResultView(commit="abcdef0", state=CommitState.CONVERGED, message="", stacks=("shop",))
+    stackd.control.handlers |= {COMMIT_RESULT: lambda _: result, SYNC_STACKS: lambda _: Empty()}
+    assert stackd("sync", "--wait", "--commit", "abcdef0").code == 0
+    assert SyncRequest(source="main", only_news=True) in stackd.control.requests
 
 
 def test_sync_of_a_commit_repairs_only_the_stacks_that_it_changed(stackd):
