@@ -36,7 +36,8 @@ def confirm_source_removal(invocation: Invocation, daemon: Daemon, names: Sequen
     """Ask before sources are removed with their stacks. What the cluster would refuse is refused without a question."""
     status = daemon.call(STATUS, Empty())
     _check_removable(status.sources, names)
-    stacks = [stack for stack in status.stacks if stack.source in names]
+    previews = [source.name for source in status.sources if source.preview_of in names]
+    stacks = [stack for stack in status.stacks if stack.source in (*names, *previews)]
     _print_effects(invocation, daemon, stacks, status)
     question = f"Remove source {', '.join(names)}"
     if stacks:

@@ -8,7 +8,7 @@ from stackd.api.control.service import REMOVE_STACK
 from stackd.api.control.sources import REMOVE_SOURCE
 from stackd.api.views import VolumeView
 from stackd.base.errors import Refused
-from tests.support.fakes.control_service import a_service, a_source, a_status
+from tests.support.fakes.control_service import a_service, a_source, a_stack, a_status
 
 REMOVE = ("source", "rm", "main", "--with-stacks")
 
@@ -33,6 +33,18 @@ def test_terminal_gets_the_list_and_a_question(stackd, monkeypatch, answer):
     assert "keeps the volume uploads on east\n  keeps the volume shop_old on east\n" in text
     assert "blog" not in text
     assert has_removed(stackd) == (ended.code == 0) == (answer == "y")
+
+
+def test_list_names_the_volumes_that_go_with_the_previews(stackd, monkeypatch):
+    stackd.interactive = True
+    sources = a_source(), a_source(name="main-pr-7", preview_of="main"), a_source(name="blog-pr-1", preview_of="blog")
+    stacks = a_stack(), a_stack(name="shop-pr-7", source="main-pr-7"), a_stack(name="blog-pr-1", source="blog-pr-1")
+    stackd.control.state = a_status(sources=sources, stacks=stacks)
+    stackd.control.volume_list = [a_volume("shop-pr-7_db"), a_volume("blog-pr-1_db")]
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
+    ended = stackd(*REMOVE)
+    assert "deletes the volume shop-pr-7_db" in ended.out + ended.err
+    assert "blog" not in ended.out + ended.err
 
 
 @pytest.mark.parametrize(("is_terminal", "command"), [(False, REMOVE), (True, (*REMOVE, "--yes")), (True, REMOVE[:-1])])
