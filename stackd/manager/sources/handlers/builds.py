@@ -68,7 +68,7 @@ class BuildHandlers:
                 builds = [build for build in builds if not build.stand_ins]
             if builds and source.preview_of is not None:
                 message = f"cannot build the preview {source.name} here: only a builder confines a pull request's build"
-                hint = f"leave it to the builder, or run `stackd source update {source.preview_of.parent} --builder auto`"
+                hint = f"leave it to the builder, or run `stackd source update {source.preview_of.parent} --auto-builder`"
                 raise Refusal(PREVIEW_LIMIT, message, hint)
             for build in builds:
                 check_may_build(source, caller.role)

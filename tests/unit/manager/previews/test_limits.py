@@ -226,7 +226,10 @@ def test_a_build_has_its_own_cache_needs_a_new_builder_and_gives_way_to_producti
             await branch.push({})
             scopes.add(open_secrets(project.view, manager.key, *project.wanted(branch.name), await branch.snapshot()).scope)
         assert len(scopes) == 2
-        assert await project.refusal(project.build("on a laptop", branch.name)) == "preview.limit"
+        with pytest.raises(StackdError) as refusal:
+            await project.build("on a laptop", branch.name)
+        assert refusal.value.code == "preview.limit"
+        assert "`stackd source update main --auto-builder`" in refusal.value.hint
         assert not plan_builds(project.view, ()).jobs
         node = project.view.node_statuses[NODE].description
         node = replace(node, features=(*node.features, LEVEL_11_SPECS))
