@@ -129,9 +129,8 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         place = "location, environment or suffix" if source.environment or source.suffix else "location"
         lost = f"points to a new {place}, which lacks" if source.moved else "no longer has"
         what = f"source {source.name} {lost} {', '.join(source.held_prune)}"
-        then = f"run `stackd sync {source.name} --approve-prune` to remove them"
-        found = problem("held-back", ACT, what, f"the removal is {LOSS_APPROVAL.state}", effect="the stacks keep running")
-        yield found.with_remedies(then, "restore their files to keep them")
+        then = f"run `stackd sync {source.name} --approve-prune` to remove them, or restore their files to keep them"
+        yield problem("held-back", ACT, what, f"the removal is {LOSS_APPROVAL.state}", then, effect="the stacks keep running")
     if source.untold:
         then = f"correct the address or token; if the source has `notify` targets, run `stackd source notify {source.name}`"
         yield problem("news", KNOW, f"notifications for source {source.name} are failing", source.untold, then)

@@ -155,7 +155,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "source main no longer has blog, shop",
         "the removal is waiting for approval",
         "the stacks keep running",
-        "run `stackd sync main --approve-prune` to remove them",
+        "run `stackd sync main --approve-prune` to remove them, or restore their files to keep them",
     ),
     "rollback": (
         rollback,
