@@ -20,6 +20,7 @@ from stackd.launch.repository import Repository
 from stackd.launch.value_shapes import has_harmless_shape
 from stackd.security.sops.file import EncryptedFile
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.passwords import is_password_name
 
 BUILD_SECRETS = "give it to the build through `build.secrets`"
 
@@ -120,6 +121,8 @@ def _is_public(name: str, value: str, facts: PublicFacts) -> bool:
         return True
     if "host" in words(name) and value in facts.services:
         return True
+    if is_password_name(name):  # people choose passwords that look like a number, a date or a host
+        return False
     return has_harmless_shape(value)
 
 

@@ -79,6 +79,11 @@ def test_build_tokens_stop_a_script_whatever_their_names(launch, build_with):
     assert unsettled(launch("--yes", *ANSWERS, "--answer", "readable:AUTH=ignore")) == ["GITHUB_PAT", "INDEX"]
 
 
+def test_password_stops_a_script_whatever_its_form(launch, build_with):
+    build_with("DB_PASSWORD=48213", "ADMIN_PW=19.04.1987", "API_TOKEN=horse.io", "TOKEN_TTL=3600", "SMTP_PASSWORD=")
+    assert unsettled(launch("--yes", *ANSWERS)) == ["DB_PASSWORD", "ADMIN_PW", "API_TOKEN"]
+
+
 def test_text_that_the_file_shows_counts_and_not_the_value_that_a_program_gets(launch, build_with):
     build_with("DEFAULT=${WEB_PORT:-planted}", "LITERAL='$planted'", "SAME=${WEB_PORT}")
     assert unsettled(launch("--yes", *ANSWERS)) == ["DEFAULT", "LITERAL"]
