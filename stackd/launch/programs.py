@@ -141,7 +141,7 @@ def _set_command(application: Application, service: Service, question: Finding, 
             arguments = shlex.split(command)
         except ValueError:
             raise bad_answer(question, "close each quote in the command") from None
-        if not {"&&", "||", ";", "|"}.isdisjoint(arguments):
+        if not variants.SHELL_OPERATORS.isdisjoint(arguments):
             raise bad_answer(question, "run several commands in a shell, as in sh -c 'first && second'")
         edits = [service_edit(name, "command", command.replace("$", "$$"), comment)]
     entrypoint = service.document.entrypoint

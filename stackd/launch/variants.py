@@ -16,6 +16,8 @@ DEVELOPMENT = frozenset({"debug", "dev", "development", "local"})
 IMAGE = "image"
 """Stands for the command of a service's Dockerfile."""
 
+SHELL_OPERATORS = frozenset({"&&", "||", ";", "|"})
+
 _PRODUCTION_FILES = frozenset({"prod", "production"})
 _PRODUCTION_STAGES = _PRODUCTION_FILES | {"final", "release", "runner", "runtime"}
 _OTHER_STAGES = DEVELOPMENT | {"ci", "lint", "test", "tests"}
@@ -110,13 +112,14 @@ def production_command(application: Application, service: Service) -> str | None
     entrypoint = " ".join(document.entrypoint) or service.image.entrypoint
     is_literal = "$" not in own and not development_server(application, service, entrypoint)
     without_reload = _RELOAD.sub("", own)
-    if is_literal and document.command and not development_server(application, service, without_reload):
+    is_one_command = bool(document.command) and SHELL_OPERATORS.isdisjoint(document.command)
+    if is_literal and is_one_command and not development_server(application, service, without_reload):
         return without_reload
     if not _is_main_program(application, service):
         return None
     if has_own_production_command(application, service):
         return IMAGE
-    if not is_literal or "&" in own or ";" in own:
+    if not is_literal or any(operator in own for operator in "&;|"):
         return None
     if " -c " not in own and not development_server(application, service, without_reload):
         return without_reload

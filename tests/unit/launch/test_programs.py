@@ -62,6 +62,8 @@ def test_only_the_same_programs_dockerfile_is_offered(own, other, is_asked):
         ({"entrypoint": "nodemon app"}, SERVER, {}, "image"),
         ({"command": "./go.sh"}, SERVER, {}, "image"),
         ({"command": "sh -c 'migrate && serve --reload'"}, SERVER, {}, "sh -c 'migrate && serve'"),
+        ({"command": "migrate && serve --reload"}, SERVER, {}, "image"),
+        ({}, DOCKERFILE + "CMD serve --reload | tee log", {}, "keep"),
         ({"command": "npm start"}, SERVER, {"start": "nodemon app"}, "image"),
         ({}, DOCKERFILE + "CMD npm run dev", {"start": "node app"}, "npm run start"),
         ({}, DOCKERFILE + "CMD npm run dev", {"start": "node dist", "build": "tsc"}, "keep"),
