@@ -174,6 +174,25 @@ def with_layers(path: str) -> list[str]:
     return [path, *(joined(folder, layer) for layer in LAYERS)]
 
 
+def merge_layers(texts: Sequence[str]) -> str:
+    """Join env files, of which the later ones take precedence. Each variable stays once, since SOPS refuses a repeated key."""
+    if len(texts) == 1:
+        return texts[0]
+    lines: list[str] = []
+    places: dict[str, int] = {}
+    for name, line in dotenv.statements("\n".join(texts)):
+        used = set(_REFERENCE.findall(line))
+        is_repeated = bool(name) and name in places and name not in used
+        if is_repeated and all(places.get(other, -1) < places[name] for other in used - {""}):
+            lines[places[name]] = line  # the lines between may use it
+            continue
+        if is_repeated:
+            lines[places[name]] = ""
+        places[name] = len(lines)
+        lines.append(line)
+    return "\n".join(lines)
+
+
 def is_in_checkout(repository: Repository, path: str) -> bool:
     """Return True if the checkout has values for an env file that git lacks."""
     return any(file in repository.untracked for file in with_layers(path))

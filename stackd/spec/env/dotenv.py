@@ -70,6 +70,13 @@ def parse(
     return _Reader(source, environment, fallback or {}, problems, as_compose).read()
 
 
+def statements(text: str) -> list[tuple[str, str]]:
+    """Split a `.env` file into assignments and other lines, as written. Each comes with the name that it sets, or ""."""
+    reader = _Reader(SourceText(VARIABLES_FILE, "\n".join(lines_of(text))), {}, {}, Problems(), as_compose=True)
+    reader.read()
+    return [(named["name"] if (named := _NAME.match(one)) else "", one) for one in reader.statements]
+
+
 class _Reader:
     """Parser for one `.env` file."""
 
@@ -89,6 +96,7 @@ class _Reader:
         self._line = 0
         self._line_start = 0
         self._found: dict[str, str] = {}
+        self.statements: list[str] = []
         self._interpolation = Interpolation(layered(environment, self._found, fallback), problems, as_compose=as_compose)
 
     def read(self) -> dict[str, str]:
@@ -96,6 +104,7 @@ class _Reader:
             end = self._line_end(self._line_start)
             if not _NOTHING.fullmatch(self._text, self._line_start, end):
                 end = self._assignment(end)
+            self.statements.append(self._text[self._line_start : end])
             self._line += 1 + self._text.count("\n", self._line_start, end)
             self._line_start = end + 1
         return self._found

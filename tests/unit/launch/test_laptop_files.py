@@ -2,7 +2,8 @@
 
 import pytest
 
-from stackd.launch.env_files import env_files_of
+from stackd.launch.env_files import env_files_of, merge_layers, values_in
+from stackd.spec.env import dotenv
 from tests.support.builders.launch import DB, DOCKERFILE, MOUNTED, WEB, Launch, mounts
 
 READY_MADE = {"image": "ledger:1", "ports": ["80:80"]}
@@ -103,3 +104,18 @@ def test_local_port_of_another_program_in_the_settings_is_named(path, is_named):
 def test_name_of_a_database_driver_is_no_file():
     more = {"settings.py": 'ENGINE = "some.db.backends.sqlite3"\nNAME = "db.sqlite3"'}
     assert Launch({"web": MOUNTED}, more).findings["web.keep:/app"].proposal == "/app/db.sqlite3"
+
+
+@pytest.mark.parametrize(
+    ("base", "local", "expected"),
+    [
+        ("A=1\nB=2", "export A = 3 # mine", {"A": "3", "B": "2"}),
+        ("PASSWORD=1\r\nURL=db:${PASSWORD}\r\n", "PASSWORD=2", {"PASSWORD": "2", "URL": "db:2"}),
+        ("URL=db", "HOST=mine\nURL=$HOST", {"HOST": "mine", "URL": "mine"}),
+        ("KEY='one\nA=2'\nA=1", "KEY='three\nfour'", {"KEY": "three\nfour", "A": "1"}),
+    ],
+)
+def test_later_env_file_overrides_a_variable_without_repeating_it(base, local, expected):
+    text = merge_layers([base, local])
+    assert values_in(text.encode()) == expected
+    assert sorted(name for name, _ in dotenv.statements(text) if name) == sorted(expected)

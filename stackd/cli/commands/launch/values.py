@@ -46,7 +46,7 @@ def collect_values(session: Session, application: Application) -> dict[str, byte
             click.echo(f"Keeping {encrypted}. To change it, run `stackd secret edit {encrypted}`.")
             values |= dict.fromkeys(originals)
             continue
-        text = "\n".join(given[path] for path in originals if path in given)
+        text = env_files.merge_layers([given[path] for path in originals if path in given])
         if given.keys().isdisjoint(originals) and not set(paths).isdisjoint(originals):
             text = _ask(session, application, originals, version)
         if VARIABLES_FILE in originals and profiles:
@@ -95,7 +95,7 @@ def _ask(session: Session, application: Application, paths: list[str], version: 
         return checked_text(typed, own)
     local = [own] if session.checkout.read(own) else env_files.with_layers(joined(folder, paths[0]))
     texts = [decoded(data, path) for path in local if (data := session.checkout.read(path))]
-    text = env_files.first_draft(application, paths[0], "\n".join(texts))
+    text = env_files.first_draft(application, paths[0], env_files.merge_layers(texts))
     if session.options.dry_run:
         click.echo(f"This dry run takes the values for {paths[0]} from the checkout, or makes them up. --env-file sets them.")
         return env_files.with_required_values(application, text, session.options.domain.partition(",")[0] or _SAMPLE_VALUE)

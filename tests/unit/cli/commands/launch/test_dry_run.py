@@ -23,6 +23,13 @@ def test_dry_run_shows_the_files_and_the_steps_with_the_source_last(launch):
     assert {"+API_KEY=(encrypted)", "+WEB_PORT=80", "+!/.env.production.enc"} <= set(done.err.splitlines())
 
 
+def test_local_env_file_may_override_a_variable(launch, shop):
+    write(shop.path, {".env.local": "WEB_PORT=8080\n"})
+    done = launch("--dry-run", *ANSWERS[:4])
+    assert done.code == 0, done.err
+    assert "+WEB_PORT=8080" in done.out
+
+
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_values_may_come_from_a_windows_editor(launch, tmp_path, encoding):
     (tmp_path / "live.env").write_text(PRODUCTION, encoding=encoding, newline="\r\n")
