@@ -160,6 +160,8 @@ class HaproxyRuntime:
         kept = self._recently_used((state.maps[RULE_MAP].keys() | busy) - tables.maps[RULE_MAP].keys() - tables.servers.keys())
         changes += self._update_maps(tables.maps, kept)
         changes += self._drain_servers(tables.servers, kept)
+        # The choice between versions also stays until no request can reach the old one.
+        changes += self._delete_entries(config.VERSION_MAP, tables.maps[config.VERSION_MAP], kept)
         self._tables = tables
         self._planned_for = arguments
         if rejection := self._run_commands(changes):
@@ -247,17 +249,22 @@ class HaproxyRuntime:
                 self._state.draining.add((backend_id, name))
 
     def _update_maps(self, wanted: Maps, kept: Set[str]) -> Iterator[str]:
-        """Yield the commands that update HAProxy's maps to the desired entries. They are ordered so that no request bypasses a
+        """Yield the commands that update all maps but that of the versions. They are ordered so that no request bypasses a
         route's rules: routes with rules are added first and deleted last. The rule sets in `kept` are not deleted.
         """
-        maps = self._state.maps
-        for name in maps:
+        names = [name for name in config.MAPS if name != config.VERSION_MAP]
+        for name in names:
             yield from self._set_entries(name, wanted[name])
-        for name, present in reversed(maps.items()):
-            stale = present.keys() - wanted[name].keys() - kept
-            for key in sorted(stale, key=lambda key: (entry_has_rules(present[key]), len(key))):
-                yield f"del map {self._folder}/{name} {_escape(key)}"
-                del present[key]
+        for name in reversed(names):
+            yield from self._delete_entries(name, wanted[name], kept)
+
+    def _delete_entries(self, name: str, wanted: Mapping[str, str], kept: Set[str]) -> Iterator[str]:
+        """Yield the commands that delete the entries of one map that are neither wanted nor `kept`, shortest keys first."""
+        present = self._state.maps[name]
+        stale = present.keys() - wanted.keys() - kept
+        for key in sorted(stale, key=lambda key: (entry_has_rules(present[key]), len(key))):
+            yield f"del map {self._folder}/{name} {_escape(key)}"
+            del present[key]
 
     def _set_entries(self, name: str, wanted: Mapping[str, str]) -> Iterator[str]:
         """Yield the commands that add and change the entries of one map, longest keys first."""

@@ -37,6 +37,21 @@ def test_successor_gets_all_pages_and_both_versions_keep_their_assets(site, monk
     assert site.asked("/old.png") == {"new": 20}
 
 
+def test_no_request_reaches_the_old_task_between_the_commands_that_remove_it(site, monkeypatch):
+    site.serve(OLD, SUCCESSOR)
+    run_commands, answers = HaproxyRuntime._run_commands, []
+
+    def run_one_by_one(runtime, commands):
+        for command in commands:
+            assert not run_commands(runtime, [command])
+            answers.append(site.request("/", times=4) | site.request("/new.js", times=4))
+        return ""
+
+    monkeypatch.setattr(HaproxyRuntime, "_run_commands", run_one_by_one)
+    site.serve(NEW)
+    assert set().union(*answers) == {"new"}
+
+
 def test_other_replicas_keep_their_share_and_find_the_assets_of_the_new_version(site):
     site.serve(OLD, OTHER_OLD, SUCCESSOR)
     site.request("/", times=40)
