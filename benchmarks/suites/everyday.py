@@ -16,7 +16,7 @@ import subprocess
 import tempfile
 import time
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -180,18 +180,18 @@ def _measure_replicas(samples: Samples, node: ClusterNode, shop: Shop) -> None:
         write(FEW, parallelism=FAST_BATCH, monitor="1ns")
         apply()
     if "release-3" in samples.parts:
-        for _ in samples.rounds:
+        for _ in samples.rounds():
             release("release_3", write(FEW))
     if "crash" in samples.parts and node.engine is not None:
         _measure_crashes(samples, node.engine)
     _remove_stack(node)
 
 
-def _rounds_with_many(samples: Samples) -> range:
+def _rounds_with_many(samples: Samples) -> Iterable[int]:
     """Return the rounds that begin by creating ten replicas, which the releases of ten need too."""
     if {"create", "release-10", "fast-release"}.isdisjoint(samples.parts):
-        return range(0)
-    return samples.rounds
+        return ()
+    return samples.rounds()
 
 
 def measure_kubernetes(samples: Samples, network: Network, home: Path) -> None:
@@ -219,7 +219,7 @@ def measure_kubernetes(samples: Samples, network: Network, home: Path) -> None:
                     deploy(MANY, FAST_BATCH, proof_seconds=0)
         if "release-3" in samples.parts:
             deploy(FEW, FAST_BATCH, proof_seconds=0)
-            for _ in samples.rounds:
+            for _ in samples.rounds():
                 cluster.settle()
                 with samples.timing("release_3"):
                     deploy(FEW)
@@ -261,7 +261,7 @@ def measure_bare_docker(samples: Samples, network: Network, _home: Path) -> None
                 with samples.timing("fast_release_10"):
                     client.release(FAST_BATCH)
         if "rollback" in samples.parts:
-            for _ in samples.rounds:
+            for _ in samples.rounds():
                 engine.remove_containers()
                 version = next(_versions)
                 with samples.timing_first_response("rollback", Site(host, PORT), version):
@@ -281,7 +281,7 @@ def measure_swarm(samples: Samples, network: Network, _home: Path) -> None:
         create = partial(service, "create", "--name=web", *check)
         for size in _release_sizes(samples):
             create(f"--replicas={size}", "--update-order=start-first", IMAGE)
-            for _ in samples.rounds:
+            for _ in samples.rounds():
                 # Swarm completes an update just as its command returns, which would put the next one "out of sequence".
                 wait_until(lambda: '"updating"' not in engine.docker("service", "inspect", "web"), 60, "the update did not end")
                 with samples.timing(f"release_{size}"):
@@ -312,7 +312,7 @@ def measure_nomad(samples: Samples, network: Network, home: Path) -> None:
         release = "first"
         for size in sorted(_release_sizes(samples)):
             deploy(size, release)
-            for _ in samples.rounds:
+            for _ in samples.rounds():
                 release = str(time.time())
                 with samples.timing(f"release_{size}"):
                     deploy(size, release)
@@ -330,7 +330,7 @@ def _measure_usual(samples: Samples, site: Site, shop: Shop, deploy: Callable[[]
         shop.write(keys)
         deploy()
         visited = site._replace(has_script=part == "pages")
-        for _ in samples.rounds:
+        for _ in samples.rounds():
             with samples.timing_release(part.replace("-", "_"), visited, shop.write(keys)):
                 deploy()
 
@@ -346,7 +346,7 @@ def _measure_rollback(
     """Take the usual service down with a release that crashes, and roll it back. With its data, neither system does that."""
     working = shop.write(DATA)
     deploy()
-    for _ in samples.rounds:
+    for _ in samples.rounds():
         site.wait_until_served()
         shop.write(DATA | {"command": BROKEN_PROGRAM})
         deploy_broken()
@@ -358,7 +358,7 @@ def _measure_rollback(
 
 def _measure_crashes(samples: Samples, engine: PrivateDockerd) -> None:
     """Kill the oldest replica, and take the time until a client in another one gets a response from its replacement."""
-    for _ in samples.rounds:
+    for _ in samples.rounds():
         wait_until(lambda: len(engine.docker("ps", "--quiet").split()) == FEW, 60, "earlier tasks are still running")
         client, _middle, oldest = engine.docker("ps", "--quiet").split()
         engine.docker("exec", client, "sh", "-c", f": > /ids; {CLIENT}", str(FEW))
@@ -409,7 +409,12 @@ TIMER_BOUND = ("swarm", "nomad")
 def _run(samples: Samples, measure: Measure) -> bool:
     """Measure one system on a new host, and return whether that worked."""
     try:
-        with samples.timing("whole_run"), tempfile.TemporaryDirectory() as home, network_of_hosts(1) as network:
+        with (
+            samples.turns.joined(),
+            samples.timing("whole_run"),
+            tempfile.TemporaryDirectory() as home,
+            network_of_hosts(1) as network,
+        ):
             measure(samples, network, Path(home))
     except Exception:
         traceback.print_exc()
@@ -487,8 +492,15 @@ def _run_all(measures: dict[str, Measure], options: argparse.Namespace) -> int:
     def run(name: str) -> bool:
         return _run(found[name], measures[name])
 
+    def run_beside_base(name: str) -> bool:
+        if _base_of(name) not in measures:
+            return run(name)
+        found[_base_of(name)].turns = found[name].turns
+        with ThreadPoolExecutor() as pool:
+            return all(pool.map(run, (name, _base_of(name))))
+
     try:
-        worked = [run(name) for name in measures if name not in TIMER_BOUND]
+        worked = [run_beside_base(name) for name in options.systems if name not in TIMER_BOUND]
         with ThreadPoolExecutor() as pool:
             worked += pool.map(run, [name for name in measures if name in TIMER_BOUND])
     finally:

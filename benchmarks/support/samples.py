@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 from benchmarks.scale.idle_memory import memory_megabytes
 from benchmarks.support.figures import figure
+from benchmarks.support.turns import Turns
 from benchmarks.support.visitors import Site, Visit, first_response, longest_wait, visitors
 
 
@@ -18,10 +19,17 @@ class Samples:
 
     def __init__(self, system: str, rounds: int, parts: Collection[str]) -> None:
         self.system = system
-        self.rounds = range(rounds)
+        self._rounds = rounds
+        self.turns = Turns()
         self.parts = parts
         self.values: dict[str, list[float]] = {}
         self._units: dict[str, str] = {}
+
+    def rounds(self) -> Iterator[int]:
+        """Yield the number of each round. The systems that share `turns` run a round each in between."""
+        for number in range(self._rounds):
+            self.turns.pass_on()
+            yield number
 
     def add(self, name: str, value: float, unit: str) -> None:
         self.values.setdefault(name, []).append(value)
