@@ -70,8 +70,10 @@ class CommitWait:
     def _reports(self, timeout: Duration) -> Generator[Report]:
         limit = TimeLimit(timeout)
         report = Report({})
+        was_watched = False
         for report in polls(self._poll, timeout):
             yield report
+            was_watched |= self.result.state is CommitState.ROLLING
             if self._has_ended():
                 break
         if self.result.failed_build:
@@ -84,7 +86,7 @@ class CommitWait:
         if self.result.state is CommitState.ROLLED_BACK:
             records = find_failure(self._daemon, OwnRevision(self._is_deployment))
         if records is not None and records.revert is not None:
-            records = yield from revert_reports(self._daemon, records, limit.remaining())
+            records = yield from revert_reports(self._daemon, records, limit.remaining(), was_watched=was_watched)
         if self.result.state is CommitState.ROLLED_BACK:
             results = yield from last_update_reports(self._poll_rollback, limit.remaining())
             if results and records is not None:
