@@ -85,8 +85,8 @@ class CommitWait:
         records = None
         if self.result.state is CommitState.ROLLED_BACK:
             records = find_failure(self._daemon, OwnRevision(self._is_deployment))
-        if records is not None and records.revert is not None:
-            records = yield from revert_reports(self._daemon, records, limit.remaining(), was_watched=was_watched)
+        if records is not None and (was_watched or records.is_reverting):  # today's state says nothing about an old commit
+            records = yield from revert_reports(self._daemon, records, limit.remaining())
         if self.result.state is CommitState.ROLLED_BACK:
             results = yield from last_update_reports(self._poll_rollback, limit.remaining())
             if results and records is not None:

@@ -43,6 +43,10 @@ class FailedDeployment(NamedTuple):
     failed: RevisionView
     revert: RevisionView | None
 
+    @property
+    def is_reverting(self) -> bool:
+        return self.revert is not None and (self.revert.result == "rolling" or self.revert.may_reinstate)
+
 
 def running_deployments(daemon: Daemon, services: Sequence[ServiceView]) -> OwnRevision | None:
     """Select the deployments that are under way in the stacks of `services`, for a command that has started none itself."""
@@ -70,22 +74,14 @@ def find_failure(daemon: Daemon, deployment: OwnRevision | None) -> FailedDeploy
 
 
 def revert_reports(
-    daemon: Daemon,
-    records: FailedDeployment,
-    timeout: Duration,
-    earlier: Sequence[ServiceVerdict] = (),
-    *,
-    was_watched: bool = False,
+    daemon: Daemon, records: FailedDeployment, timeout: Duration, earlier: Sequence[ServiceVerdict] = ()
 ) -> Generator[Report, None, FailedDeployment]:
     """Report the progress of a revert until it ends, stalls or the time is up, and return the latest records. The services
     that it doesn't change keep their `earlier` verdicts.
 
-    A revert that has already ended is reported only if the deployment `was_watched`, whose last lines would otherwise stand.
+    A revert that has already ended gets one report, because the deployment's last lines would otherwise stand.
     """
     if records.revert is None:
-        return records
-    is_under_way = records.revert.result == "rolling" or records.revert.may_reinstate
-    if not (is_under_way or was_watched):
         return records
     reverted = frozenset(change.service for change in records.revert.changes)
     failed_id = records.failed.id

@@ -31,8 +31,7 @@ def test_last_report_shows_a_revert_that_has_ended_between_two_requests():
     assert last.lines["shop_web"].endswith("rolled back")
 
 
-def test_revert_that_has_already_ended_is_reported_only_after_the_progress_of_its_deployment():
+def test_revert_that_has_already_ended_is_reported_once():
     ended = FailedDeployment(FAILED, replace(REVERT, result="converged"))
-    (last,) = revert_reports(DaemonWhoseRevertEnds(), ended, MINUTE, was_watched=True)
+    (last,) = revert_reports(DaemonWhoseRevertEnds(), ended, MINUTE)
     assert last.lines["shop_web"].endswith("rolled back")
-    assert not list(revert_reports(DaemonWhoseRevertEnds(), ended, MINUTE))

@@ -345,6 +345,18 @@ def test_apply_waits_until_the_revert_has_ended_and_says_if_it_has_not_worked(st
     assert "superseded" not in ended.err
 
 
+def test_apply_ends_its_progress_with_a_revert_that_has_already_ended(stackd, shop):
+    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
+    stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
+    stackd.control.service_list = (a_service(spec_version=6, outcome=OutcomeView(state="converged")),)
+    change = RevisionChangeView(service="shop_web", action="update")
+    revert = a_revision(id="r3", back_from="bad", principal="system:stackd", result="converged", changes=(change,))
+    stackd.control.revision_list = (revert, a_revision(id="r2", commit="bad", result="failed", source=""))
+    ended = stackd("apply", "-f", shop, "--on-failure", "revert")
+    assert ended.code == 6
+    assert "running  rolled back\n" in ended.err
+
+
 def test_apply_on_failure_revert_exits_with_6_after_a_revert(stackd: CliRunner, shop: str) -> None:
     stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
