@@ -421,6 +421,7 @@ def shape_named(name):
 _RETURNS = {"failure_action": "rollback", "reverts": True}
 """What the line chooses for a service without data."""
 
+_USUAL_DATABASE = {"is_usual": True, "has_volume": True, "data_mount": DATABASE}
 _COMPOSE_DATABASE = {"replicas": 1, "has_rows": True, "dialect": "compose", "prelude": ("add-target", "save-cluster")}
 
 _COMPOSE_REPLICAS = {"replicas": 3, "dialect": "compose", "on_docker": True, "order": "start-first", **_RETURNS}
@@ -527,17 +528,15 @@ SHAPES = {
         _small(
             "database",
             "crash early-crash git-revert retry stack-rollback kill-task new-leader",
-            is_usual=True,
-            has_volume=True,
-            data_mount=DATABASE,
+            **_USUAL_DATABASE,
         ),
+        _small("database-commit", "crash unlucky retry", names_commit=True, **_USUAL_DATABASE),
+        _small("database-applied", "crash unlucky retry", is_applied=True, **_USUAL_DATABASE),
         _small(
             "short-history",
             "crash early-crash unplaceable unpullable kill-task",
-            is_usual=True,
-            has_volume=True,
-            data_mount=DATABASE,
             task_history=1,
+            **_USUAL_DATABASE,
         ),
         _application(),
         *_with_declared_request(),

@@ -79,7 +79,10 @@ class CommitWait:
         if self.result.failed_build:
             raise build_failure(self._request.source, self.result, self._outputs)
         if self.result.state is CommitState.FAILED:
-            poll_until(self._is_reverted, REVERT_SECONDS, POLL_INTERVAL_SECONDS)
+            sequel = poll_until(self._poll_revert_or_retry, REVERT_SECONDS, POLL_INTERVAL_SECONDS)
+            if sequel is CommitState.ROLLING:
+                yield from self._reports(limit.remaining())
+                return
         if self.result.state is CommitState.CONVERGED:
             return
         records = None
@@ -134,6 +137,14 @@ class CommitWait:
         sources = fetch_waits(self._daemon, [self._request.source])
         waits = (wait for source in sources for wait in source.waits)
         return [wait for wait in waits if wait.stack in (self.result.stacks or (wait.stack,))]
+
+    def _poll_revert_or_retry(self) -> CommitState | None:
+        """Return the new state of a failed commit, once it has been reverted or a retry has resumed it."""
+        later = self._daemon.call(COMMIT_RESULT, self._request)
+        if later.state not in (CommitState.ROLLED_BACK, CommitState.ROLLING):
+            return None
+        self.result = later
+        return later.state
 
     def _is_reverted(self) -> bool:
         if (later := self._daemon.call(COMMIT_RESULT, self._request)).state is CommitState.ROLLED_BACK:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from stackd.api.control.revisions import RevisionView
@@ -42,6 +43,8 @@ class FailedDeployment(NamedTuple):
 
     failed: RevisionView
     revert: RevisionView | None
+    is_resumed: bool = False
+    """A retry has taken the deployment up again while the command was waiting for its revert."""
 
     @property
     def is_reverting(self) -> bool:
@@ -69,7 +72,8 @@ def find_failure(daemon: Daemon, deployment: OwnRevision | None) -> FailedDeploy
     if records is None:
         return None
     if records.revert is None and (deployment.reverts or records.failed.may_revert):
-        return poll_until(lambda: _find_revert(daemon, deployment), REVERT_SECONDS, POLL_INTERVAL_SECONDS) or records
+        find = partial(_find_revert_or_retry, daemon, deployment, records.failed)
+        return poll_until(find, REVERT_SECONDS, POLL_INTERVAL_SECONDS) or records
     return records
 
 
@@ -169,11 +173,18 @@ def _try_to_find(daemon: Daemon, deployment: OwnRevision) -> FailedDeployment | 
         return None  # the failure is known, and matters more than a history that can't be read
 
 
-def _find_revert(daemon: Daemon, deployment: OwnRevision) -> FailedDeployment | None:
-    records = _try_to_find(daemon, deployment)
-    if records is None or records.revert is None:
+def _find_revert_or_retry(daemon: Daemon, deployment: OwnRevision, failed: RevisionView) -> FailedDeployment | None:
+    def is_ours(revision: RevisionView) -> bool:
+        return revision.id == failed.id or deployment.is_ours(revision)  # the latter may match only failures
+
+    records = _try_to_find(daemon, deployment._replace(is_ours=is_ours))
+    if records is None:
         return None
-    return records
+    if records.revert is not None:
+        return records
+    if failed.result == "failed" and records.failed.result == "rolling":
+        return records._replace(is_resumed=True)
+    return None
 
 
 def _find_records(daemon: Daemon, deployment: OwnRevision) -> FailedDeployment | None:

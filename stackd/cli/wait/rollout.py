@@ -77,6 +77,9 @@ def rollout_reports(
         return
     error = _error_of(client, expectation, result, evaluated)
     records = find_failure(client, deployment)
+    if records is not None and records.is_resumed:
+        yield from rollout_reports(client, expectation, limit.remaining(), deployment)
+        return
     if records is not None and records.revert is not None:  # it is the revert that has changed these services again
         evaluated = tuple(verdict for verdict in evaluated if verdict.result is not RolloutResult.SUPERSEDED)
     yield Report.of_services(snapshot.items, evaluated)
