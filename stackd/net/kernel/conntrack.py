@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import socket
 import sys
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from ipaddress import IPv6Address
 from pathlib import Path
@@ -51,6 +51,9 @@ _ONLY_UDP = raw_attribute(_CTA_TUPLE_ORIG | NESTED, _UDP) + raw_attribute(_CTA_F
 """Does the same for a dump of UDP entries, of one address family. Kernels before 5.8 ignore it."""
 
 _IP_FAMILIES = (socket.AF_INET, socket.AF_INET6)
+
+_FEW_ENTRIES = 300
+"""Number of entries that take about as long to parse as the kernel needs for one more scan of its hash table."""
 
 HALF_CLOSED_SECONDS = 3600
 
@@ -92,22 +95,29 @@ def keep_half_closed_connections() -> None:
 FlowTest = Callable[[Flow], bool]
 
 
+class _Search(NamedTuple):
+    """The entries of a protocol that pass a test. `query` asks the kernel to leave out most others."""
+
+    query: bytes
+    protocol: int
+    test: FlowTest
+
+
 def delete_flows(
     is_stale: FlowTest | None = None, *, is_stuck: FlowTest | None = None, udp_families: Collection[int] = _IP_FAMILIES
 ) -> int:
     """Delete the UDP entries that `is_stale` selects, and the unanswered TCP entries that `is_stuck` selects, so that their
-    next packet passes the NAT rules again. The kernel scans its table for TCP, and once for each of `udp_families`.
+    next packet passes the NAT rules again. `is_stale` must select only entries of `udp_families`.
 
     Return the number of deleted entries. Raises OSError if conntrack isn't available over netlink."""
-    selected: list[bytes] = []
+    searches: list[_Search] = []
+    if is_stale is not None:
+        searches += [_Search(bytes([family, 0, 0, 0]) + _ONLY_UDP, socket.IPPROTO_UDP, is_stale) for family in udp_families]
+    if is_stuck is not None:
+        searches.append(_Search(_ALL_FAMILIES + _ONLY_UNANSWERED, socket.IPPROTO_TCP, is_stuck))
     deleted = 0
     with NetlinkSocket(NETLINK_NETFILTER) as netlink:
-        if is_stale is not None:
-            for family in udp_families:
-                selected += _select(netlink, bytes([family, 0, 0, 0]) + _ONLY_UDP, socket.IPPROTO_UDP, is_stale)
-        if is_stuck is not None:
-            selected += _select(netlink, _ALL_FAMILIES + _ONLY_UNANSWERED, socket.IPPROTO_TCP, is_stuck)
-        for message in selected:
+        for message in _find(netlink, searches):
             with suppress(FileNotFoundError):  # the entry has expired since the dump
                 netlink.send_batch(_delete_request(message))
                 deleted += 1
@@ -126,8 +136,7 @@ def has_flows(netfilter: NetlinkSocket) -> bool:
     """Return True if the network namespace of a netfilter socket may have conntrack entries. Reads a counter; a dump would
     take milliseconds.
     """
-    kind, message = netfilter.ask(raw_message(_CT_GET_STATS, REQUEST, _ALL_FAMILIES))
-    return kind != _CT_GET_STATS or any(split_attributes(message, HEADER_BYTES + 4)[_CTA_STATS_GLOBAL_ENTRIES])
+    return _count_entries(netfilter) != 0
 
 
 def has_udp_senders() -> bool:
@@ -147,27 +156,56 @@ def is_local(address: str) -> bool:
     return True
 
 
-def _select(netlink: NetlinkSocket, query: bytes, protocol: int, test: FlowTest) -> Iterator[bytes]:
-    for message in netlink.dump(raw_message(_CT_GET, DUMP, query)):
-        flow = _parse_flow(message, protocol)
-        if flow is not None and test(flow):
+def _count_entries(netfilter: NetlinkSocket) -> int | None:
+    """Return the number of entries in the socket's network namespace, or None if the kernel doesn't tell."""
+    kind, message = netfilter.ask(raw_message(_CT_GET_STATS, REQUEST, _ALL_FAMILIES))
+    if kind != _CT_GET_STATS:
+        return None
+    return int.from_bytes(split_attributes(message, HEADER_BYTES + 4)[_CTA_STATS_GLOBAL_ENTRIES])
+
+
+def _find(netfilter: NetlinkSocket, searches: Sequence[_Search]) -> list[bytes]:
+    """Return the entries that the searches select.
+
+    Each dump scans the hash table of the whole host, and delays the packets on its core. So a few entries are read in one.
+    """
+    if len(searches) > 1 and _has_few_entries(netfilter):
+        tests = {search.protocol: search.test for search in searches}
+        return list(_select(netfilter, _ALL_FAMILIES, tests))
+    return [entry for search in searches for entry in _select(netfilter, search.query, {search.protocol: search.test})]
+
+
+def _has_few_entries(netfilter: NetlinkSocket) -> bool:
+    count = _count_entries(netfilter)
+    return count is not None and count <= _FEW_ENTRIES
+
+
+def _select(netfilter: NetlinkSocket, query: bytes, tests: Mapping[int, FlowTest]) -> Iterator[bytes]:
+    """Yield the entries of a dump that pass the test for their protocol."""
+    for message in netfilter.dump(raw_message(_CT_GET, DUMP, query)):
+        parsed = _parse_flow(message, tests)
+        if parsed is None:
+            continue
+        protocol, flow = parsed
+        if tests[protocol](flow):
             yield message
 
 
-def _parse_flow(message: bytes, protocol: int) -> Flow | None:
-    """Parse an entry. Return None for another protocol or an answered TCP connection, which older kernels send too."""
+def _parse_flow(message: bytes, protocols: Container[int]) -> tuple[int, Flow] | None:
+    """Return an entry's protocol and flow, or None for another protocol or an answered TCP connection."""
     entry = split_attributes(message, HEADER_BYTES + 4)
     if _CTA_TUPLE_ORIG not in entry or _CTA_TUPLE_REPLY not in entry:
         return None
     original = split_attributes(entry[_CTA_TUPLE_ORIG])
     transport = split_attributes(original[_CTA_TUPLE_PROTO])
-    if transport[_CTA_PROTO_NUM][0] != protocol:
+    protocol = transport[_CTA_PROTO_NUM][0]
+    if protocol not in protocols:
         return None
     if protocol == socket.IPPROTO_TCP and int.from_bytes(entry[_CTA_STATUS]) & _IPS_SEEN_REPLY:
         return None
     _, destination = _parse_addresses(original[_CTA_TUPLE_IP])
     reply = _parse_addresses(split_attributes(entry[_CTA_TUPLE_REPLY])[_CTA_TUPLE_IP])
-    return Flow(destination, int.from_bytes(transport[_CTA_PROTO_DST_PORT]), *reply)
+    return protocol, Flow(destination, int.from_bytes(transport[_CTA_PROTO_DST_PORT]), *reply)
 
 
 def _parse_addresses(attribute: bytes) -> tuple[str, str]:

@@ -137,11 +137,10 @@ class TaskRules:
         return True
 
     def _delete_stale_flows(self, backends: VipBackends, overdue: Set[tuple[str, str]], force: bool) -> None:
-        if overdue:
-            delete_flows(is_stuck=partial(_is_stuck, backends, overdue))
         if force or has_udp_senders():
+            is_stuck = partial(_is_stuck, backends, overdue) if overdue else None
             families = {socket.AF_INET6 if ":" in vip else socket.AF_INET for vip in self._shrunk_vips}
-            delete_flows(partial(_is_stale, backends, self._shrunk_vips), udp_families=families)
+            delete_flows(partial(_is_stale, backends, self._shrunk_vips), is_stuck=is_stuck, udp_families=families)
             self._shrunk_vips = set()
 
     def _run(self, text: str) -> str:

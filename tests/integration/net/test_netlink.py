@@ -13,7 +13,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from ipaddress import IPv4Address, IPv4Network, ip_interface
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
@@ -164,14 +163,28 @@ def test_conntrack_cleanup_deletes_only_the_selected_udp_entries(namespace: str)
     assert [namespaces.inside(namespace, delete) for _ in range(2)] == [1, 0]
 
 
-@pytest.mark.parametrize("kernel_filters", [True, False], ids=["filtered-dump", "whole-dump"])
+@pytest.mark.parametrize(
+    ("is_busy", "kernel_filters", "scans", "entries"),
+    [(False, True, 1, 3), (True, True, 3, 2), (True, False, 3, 6)],
+    ids=["few-entries", "busy", "busy-on-old-kernel"],
+)
 @pytest.mark.parametrize(("family", "address"), [(socket.AF_INET, "127.0.0.1"), (socket.AF_INET6, "::1")])
-def test_conntrack_cleanup_offers_only_udp_and_unanswered_tcp_entries(namespace, family, address, kernel_filters, monkeypatch):
+def test_conntrack_cleanup_offers_only_udp_and_unanswered_tcp_entries(
+    namespace, family, address, is_busy, kernel_filters, scans, entries, monkeypatch
+):
+    if is_busy:
+        monkeypatch.setattr(conntrack, "_FEW_ENTRIES", 2)
     if not kernel_filters:
         monkeypatch.setattr(conntrack, "_ONLY_UDP", b"")
         monkeypatch.setattr(conntrack, "_ONLY_UNANSWERED", b"")
-    parse = Mock(wraps=conntrack._parse_flow)
-    monkeypatch.setattr(conntrack, "_parse_flow", parse)
+    dumps = []
+    dump = NetlinkSocket.dump
+
+    def recorded_dump(netlink, request):
+        dumps.append(dump(netlink, request))
+        return dumps[-1]
+
+    monkeypatch.setattr(NetlinkSocket, "dump", recorded_dump)
     run(namespace, "ip link set lo up")
     run(namespace, "nft table inet t { chain c { type filter hook input priority 0 ; ct state new tcp dport 9 drop ; } ; }")
     offered = []
@@ -193,8 +206,9 @@ def test_conntrack_cleanup_offers_only_udp_and_unanswered_tcp_entries(namespace,
             return delete_flows(offered.append, is_stuck=offered.append)
 
     assert namespaces.inside(namespace, connect_and_clean) == 0
-    assert offered == [Flow(address, port, address, address) for port in (53, 9)]
-    assert parse.call_count == (2 if kernel_filters else 6)
+    assert sorted(offered) == [Flow(address, port, address, address) for port in (9, 53)]
+    assert len(dumps) == scans
+    assert sum(map(len, dumps)) == entries
 
 
 def test_pyroute2_is_imported_on_first_use_and_decodes_addresses_after_pysyncobj(namespace: str) -> None:
