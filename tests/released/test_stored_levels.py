@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import enum
 import re
-from typing import Any
+from typing import Annotated, Any
 
 import pytest
 from msgspec import structs
 
-from stackd.base.levels import _MEMBER_LEVELS, _newer_fields, types_in
+from stackd import __version__
+from stackd.base.levels import _MEMBER_LEVELS, _newer_fields, since, types_in
 from stackd.base.records import Record
 from stackd.engine.state.model import Row
 from tests.released.facts import parse_facts
@@ -37,11 +38,11 @@ def recorded_name(kind: type) -> str:
     return CALLED.get(name, name)
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_stored_records_fields_and_enum_values_added_since_a_release_declare_a_feature_level(release: str) -> None:
+def unmarked_additions(kinds, release: str) -> list[str]:
+    """Return what the types have gained since a release without declaring a higher feature level."""
     before = parse_facts((RECORDED / release / "offer.txt").read_text())
     unmarked, rows, released = [], types_in(Row), recorded_level(release)
-    for kind in stored_types():
+    for kind in kinds:
         prefixes = (f"{recorded_name(kind)}.", f"{recorded_name(kind)} ")
         is_known = any(name.startswith(prefixes) for name in before)
         if issubclass(kind, enum.Enum):
@@ -53,7 +54,33 @@ def test_stored_records_fields_and_enum_values_added_since_a_release_declare_a_f
             levels = {field.name: field.level for field in _newer_fields(kind)}
             new = [field.name for field in structs.fields(kind) if f"{recorded_name(kind)}.{field.name}" not in before]
             unmarked += [f"the field {recorded_name(kind)}.{name}" for name in new if levels.get(name, 1) <= released]
-    assert sorted(unmarked) == [], f"declare a feature level above {released}, as described in stackd/base/levels.py"
+    return sorted(unmarked)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_stored_records_fields_and_enum_values_added_since_a_release_declare_a_feature_level(release: str) -> None:
+    advice = f"declare a feature level above {recorded_level(release)}, as described in stackd/base/levels.py"
+    assert unmarked_additions(stored_types(), release) == [], advice
+
+
+def test_a_new_field_at_the_level_of_the_newest_release_is_refused() -> None:
+    newest = max(RELEASES, key=recorded_level)
+
+    def refusals(level):
+        annotations = {"added": Annotated[bool, since(level)]}
+        body = {"__module__": "stackd.engine.state.model", "__annotations__": annotations, "added": False}
+        kind = type(Record)("Task", (Record,), body)
+        return unmarked_additions([kind], newest)
+
+    assert refusals(recorded_level(newest)) == ["the field engine.Task.added"]
+    assert refusals(recorded_level(newest) + 1) == []
+
+
+def test_the_newest_version_in_the_changelog_is_recorded_once_development_goes_on() -> None:
+    released = re.findall(r"^## (\d+\.\d+\.\d+)$", (PROJECT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    newest_earlier = next(version for version in released if version != __version__)
+    page = (PROJECT / "docs/reference/compatibility.md").read_text()
+    assert f"| {newest_earlier} |" in page, "run `make release-record`, or new fields could take a released feature level"
 
 
 def test_stored_type_discovery_finds_nested_records_and_enums() -> None:
