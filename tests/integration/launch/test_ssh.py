@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from stackd.cli.commands.launch.ssh import SshConnection
+from stackd.cli.servers.ssh import SshConnection
 from tests.support.builders.sources import write
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.servers.git import SSH_PORT, ssh_server

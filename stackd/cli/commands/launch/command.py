@@ -13,6 +13,7 @@ from stackd.cli.commands.launch.options import LaunchOptions
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import DurationType, example, host_option, output_option
 from stackd.cli.render.formats import document
+from stackd.cli.servers.options import install_options
 from stackd.spec.cluster_file.keys import SOURCES
 
 
@@ -23,7 +24,8 @@ from stackd.spec.cluster_file.keys import SOURCES
         "stackd launch --domain shop.example.org --env-file ~/shop.env --answer web.keep:/app=media --yes",
     )
 )
-@click.option("--server", default="", metavar="USER@HOST", help="Set up this host through ssh. It must have the package.")
+@click.option("--server", default="", metavar="USER@HOST", help="Set up this host through ssh.")
+@install_options
 @click.option("-f", "--file", "files", multiple=True, metavar="FILE", help="Production's Compose files, in order. Repeatable.")
 @click.option("--name", default="", metavar="NAME", help="The stack's name (default: Compose's, or the repository's).")
 @click.option("--profile", "profiles", multiple=True, metavar="NAME", help="A profile that production runs. Repeatable.")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from stackd.base.time import Duration
+from stackd.cli.servers.options import InstallOptions
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -12,6 +13,7 @@ class LaunchOptions:
     """The values of the command line. The command's help describes each."""
 
     server: str
+    install: InstallOptions
     files: tuple[str, ...]
     name: str
     profiles: tuple[str, ...]

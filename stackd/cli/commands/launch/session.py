@@ -12,9 +12,9 @@ from stackd.base.refs import follows_tags
 from stackd.cli.commands.launch.checkout import Checkout
 from stackd.cli.commands.launch.interview import Interview
 from stackd.cli.commands.launch.options import LaunchOptions
-from stackd.cli.commands.launch.server import release_of
 from stackd.cli.commands.launch.target import Target
 from stackd.cli.core.invocation import Invocation
+from stackd.cli.servers.server import release_of
 from stackd.cli.ssh_remotes import repositories_at
 from stackd.gitops.git.remote import repository_of
 from stackd.launch.env_files import PRODUCTION

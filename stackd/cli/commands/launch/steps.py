@@ -13,13 +13,13 @@ from stackd.cli.commands.launch.access import Access, forget_access
 from stackd.cli.commands.launch.draft import Draft
 from stackd.cli.commands.launch.keys import Keys
 from stackd.cli.commands.launch.release import Release
-from stackd.cli.commands.launch.server import MANAGER, STOPPED, admin_name
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.surroundings import ACME_EMAIL
 from stackd.cli.commands.launch.target import Target
 from stackd.cli.commands.launch.typed_values import forget_typed
 from stackd.cli.commands.objects.sops_files import replace_file
 from stackd.cli.commands.sources.builder import put_source, with_first_builder
+from stackd.cli.servers.server import MANAGER, STOPPED, admin_name
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.gitops.onboarding.stack_needs import allowlist_entries, denied_host_access
 

@@ -10,9 +10,9 @@ from functools import partial
 from stackd import __version__
 from stackd.base.errors import Refused
 from stackd.cli.commands.launch.release import Release
-from stackd.cli.commands.launch.server import MANAGER, release_of
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.target import Target
+from stackd.cli.servers.server import MANAGER, release_of
 from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS
 from stackd.gitops.layout.discovery import project_name
 from stackd.gitops.onboarding.stack_needs import denied_host_access

@@ -2,36 +2,31 @@
 
 from __future__ import annotations
 
-import re
 import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 import click
-from msgspec.structs import replace
 
 from stackd.api.cluster import CLUSTER_INFO
 from stackd.api.control.service import NODES, STACKS, WHO
 from stackd.api.control.sources import SOURCES
 from stackd.api.control.volumes import VOLUMES
 from stackd.api.rpc.method import Empty
-from stackd.api.transport.contexts import Context, context_path, encode_context, encode_token, load_context
-from stackd.api.transport.destination import context_names, saved_context
 from stackd.api.transport.remote_channel import connect_unix
 from stackd.api.transport.ssh_tunnel import tunnel_to
 from stackd.api.views import FileKeyView, NodeView, SourceView, StackView, VolumeView
-from stackd.base.errors import Refused, StackdError, Unavailable
-from stackd.cli.commands.launch.server import MANAGER, Server
+from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.objects.environment_keys import public_keys
 from stackd.cli.core.invocation import Invocation
-from stackd.cli.wait.poll import poll_until
+from stackd.cli.servers.contexts import add_context, manager_hosts, select_context
+from stackd.cli.servers.server import MANAGER, Purpose, Server
 from stackd.engine.state.host_policy import DATA_FOLDERS
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.routes.lookups import entry_ports
-from stackd.util.files import write_atomic
 from stackd.util.ssh import bracketed, has_jump_host, read_settings
 
-_READY_SECONDS = 120
+LAUNCH = Purpose(command="stackd launch", code="launch.server", parameter="--server", by_hand="a context instead of --server")
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,42 +71,14 @@ class Target:
             self.refresh()
             return
         self.state, cluster = self.server.node_state()
-        if self.state != MANAGER:
-            return
-        for name in filter(self._leads_to_server, context_names(self.invocation.environment)):
-            self.invocation.context = name
-            try:
-                self.refresh()
-            except StackdError:  # it has expired, or the host was reinstalled
-                continue
-            if self.facts.id == cluster:
-                return
-        self.facts = ClusterFacts()
+        if self.state == MANAGER and select_context(self.invocation, self.server, cluster):
+            self.refresh()
 
     def add_context(self) -> None:
-        """Get an admin's credentials from the server, store them under a new name, and connect."""
+        """Get an admin's credentials from the server, store them, and connect."""
         assert self.server is not None
-        environment = self.invocation.environment
-        name = next(name for name in self._context_names() if name not in context_names(environment))
-        path = context_path(name, environment)
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        context = self._with_working_route(self.server.add_admin())
-        write_atomic(path, encode_context(context).encode(), mode=0o600, durable=True)
-        self.invocation.context = name
-        if not saved_context(environment):
-            self.run("context", "use", name)
-        self.await_ready_node()
-
-    def await_ready_node(self) -> None:
-        """Wait until a node can take tasks. A new cluster answers before its own node has registered."""
-
-        def has_ready_node() -> bool:
-            self.refresh()
-            return any(node.state == "ready" for node in self.facts.nodes)
-
-        if not poll_until(has_ready_node, _READY_SECONDS, 1):
-            hint = f"see `stackd status --context {self.invocation.context}`, and run `stackd launch` again"
-            raise Unavailable("launch.server", f"cannot launch: no node is ready after {_READY_SECONDS} s", hint=hint)
+        add_context(self.invocation, self.server)
+        self.refresh()
 
     def refresh(self) -> None:
         with self.invocation.daemon() as daemon:
@@ -136,7 +103,7 @@ class Target:
         if len(self.facts.nodes) <= 1 and self.server:
             addresses.append(self.server.address)
         elif len(self.facts.nodes) == 1 and self.invocation.selected_context:
-            addresses += self._manager_hosts(self.invocation.selected_context)
+            addresses += manager_hosts(self.invocation, self.invocation.selected_context)
         if self.facts.nodes:
             nodes = self.facts.entry_nodes or [self.facts.main_node]
             addresses += [node.traffic_address or node.address or "127.0.0.1" for node in nodes]
@@ -163,38 +130,3 @@ class Target:
             return connect_unix(tunnel.socket_to(f"{bracketed(host)}:{port}"), timeout_seconds)
         except StackdError as error:
             raise ConnectionError(error.message) from error
-
-    def _with_working_route(self, context: Context) -> Context:
-        """Return a new context as it is if it reaches a manager, and otherwise with the server's ssh. Raises StackdError."""
-        assert self.server is not None
-        self.invocation.context = encode_token(context)
-        try:
-            self.refresh()
-        except Unavailable as error:
-            if error.code != "api.manager.unreachable":
-                raise
-            click.echo(f"{context.managers[0]} can't be reached from here, so commands will go through ssh.")
-            tunnel_to(self.server.destination).open()
-            context = replace(context, ssh=(self.server.destination,))
-            self.invocation.context = encode_token(context)
-            self.refresh()
-        return context
-
-    def _context_names(self) -> list[str]:
-        assert self.server is not None
-        base = re.sub(r"[^\w.-]+", "-", self.server.address).strip("-")
-        count = len(context_names(self.invocation.environment))
-        return [base, *(f"{base}-{number + 2}" for number in range(count))]
-
-    def _leads_to_server(self, context: str) -> bool:
-        assert self.server is not None
-        return context in self._context_names() or self.server.address in self._manager_hosts(context)
-
-    def _manager_hosts(self, context: str) -> list[str]:
-        try:
-            found = load_context(context, self.invocation.environment)
-        except StackdError:
-            return []
-        hosts = [read_settings(destination).get("hostname", "") for destination in found.ssh]
-        hosts += [address.rpartition(":")[0].strip("[]") for address in found.managers]
-        return list(filter(None, hosts))

@@ -21,18 +21,19 @@ from stackd.cli.commands.launch.kept_answers import ANSWERS_FILE, KeptAnswers
 from stackd.cli.commands.launch.keys import Keys
 from stackd.cli.commands.launch.options import LaunchOptions
 from stackd.cli.commands.launch.release import Release, check_plan, load_release
-from stackd.cli.commands.launch.server import MANAGER, Server
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.site import print_site_warnings, request_sites
 from stackd.cli.commands.launch.steps import DeploymentSteps, Step, access_step, server_steps
 from stackd.cli.commands.launch.surroundings import ACME_EMAIL, check_server, oldest_version, review_server, review_surroundings
-from stackd.cli.commands.launch.target import Target
+from stackd.cli.commands.launch.target import LAUNCH, Target
 from stackd.cli.commands.launch.typed_values import forget_typed, keep_typed, read_typed
 from stackd.cli.commands.launch.webhook import check_webhook_option, offer_webhook
 from stackd.cli.core.confirm import will_ask
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.width import wrap
 from stackd.cli.local_commit import open_commit
+from stackd.cli.servers.preparation import prepare_first_server
+from stackd.cli.servers.server import MANAGER, Server
 from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.launch.files import overlay_path
@@ -52,7 +53,7 @@ def run_launch(invocation: Invocation, options: LaunchOptions, report: dict[str,
     if options.acme_email:
         interview.answers[ACME_EMAIL] = options.acme_email
     checkout = Checkout(Path.cwd())
-    target = Target(invocation, Server(options.server) if options.server else None)
+    target = Target(invocation, Server(options.server, LAUNCH) if options.server else None)
     session = Session(invocation, options, checkout, target, interview)
     store = None if options.dry_run else partial(keep_typed, session, ANSWERS_FILE)
     interview.kept = KeptAnswers(read_typed(session, ANSWERS_FILE), store)
@@ -109,6 +110,10 @@ def _launch(session: Session, base: Repository, report: dict[str, object]) -> No
 def _connect(session: Session) -> bool:
     """Read the cluster's state. Return False if a dry run has to do without one."""
     target = session.target
+    if target.server and not prepare_first_server(
+        target.server, session.options.install, is_attended=session.interview.is_attended, dry_run=session.options.dry_run
+    ):
+        return False
     try:
         target.connect()
     except Unavailable as error:

@@ -16,8 +16,8 @@ from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.views import NodeView
 from stackd.cli.commands.cluster.node_add.on_server import Examination, HostReport
 from stackd.cli.commands.cluster.node_add.rules import Admission, is_behind_nat
-from stackd.cli.commands.launch.server import Server, release_of
 from stackd.cli.core.invocation import Daemon
+from stackd.cli.servers.server import Server, release_of
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.routes.lookups import entry_ports
 from stackd.engine.state.values import Role

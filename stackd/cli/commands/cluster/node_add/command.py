@@ -16,11 +16,11 @@ from stackd.base.errors import NotFound
 from stackd.base.time import SECOND, Duration
 from stackd.cli.commands.cluster.node_add.checks import ServerChecks, is_entry
 from stackd.cli.commands.cluster.node_add.rules import Admission, describe_quorum
-from stackd.cli.commands.launch.server import STOPPED, Purpose, Server
 from stackd.cli.core.context_upkeep import add_ssh_destination
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, timeout_option
 from stackd.cli.render.results import report, result_option
+from stackd.cli.servers.server import STOPPED, Purpose, Server
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.values import Role

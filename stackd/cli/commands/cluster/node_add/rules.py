@@ -10,7 +10,7 @@ from stackd.api.transport.addresses import ManagerAddress, ip_version
 from stackd.api.views import NodeView
 from stackd.base.errors import Refused
 from stackd.cli.commands.cluster.node_add.on_server import HostReport
-from stackd.cli.commands.launch.server import release_of
+from stackd.cli.servers.server import release_of
 from stackd.engine.state.values import Role
 from stackd.net.constants import DEFAULT_VXLAN_PORT, WIREGUARD_PORT
 from stackd.net.firewall.commands import Firewall, open_port

@@ -74,7 +74,7 @@ def host(stackd, monkeypatch):
     stackd.control.handlers[JOIN_TOKEN] = lambda _: JoinTokenResponse(token=TOKEN, addresses=())
     stackd.control.handlers[PROBE_HOST] = lambda _: SentProbes(items=(PROBE,))
     stackd.control.handlers[UPDATE_NODE] = host.update
-    monkeypatch.setattr("stackd.cli.commands.launch.server.SshConnection", lambda *_: host)
+    monkeypatch.setattr("stackd.cli.servers.server.SshConnection", lambda *_: host)
     return host
 
 

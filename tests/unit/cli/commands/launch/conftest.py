@@ -5,7 +5,7 @@ import pytest
 
 from stackd import __version__
 from stackd.cli.commands.launch import surroundings, workflow
-from stackd.cli.commands.launch.server import STOPPED
+from stackd.cli.servers.server import STOPPED
 from tests.support.builders.sources import write
 from tests.support.stack_files.repositories import Layout
 from tests.support.stack_files.untidy_shop import FILES, PRODUCTION
@@ -56,7 +56,8 @@ def shop(tmp_path, monkeypatch):
 @pytest.fixture
 def launch(stackd, shop, tmp_path, monkeypatch):
     stackd.environment["HOME"] = str(tmp_path)
-    monkeypatch.setattr(workflow, "Server", lambda _: NewServer())
+    monkeypatch.setattr(workflow, "Server", lambda *_: NewServer())
+    monkeypatch.setattr(workflow, "prepare_first_server", lambda *_, **__: True)
     monkeypatch.setattr(workflow, "find_access", lambda _: None)
     monkeypatch.setattr(surroundings, "_is_open", lambda *_: False)
     monkeypatch.setattr(surroundings, "_resolve", lambda host: {ADDRESS if host == "good.example.org" else host})

@@ -1,4 +1,4 @@
-"""The host of `launch --server` or `node add`, on which stackd's own setup commands run through the user's `ssh`."""
+"""A host on which stackd's own setup commands run through the user's `ssh`."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from stackd.api.transport.contexts import Context, parse_context
 from stackd.api.transport.ssh_tunnel import LOOPBACK
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.builds.docker import version_needs_buildx
-from stackd.cli.commands.launch.ssh import SshConnection, error_text
 from stackd.cli.core.context_routes import with_named_route
+from stackd.cli.servers.ssh import SshConnection, error_text
 from stackd.cli.wait.poll import poll_until
 from stackd.util.ssh import has_jump_host
 
@@ -42,16 +42,13 @@ class Purpose(NamedTuple):
     by_hand: str
 
 
-_LAUNCH = Purpose(command="stackd launch", code="launch.server", parameter="--server", by_hand="a context instead of --server")
-
-
 class Server:
     """A host that `ssh DESTINATION` reaches, as root or as a user who may use sudo without a password."""
 
-    def __init__(self, destination: str, purpose: Purpose = _LAUNCH) -> None:
+    def __init__(self, destination: str, purpose: Purpose) -> None:
         if destination.startswith("-"):
             raise click.BadParameter("write USER@HOST", param_hint=purpose.parameter)
-        self._purpose = purpose
+        self.purpose = purpose
         self.destination = destination
         self._ssh = SshConnection(destination, purpose.code)
         settings = self._ssh.settings
@@ -67,23 +64,23 @@ class Server:
         node = json.loads(_json_in(self._checked(done, _CLUSTER_INFO)))["node"]
         if node is None:
             message = f"cannot set up {self.destination}: root's commands there go to a remote cluster"
-            raise Refused(self._purpose.code, message, hint="run `stackd context use local` there as root")
+            raise Refused(self.purpose.code, message, hint="run `stackd context use local` there as root")
         return node["state"], node["cluster"]
 
     def node_state(self) -> tuple[str, str]:
         """Return the `local_state` of a host that is a manager or can become the first one. Raises StackdError."""
         state, cluster = self.local_state()
         if state not in (STOPPED, "idle", "alone", MANAGER):
-            message = f"cannot launch on {self.destination}: its node's state is {state}"
-            raise Refused(self._purpose.code, message, hint="name a running manager with --server")
+            message = f"cannot set up {self.destination}: its node's state is {state}"
+            raise Refused(self.purpose.code, message, hint="name a running manager with --server")
         return state, cluster
 
     def start_daemon(self) -> None:
         self.run("stackd", "service-unit", "install")
         if not poll_until(lambda: self.local_state()[0] != STOPPED, _START_SECONDS, 1):
             message = f"the daemon on {self.destination} doesn't answer in /var/lib/stackd"
-            hint = f"as root there, read `journalctl -u stackd`; if it has another --data-dir, use {self._purpose.by_hand}"
-            raise Unavailable(self._purpose.code, message, hint=hint)
+            hint = f"as root there, read `journalctl -u stackd`; if it has another --data-dir, use {self.purpose.by_hand}"
+            raise Unavailable(self.purpose.code, message, hint=hint)
 
     def create_cluster(self) -> None:
         if self.node_state()[0] != MANAGER:  # a daemon that was only stopped already has one
@@ -104,7 +101,7 @@ class Server:
             "set `AllowTcpForwarding local` in its /etc/ssh/sshd_config and reload sshd, "
             f"or open the port, as with `ufw allow {DEFAULT_PORT}/tcp`"
         )
-        raise Refused(self._purpose.code, message, hint=hint)
+        raise Refused(self.purpose.code, message, hint=hint)
 
     def version(self) -> str:
         return str(self.run_json("stackd", "version")["version"])
@@ -140,8 +137,8 @@ class Server:
         self._check_can_run(command[0], error_text(done))
         words = takewhile(lambda word: not word.startswith("-"), command)
         message = f"`{shlex.join(words)}` failed on {self.destination}: {error_text(done)}"
-        hint = f"correct that on the server, and run `{self._purpose.command}` again"
-        raise StackdError(self._purpose.code, message, hint=hint)
+        hint = f"correct that on the server, and run `{self.purpose.command}` again"
+        raise StackdError(self.purpose.code, message, hint=hint)
 
     def _check_can_run(self, program: str, failure: str) -> None:
         """Raise StackdError if a program has failed because sudo refuses it, or because it isn't installed."""
@@ -150,9 +147,9 @@ class Server:
         if self._prefix and self._try("true").returncode:
             rule = f"{self._ssh.settings['user']} ALL=(ALL) NOPASSWD: ALL"
             hint = f"connect as root, or have root add `{rule}` with `visudo -f /etc/sudoers.d/stackd`"
-            raise StackdError(self._purpose.code, f"cannot use sudo on {self.destination}: {failure}", hint=hint)
+            raise StackdError(self.purpose.code, f"cannot use sudo on {self.destination}: {failure}", hint=hint)
         message = f"cannot run {program} on {self.destination}: {failure}"
-        raise StackdError(self._purpose.code, message, hint=self._install_hint(program))
+        raise StackdError(self.purpose.code, message, hint=self._install_hint(program))
 
     def _install_hint(self, program: str) -> str:
         if program == "docker":

@@ -1,12 +1,14 @@
 """Tests what `stackd launch --server` makes of a server that isn't prepared. Its programs, and `ssh`, are scripts."""
 
-from contextlib import closing
+from contextlib import closing, nullcontext
+from types import SimpleNamespace
 
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.cli.commands.launch.server import Server
-from stackd.cli.commands.launch.target import ClusterFacts, Target
+from stackd.cli.commands.launch.target import LAUNCH
+from stackd.cli.servers.contexts import await_ready_node
+from stackd.cli.servers.server import Server
 from tests.support.fakes.control_service import a_node
 
 SSH = """
@@ -25,7 +27,7 @@ def server_with(tmp_path, monkeypatch):
             (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
             (tmp_path / name).chmod(0o755)
         monkeypatch.setenv("PATH", str(tmp_path))
-        return closing(Server(f"{user}@server.test"))
+        return closing(Server(f"{user}@server.test", LAUNCH))
 
     return create
 
@@ -60,9 +62,8 @@ def test_only_a_new_docker_needs_buildx(server_with, version, buildx_exit, lacks
 
 
 def test_new_cluster_is_awaited_until_its_node_has_registered(monkeypatch):
-    target = Target(None, None)
-    answers = iter([(), (a_node(state="down"),), (a_node(state="ready"),)])
+    answers = [(), (a_node(state="down"),), (a_node(state="ready"),)]
+    daemon = SimpleNamespace(call=lambda *_: SimpleNamespace(items=answers.pop(0)))
     monkeypatch.setattr("time.sleep", lambda _: None)
-    target.refresh = lambda: setattr(target, "facts", ClusterFacts(nodes=next(answers)))
-    target.await_ready_node()
-    assert target.facts.main_node.state == "ready"
+    await_ready_node(SimpleNamespace(daemon=lambda: nullcontext(daemon)), None)
+    assert answers == []
