@@ -37,11 +37,11 @@ from stackd.engine.state.releases.definitions import as_running
 from stackd.engine.state.releases.history import current_manifest, current_release, definition_of, release_histories
 from stackd.engine.state.releases.holds import hold_of, is_rejected, retrying, unbuilt_definition_of, without_holds
 from stackd.engine.state.sources.ownership import source_of
-from stackd.engine.state.values import Hold
+from stackd.engine.state.values import SYSTEM, Hold
 from stackd.engine.state.view import View
 
 FAILED_STACKS_MAX = 10
-"""Number of failed stacks that a hold names. All holds of a source must fit into one log entry."""
+"""Number of failed stacks that a hold names, because all holds of a source must fit into one log entry (`_awaited_stacks`)."""
 
 _REMOVED = ""
 """The `StackHold.definition` of a stack whose removal was rolled back."""
@@ -90,21 +90,36 @@ def _rejected_stacks(view: View, source: Source, commit: DeployCommit) -> set[st
 def returning_stacks(view: View, commit: DeployCommit) -> set[str]:
     """Return the held stacks that a commit may deploy even with their rejected definitions.
 
-    Either the commit is empty and retries the stack, or it repairs all stacks in the hold's `returns_with`. That field names
-    only the first `FAILED_STACKS_MAX` of the failed stacks for which the stack was reverted.
+    Either the commit is empty and retries the stack, or it repairs all failed stacks for which the stack was reverted.
     """
     source = view.sources.get(commit.source)
     if source is None:
         return set()
     # For an empty commit, `repeats` is the rolled-back commit that has the same files.
     retried = retried_stacks(view, source, commit.repeats)
-    waiting_holds = [hold for hold in source.held_stacks if hold.returns_with]
-    if not waiting_holds:
+    awaited = _awaited_stacks(source)
+    if not awaited:
         return retried
-    failed = {name for hold in waiting_holds for name in hold.returns_with}
+    failed = set[str]().union(*awaited.values())
     still_rejected = _rejected_stacks(view, source, commit) - retried
     repaired = {name for name in failed - still_rejected if _ends_failure(view, source, commit, name)}
-    return retried | {hold.stack for hold in waiting_holds if repaired.issuperset(hold.returns_with)}
+    return retried | {stack for stack, names in awaited.items() if names <= repaired}
+
+
+def _awaited_stacks(source: Source) -> dict[str, set[str]]:
+    """Return the failed stacks for whose repair each of the other reverted stacks waits.
+
+    A full `returns_with` may lack some. So every stack also counts that has since been held for its own sake.
+    """
+    held_for_themselves = [hold for hold in source.held_stacks if not hold.returns_with]
+    awaited = {}
+    for hold in source.held_stacks:
+        names = set(hold.returns_with)
+        if len(names) >= FAILED_STACKS_MAX:
+            names.update(other.stack for other in held_for_themselves if other.at >= hold.at)
+        if names:
+            awaited[hold.stack] = names
+    return awaited
 
 
 def _ends_failure(view: View, source: Source, commit: DeployCommit, failed_stack: str) -> bool:
@@ -115,14 +130,18 @@ def _ends_failure(view: View, source: Source, commit: DeployCommit, failed_stack
         return True
     if failed_stack not in commit.stack_names:  # the source no longer has the stack
         return True
-    # The failed stack has no hold: it had no release to be reverted to, or a user has ended the hold.
+    # The failed stack has no hold: it had no release to be reverted to, or a user or an earlier commit has ended the hold.
     present = current_manifest(view, failed_stack)
     if present is None:
         return True
     if _has_recovered(view, source, failed_stack):
         return True
     wanted = next((stack for stack in commit.stacks if stack.name == failed_stack), present)
-    return definition_of(view, wanted) != definition_of(view, present)
+    if definition_of(view, wanted) != definition_of(view, present):
+        return True
+    # The files define what runs. If a revert has brought that, an earlier commit has undone the failed change.
+    release = current_release(view, failed_stack)
+    return release is not None and bool(release.restores) and (release.has_worked or release.principal == SYSTEM)
 
 
 def _has_recovered(view: View, source: Source, failed_stack: str) -> bool:
@@ -163,8 +182,8 @@ def redeploy_recovered_stacks(draft: Draft) -> None:
     if not draft.changed(Release):
         return
     for source in list(draft.sources.values()):
-        waiting = (hold for hold in source.held_stacks if hold.returns_with)
-        freed = {hold.stack for hold in waiting if all(_has_recovered(draft, source, name) for name in hold.returns_with)}
+        awaited = _awaited_stacks(source)
+        freed = {stack for stack, names in awaited.items() if all(_has_recovered(draft, source, name) for name in names)}
         if freed:
             draft.put(retrying(source, freed, draft.now))
 
@@ -216,7 +235,10 @@ def _new_hold(
         hold = replace(hold, release=history[-1].number, unbuilt_definition=unbuilt_definition_of(view, source, present))
     if stack in rollback.failed:
         return hold
-    return replace(hold, returns_with=rollback.failed[:FAILED_STACKS_MAX])
+    # The failed stacks that aren't reverted come first, because they get no hold by which `_awaited_stacks` could find them.
+    reverted = {*rollback.stack_names, *rollback.prune}
+    failed = sorted(rollback.failed, key=lambda name: name in reverted)
+    return replace(hold, returns_with=tuple(failed[:FAILED_STACKS_MAX]))
 
 
 def _merge_holds(earlier: StackHold | None, hold: StackHold) -> StackHold:

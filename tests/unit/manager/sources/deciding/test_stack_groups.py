@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from unittest import mock
 
 import pytest
 
@@ -49,6 +50,32 @@ def test_stacks_that_were_reverted_together_return_only_with_the_repair(tell):
         assert images(team) == ("app:2", "app:2")
 
     tell(story, reverts=True)
+
+
+@pytest.mark.parametrize("first", ["app:1", "app:2"], ids=["undone", "fixed"])
+def test_bystander_returns_when_the_last_of_two_failed_stacks_is_undone(tell, first):
+    async def story(team):
+        await team.push(wiki=app())
+        await team.push(shop=app("bad"), wiki=app("bad"), blog=app("app:2"))
+        await team.push(wiki=app(first))
+        assert images(team) == ("app:1", "app:1")
+        await team.push(shop=app())
+        assert images(team) == ("app:1", "app:2")
+
+    tell(story, reverts=True)
+
+
+def test_bystander_waits_for_more_failed_stacks_than_its_hold_names(tell):
+    async def story(team):
+        await team.push(wiki=app())
+        await team.push(shop=app("bad"), wiki=app("bad"), blog=app("app:2"))
+        await team.push(shop=app("app:2"))
+        assert images(team) == ("app:2", "app:1")
+        await team.push(wiki=app("app:2"))
+        assert images(team) == ("app:2", "app:2")
+
+    with mock.patch("stackd.engine.admit.commands.releases.holds.FAILED_STACKS_MAX", 1):
+        tell(story, reverts=True)
 
 
 def test_change_to_the_innocent_stack_does_not_bring_back_the_failed_one(tell):
