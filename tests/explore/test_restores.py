@@ -76,6 +76,23 @@ def test_a_rollback_to_an_undone_release_runs_no_migration_after_a_newer_release
     assert user.migrations() == [2]
 
 
+def test_a_migration_with_the_commit_id_is_not_repeated_on_the_data_that_was_restored_for_it(user):
+    def deploy(number):
+        files = user.files(Build(number))
+        stack = json.loads(files["app/stack.yaml"])
+        stack["services"]["migrate"]["environment"] = {"COMMIT": "${STACKD_COMMIT}"}
+        user.world.push(files | {"app/stack.yaml": json.dumps(stack)})
+        user.stackd("sync --wait")
+
+    user.run.keep_checks(())  # they know only the run's own commits
+    deploy(7)
+    deploy(8)
+    user.stackd("rollback app --with-data --yes")
+    user.stackd("rollback app --yes")
+    deploy(7)
+    assert user.migrations() == [1, 7]
+
+
 def test_a_failed_backup_keeps_the_old_release_and_a_skipped_one_cannot_be_rolled_back_to(user):
     user.world.branches["next"] = user.files(Build(7))
     assert "waits for a snapshot of app_data" in user.stackd("plan --source production --ref next")

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.inputs import ForceUpdate, RaiseLevel, RemoveStack, RollbackService, ScaleService, StartRun, StopRun
 from stackd.engine.forecast import STOPPED, forecast
@@ -273,6 +274,53 @@ def test_rollback_drops_a_queued_migration_and_lets_the_running_one_finish(end):
     cluster.report(task, end)
     cluster.settle()
     assert (attempts(cluster), cluster.images()) == (["v1", "v2"], ["v1"])
+
+
+def with_broken_second_release():
+    """Return a cluster in which the migration of v2 has completed, but its `web` has never worked."""
+    cluster = ToyCluster(level=FEATURE_LEVEL)
+    release(cluster, "v1")
+    cluster.settle()
+    deploy_broken_web(cluster)
+    return cluster
+
+
+def deploy_broken_web(cluster, **fields):
+    web = ("web", a_spec(BAD), after("migrate", COMPLETED))
+    cluster.deploy(("migrate", a_job_spec("v2", ENDING), JOB), web, label="v2", **fields)
+    cluster.rounds(30)
+
+
+def test_rollback_to_a_release_that_never_worked_drops_a_queued_migration_and_repeats_no_older_one():
+    cluster = with_broken_second_release()
+    release(cluster, "v3", SLOW)
+    cluster.until(lambda: cluster.running("shop_migrate"))
+    release(cluster, "v4")
+    deploy_broken_web(cluster, back_from="v4")
+    cluster.report(cluster.running("shop_migrate")[0], TaskState.COMPLETE)
+    cluster.rounds(15)
+    assert attempts(cluster) == ["v1", "v2", "v3"]
+
+
+def test_second_rollback_repeats_no_migration_that_a_failed_release_had_completed():
+    cluster = with_broken_second_release()
+    release(cluster, "v3", BAD)
+    cluster.rounds(30)
+    release(cluster, "v1", back_from="v3")
+    cluster.settle()
+    ran = attempts(cluster)
+    deploy_broken_web(cluster, back_from="v1")
+    assert attempts(cluster) == ran
+
+
+def test_rollback_to_a_release_whose_migration_was_only_queued_runs_it_first():
+    cluster, task = migrating(level=FEATURE_LEVEL)
+    release(cluster, "v3")
+    release(cluster, "v4")
+    release(cluster, "v3", back_from="v4")
+    cluster.report(task, TaskState.COMPLETE)
+    cluster.settle()
+    assert (attempts(cluster), cluster.images()) == (["v1", "v2", "v3"], ["v3"])
 
 
 def rolled_back(image, job=JOB):

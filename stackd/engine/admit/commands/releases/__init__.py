@@ -10,8 +10,8 @@ version, and `service.submitted` is the service with that version applied. `serv
 
 Read the modules in this order:
 
-1. `deploy` checks a deployment, and `deployment_writer` writes its stacks and services. `repairs` undoes manual changes,
-   and `removal` removes stacks and services.
+1. `deploy` checks a deployment, and `deployment_writer` writes its stacks and services. `job_rollbacks` keeps a rollback
+   from running migrations. `repairs` undoes manual changes, and `removal` removes stacks and services.
 2. `history` stores the revision, and `records` the releases. `changed_keys` and `applied_commits` add details.
 3. `holds` keeps a source from deploying a definition again after its rollback.
 4. `revert` rolls back a failed deployment, and `revert_plan` leaves out the services that must stay. `reinstatement`

@@ -14,6 +14,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.engine.admit.commands.releases.deploy import restore_stacks
+from stackd.engine.admit.commands.services.job_versions import record_as_completed
 from stackd.engine.admit.commands.services.runs import end_run
 from stackd.engine.admit.inputs import Applied, CancelDataRollback, ReportDataRollback, RestoreStacks, StartDataRollback
 from stackd.engine.admit.refusal import Refusal
@@ -141,7 +142,7 @@ def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None
         elif (skip := service.current_skip) is not None:
             # The job went from v2 back to v1 without a run. `skip.completed` still names v2, so deploying v2 again would skip
             # the migration. The restored data lacks that migration, so record v1 as the last completed version.
-            draft.put(replace(service, skipped_run=replace(skip, completed=service.spec)))
+            record_as_completed(draft, service, skip)
         elif not service.iteration:  # not a job
             slots = SlotSet(draft, service, None)
             for task in draft.tasks_of_service(service.id):

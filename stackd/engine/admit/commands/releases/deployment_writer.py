@@ -9,33 +9,26 @@ Most special cases concern jobs, which are the services with an `iteration` abov
 that runs against a newer schema, can leave a schema that no release understands (design/sources). Therefore:
 
 - A change waits for a running migration. Only the change is queued, so a rollback can still drop the change.
-- A rollback restores a job's definition without running the job. If the job kept its newer definition, the `git revert`
-  that follows would count as a change, and run the old migration.
-
-A rollback can still run a job in these cases:
-
-- `rollback --with-data` has undone the migrations of the rollback's target (`_examine_rollback_target`).
-- The job is created again, and either its whole stack was removed or the target has never worked (`_create`).
-- Neither the target nor the job's last run has succeeded, and the job has a queued version or a skipped run (`_job_rollback`).
+- A rollback usually restores a job's definition without running the job (`job_rollbacks`).
 """
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Collection
 
 from msgspec.structs import replace
 
 from stackd.base.ids import RevisionId, ServiceId, SpecDigest
 from stackd.engine.admit.commands.releases.changed_keys import ChangeCollector
+from stackd.engine.admit.commands.releases.job_rollbacks import JobRollback, RollbackTarget, decide_job_rollback, examine_target
 from stackd.engine.admit.commands.releases.previews import preview_after
 from stackd.engine.admit.commands.releases.records import ends_reinstatement, forget_unrelated_releases
 from stackd.engine.admit.commands.releases.removal import drop_stack
 from stackd.engine.admit.commands.services.content_updates import update_content_users
-from stackd.engine.admit.commands.services.job_versions import completed_spec, decide_run, was_left_by_rollback
+from stackd.engine.admit.commands.services.job_versions import decide_run
 from stackd.engine.admit.commands.services.queued_updates import may_wait, would_interrupt_job
 from stackd.engine.admit.commands.services.stack_objects import StackObjects, check_networks, with_contents
-from stackd.engine.admit.commands.services.updates import change_service, drop_service, existing_spec
+from stackd.engine.admit.commands.services.updates import change_service, drop_service, existing_spec, keep_force
 from stackd.engine.admit.commands.sources.promotion import inherited_problem
 from stackd.engine.admit.commands.volumes.checkpoints import CheckpointRequest
 from stackd.engine.admit.inputs import ApplyStacks, DeployRevision, RepairStacks, RestoreStacks
@@ -43,7 +36,6 @@ from stackd.engine.admit.policy.docker_socket import with_docker_socket
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.slots.jobs.attempts import is_protected
-from stackd.engine.slots.jobs.runs import is_complete
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.images.local_builds import before_rollback
@@ -51,8 +43,7 @@ from stackd.engine.state.model import Revision, Service, SpecRow, Stack
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model.runs import DEPLOYED_RUNS_LEVEL
 from stackd.engine.state.releases.definitions import is_same_version
-from stackd.engine.state.releases.history import lacks_migrations, release_histories
-from stackd.engine.state.releases.records import releases_that_served, releases_with
+from stackd.engine.state.releases.history import release_histories
 from stackd.engine.state.values import SYSTEM, NextVersion, RevisionState
 from stackd.engine.state.values.environments import Preview
 from stackd.engine.state.volumes.stack_data import record_drill_schedule
@@ -67,15 +58,6 @@ def _may_repair(service: Service | None, wanted: ServiceManifest) -> bool:
     if would_run_job:
         return False
     return service is None or service.override  # `override` marks a manual change
-
-
-class _JobRollback(enum.Enum):
-    """The alternatives to running a job in a rollback: its effects remain, and an older version may not handle them."""
-
-    RESTORE = enum.auto()
-    """The job gets the earlier definition, which counts as completed."""
-    LEAVE = enum.auto()
-    """The job keeps its definition and its result, and loses a queued version."""
 
 
 class DeploymentWriter:
@@ -103,18 +85,11 @@ class DeploymentWriter:
         self._keys = {keys.stack: keys for keys in given.ignored_keys}
         self._histories = release_histories(draft, given.stack_names if given.is_rollback else ())
         self._restores_data = isinstance(given, RestoreStacks) and bool(given.data_rollback)
-        self._reinstates = isinstance(given, RestoreStacks) and given.reinstates
 
         # These attributes describe the stack that `put_stack` is writing.
         self._checkpoint: CheckpointRequest
         """The backup that must be made before the changed services start on their data."""
-        self._skips_jobs = False
-        """True in a rollback. The exception is a rollback without data to a target whose migrations were undone earlier."""
-        self._has_run_before = False
-        """True if jobs are skipped, and the command reinstates services or restores a manifest that has worked.
-
-        Updates then don't wait for their dependencies.
-        """
+        self._target = RollbackTarget()
 
     def put_objects(self, manifest: StackManifest) -> None:
         """Write a stack's networks, configs and secrets. This happens before any service is written, because other stacks may
@@ -136,8 +111,10 @@ class DeploymentWriter:
         """Make a stack's services match its manifest, and write the stack's own record."""
         draft = self._draft
         self._protect_jobs(manifest.name)
-        self._examine_rollback_target(manifest)
-        self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._skips_jobs or self._restores_data)
+        history = self._histories.get(manifest.name)
+        if history is not None:
+            self._target = examine_target(draft, self._given, manifest, history)
+        self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._target.skips_jobs or self._restores_data)
         wrote = self._cancel_removals(manifest)
         wrote |= manifest.name in self._changed_objects
         # Reinstated services already run the failed release's versions, so a retry of that release may change no service. The
@@ -168,22 +145,6 @@ class DeploymentWriter:
         self._put_stack_record(manifest, wrote)
         self._checkpoint.store(self._dirty, self.revision_id)
         record_drill_schedule(draft, manifest.name)  # a drill tests the stack on its restored backups (`rehearsals`)
-
-    def _examine_rollback_target(self, manifest: StackManifest) -> None:
-        """In a rollback, set `_skips_jobs` and `_has_run_before` from the earlier releases that had this manifest."""
-        history = self._histories.get(manifest.name)
-        if history is None:
-            return
-        target = manifest
-        mixture = self._given.mixture_of(manifest.name)
-        if mixture is not None:  # some services stay on the failed release, so look up the release to which the others return
-            target = mixture.origin
-        releases = releases_with(self._draft, history, target)
-        self._skips_jobs = self._restores_data or not lacks_migrations(history, releases)
-        has_worked_as_release = any(release.has_worked for release in releases)
-        # The target may also be a `Release.served` manifest, which has the last working version of each service.
-        has_worked = has_worked_as_release or bool(releases_that_served(self._draft, history, target))
-        self._has_run_before = self._skips_jobs and (has_worked or self._reinstates)
 
     def _protect_jobs(self, stack: str) -> None:
         services = self._draft.services_of_stack(stack)
@@ -225,7 +186,7 @@ class DeploymentWriter:
 
     def _rerun_jobs(self, manifest: StackManifest, *, is_retry: bool) -> None:
         """Start a new iteration of the unchanged jobs that are configured to run on every deployment."""
-        if self._skips_jobs:
+        if self._target.skips_jobs:
             return
         changed = {service.id for service in self.written if service.stack == manifest.name}
         if not changed and not is_retry:
@@ -337,14 +298,14 @@ class DeploymentWriter:
             # tag.
             service = before_rollback(self._draft, service, wanted.spec)
 
-        job_rollback = self._job_rollback(stack, service, wanted)
-        if job_rollback is _JobRollback.RESTORE:
+        job_rollback = decide_job_rollback(self._draft, self._target, stack, service, wanted)
+        if job_rollback is JobRollback.RESTORE:
             self._restore_job(service, wanted, allowed)
             return True
-        if job_rollback is _JobRollback.LEAVE:
+        if job_rollback is JobRollback.LEAVE:
             return self._drop_queued_version(service)
 
-        unchanged = self._if_unchanged(service, self._keep_force(service, wanted.spec), wanted.settings, allowed)
+        unchanged = self._if_unchanged(service, keep_force(self._draft, service, wanted.spec), wanted.settings, allowed)
         if unchanged is not None:
             return self._put_unchanged(service, unchanged)
         changed = self._change(service, wanted, allowed)
@@ -371,43 +332,6 @@ class DeploymentWriter:
             return False
         self.services.append(service.id)
         self._draft.put(unchanged)
-        return True
-
-    def _job_rollback(self, stack: StackManifest, job: Service, wanted: ServiceManifest) -> _JobRollback | None:
-        """Decide what a rollback does to a deployed job, or return None if the service is deployed as usual."""
-        draft = self._draft
-        if not job.iteration:
-            return None
-        if job.is_triggered and wanted.settings.run:  # a schedule or a user starts this job, and no deployment does
-            return None
-        if not self._skips_jobs:
-            # Below `DEPLOYED_RUNS_LEVEL`, a rollback left the job at its newer definition. After an upgrade, deploying the
-            # restored manifest again looks like a change of the job, but must not run the old migration.
-            if was_left_by_rollback(draft, job, stack, wanted):
-                return _JobRollback.RESTORE
-            return None
-        if self._job_matches_target(job, wanted):
-            return _JobRollback.LEAVE
-        if self._has_run_before or completed_spec(draft, job):
-            if not draft.supports(DEPLOYED_RUNS_LEVEL):  # the cluster can't store a skipped run yet
-                return _JobRollback.LEAVE
-            return _JobRollback.RESTORE
-        # Neither the target nor the job's last run has succeeded. Nothing shows that the schema fits, so the job must not
-        # be marked as completed.
-        if job.next is None and job.current_skip is None:
-            return _JobRollback.LEAVE  # the job keeps its failed or unfinished run
-        # The job has a queued version, or an earlier rollback has marked it as completed without a run (`current_skip`).
-        # The job gets the target's definition as in an ordinary deployment, and so may run.
-        return None
-
-    def _job_matches_target(self, job: Service, wanted: ServiceManifest) -> bool:
-        """Return True if a job already has the definition that a rollback restores, and its current run still counts."""
-        if self._keep_force(job, wanted.spec) != job.spec:
-            return False
-        if wanted.settings != job.settings:
-            return False
-        if wanted.settings.each_deploy:  # an unfinished run belongs to the release that is being undone
-            return is_complete(self._draft, job)
         return True
 
     def _restore_job(self, job: Service, wanted: ServiceManifest, allowed: tuple[str, ...]) -> None:
@@ -447,7 +371,7 @@ class DeploymentWriter:
         The dependencies are checked later, once the whole deployment has been written.
         """
         draft = self._draft
-        spec = self._keep_force(service, wanted.spec)
+        spec = keep_force(self._draft, service, wanted.spec)
         if not self._given.is_rollback:
             # Earlier stackd versions stored `x-stackd.drain: stop-first` like an unset key. New settings tell them apart.
             service = replace(service, knows_drain_order=True)
@@ -484,19 +408,9 @@ class DeploymentWriter:
             return True
         if self._would_interrupt_job(service, version):
             return True
-        if self._has_run_before:
+        if self._target.has_run_before:
             return False
         return may_wait(self._draft, service, version)
-
-    def _keep_force(self, service: Service, wanted: SpecDigest) -> SpecDigest:
-        """Return the digest of the spec to deploy: `wanted`, or the service's current spec if the two differ only in the
-        force-update counter. Redeploying after a forced update then replaces no tasks.
-        """
-        if wanted == service.spec:
-            return wanted
-        present = existing_spec(self._draft, service.spec)
-        forced = replace(existing_spec(self._draft, wanted), force=present.force)
-        return service.spec if forced == present else wanted
 
     def _create(self, stack: StackManifest, wanted: ServiceManifest, allowed: tuple[str, ...], name: str) -> Service:
         draft = self._draft
@@ -523,7 +437,7 @@ class DeploymentWriter:
         self._emit_event("service.created", service.name, "created", stack.name)
         if present_stack is None:  # jobs run even in a rollback if their whole stack is created again
             return service
-        if self._has_run_before and draft.supports(DEPLOYED_RUNS_LEVEL):
+        if self._target.has_completed(wanted.name) and draft.supports(DEPLOYED_RUNS_LEVEL):
             # The undone release may have renamed or removed a job, which must not run a second time.
             return decide_run(draft, service, service, skips_run=True)
         return service

@@ -56,5 +56,10 @@ def completed_spec(view: View, job: Service) -> SpecDigest:
     return _unforced(view, job.spec) if is_known and is_complete(view, job) else SpecDigest("")
 
 
+def record_as_completed(draft: Draft, job: Service, skip: SkippedRun) -> None:
+    """Record a job's present version, whose run was skipped, as the one that really completed last."""
+    draft.put(replace(job, skipped_run=replace(skip, completed=_unforced(draft, job.spec))))
+
+
 def _unforced(view: View, digest: SpecDigest) -> SpecDigest:
     return spec_digest(replace(without_commit(spec_of(view, digest)), force=0))

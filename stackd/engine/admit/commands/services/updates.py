@@ -323,3 +323,14 @@ def _cancel_pending_version(draft: Draft, dirty: Dirty, service: Service, princi
     message = "pending update cancelled"
     draft.event("service.changed", service.name, message, stack=service.stack, principal=principal)
     return Applied(changed=True, version=draft.next_version)
+
+
+def keep_force(draft: Draft, service: Service, wanted: SpecDigest) -> SpecDigest:
+    """Return the digest of the spec to deploy: `wanted`, or the service's current spec if the two differ only in the
+    force-update counter. Redeploying after a forced update then replaces no tasks.
+    """
+    if wanted == service.spec:
+        return wanted
+    present = existing_spec(draft, service.spec)
+    forced = msgspec.structs.replace(existing_spec(draft, wanted), force=present.force)
+    return service.spec if forced == present else wanted
