@@ -149,9 +149,10 @@ class SourceController(SyncController):
         if source.kind is SourceKind.DIRECTORY:
             mounted = ReplacedFiles(self._writer, source.name, Path(source.location), self._replacement_finder(source))
         origin = self._open(source)
+        listed_tags = origin.listed_tags if isinstance(origin, GitSource) else None
         if not self._is_remote(source):
             origin = HostLabelledOrigin(self._host_name, origin)
-        return SourceWatcher(source.name, origin, deployer, self._clock, mounted)
+        return SourceWatcher(source.name, origin, deployer, self._clock, mounted, listed_tags)
 
     def open_reader(self, source: Source, mirror: str = "") -> SnapshotProvider:
         """Return a new reader of a source. `mirror` names a second mirror of a git repository. Raises StackdError."""

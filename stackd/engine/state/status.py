@@ -38,6 +38,7 @@ from stackd.engine.state.values.data_identity import (
     FoundCopy,
 )
 from stackd.engine.state.values.filesystems import Filesystem, is_disk_missing
+from stackd.engine.state.values.known_tags import KNOWN_TAGS_LEVEL, KnownTags
 from stackd.engine.state.values.pending_changes import PENDING_LEVEL, SyncProgress
 from stackd.engine.state.values.ready_checks import READY_LEVEL, ReadyAnswer
 from stackd.engine.state.values.write_checks import WRITE_CHECKS_LEVEL, DataBaseline, WriteFinding
@@ -384,6 +385,8 @@ class SourceStatus(Record, tag="source-status"):
     """The reason why its pull requests can't be listed or commented on."""
     tags: Annotated[Pairs, since(11)] = ()
     """The commits of its history that were found by a release tag, each with that tag."""
+    known_tags: Annotated[KnownTags | None, since(KNOWN_TAGS_LEVEL)] = None
+    """The release tags that its repository had at the last poll."""
 
     @property
     def key(self) -> str:

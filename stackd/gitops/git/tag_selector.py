@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from stackd.base.errors import StackdError
 from stackd.base.refs import TAGS, follows_tags
 from stackd.gitops.git.remote import is_ref_name, validate_ref
-from stackd.gitops.git.versions import OPERATORS, Condition, Version, parse_condition, parse_version
+from stackd.gitops.git.versions import OPERATORS, Condition, Rank, Version, parse_condition, parse_version
 
 TAG_REFS = "refs/tags/"
 PEELED = "^{}"
@@ -19,6 +19,9 @@ PEELED = "^{}"
 
 PRERELEASES = "prereleases"
 MAX_LENGTH = 500
+
+MAX_LISTED = 100
+"""Number of the highest tags, and of pre-releases, that a source keeps track of. A pipeline may tag every commit."""
 
 NO_TAG = "source.ref.untagged"
 DOWNGRADE = "source.ref.downgrade"
@@ -37,6 +40,14 @@ class RunningTag(NamedTuple):
 
     source: str
     tag: Tag
+
+
+class TagListing(NamedTuple):
+    """The highest tags of a repository, in descending order. `prereleases` are left out only for being that."""
+
+    selector: TagSelector
+    selected: tuple[Tag, ...]
+    prereleases: tuple[Tag, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,17 +71,28 @@ class TagSelector:
             return None  # a date or a ticket's number would outrank every release
         return version if all(condition.allows(version) for condition in self.conditions) else None
 
-    def find_highest(self, refs: Mapping[str, str]) -> Tag | None:
-        """Return the highest selected tag in git's list of refs. Of equal versions, v1.0.0 wins over a floating v1."""
-        ranked = []
-        for ref in refs:
-            name = ref.removeprefix(TAG_REFS)
-            if name != ref and (version := self.version_of(name)) is not None:
-                ranked.append((version.rank, len(version.numbers), name))
-        if not ranked:
-            return None
-        _, _, name = max(ranked)
-        return Tag(name, refs.get(TAG_REFS + name + PEELED, refs[TAG_REFS + name]))
+    def with_prereleases(self) -> TagSelector:
+        return replace(self, has_prereleases=True)
+
+    def rank_of(self, tag: str) -> tuple[Rank, int, str]:
+        """Return the key by which selected tags are ordered. Of equal versions, v1.0.0 wins over a floating v1."""
+        version = self.version_of(tag)
+        assert version is not None
+        return version.rank, len(version.numbers), tag
+
+    def list_tags(self, refs: Mapping[str, str]) -> TagListing:
+        """Return the highest tags in git's list of refs."""
+        wider = self.with_prereleases()
+        names = (ref.removeprefix(TAG_REFS) for ref in refs if ref.startswith(TAG_REFS))
+        selected = []
+        prereleases = []
+        for name in sorted(filter(wider.version_of, names), key=wider.rank_of, reverse=True):
+            tag = Tag(name, refs.get(TAG_REFS + name + PEELED, refs[TAG_REFS + name]))
+            if self.version_of(name) is not None:
+                selected.append(tag)
+            else:
+                prereleases.append(tag)
+        return TagListing(self, tuple(selected[:MAX_LISTED]), tuple(prereleases[:MAX_LISTED]))
 
     def check_no_downgrade(self, highest: Tag, running: RunningTag) -> None:
         """Raise StackdError if `highest` is below what runs, unless the user has asked for that by excluding what runs."""

@@ -28,7 +28,7 @@ from stackd.gitops.git.mirror import SUBMODULE, BlobReader, Commit, TreeEntry
 from stackd.gitops.git.ref_check import RefCheck
 from stackd.gitops.git.remote import validate_path, validate_ref, validate_remote
 from stackd.gitops.git.signatures import UNSIGNED
-from stackd.gitops.git.tag_selector import TAG_REFS, parse_selector, validate_source_ref
+from stackd.gitops.git.tag_selector import TAG_REFS, TagListing, parse_selector, validate_source_ref
 from stackd.gitops.reader import StackReader
 from stackd.gitops.snapshot import ChangedCode, OpenCommit, Preview, ReadResult, SourceSnapshot, StacksOf
 from stackd.gitops.sources.ancestry import CommitGraph, descends_from
@@ -134,6 +134,10 @@ class GitSource:
         if any(problem.code == UNSIGNED for problem in latest.problems):
             self._latest = None  # do not cache: the cause of the failed verification may be fixed on this host
         return latest
+
+    def listed_tags(self) -> TagListing | None:
+        """Return the release tags as they were last listed, or None unless they are followed."""
+        return self._tags.listing if self._tags is not None else None
 
     async def merged(self, ref: str) -> Preview:
         """Read the stack files as they would be after merging `ref` into the tracked ref. Raises the errors of `snapshot` and

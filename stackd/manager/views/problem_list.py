@@ -48,6 +48,7 @@ from stackd.manager.views.sources.cluster_file import cluster_file_problems
 from stackd.manager.views.sources.new_needs import new_need_problems
 from stackd.manager.views.sources.previews import forge_problems, mute_previews
 from stackd.manager.views.sources.problems import source_problems
+from stackd.manager.views.sources.skipped_tags import skipped_tag_problems
 from stackd.manager.views.sources.webhooks import webhook_problems
 from stackd.manager.views.stacks.warnings import stack_problems
 from stackd.manager.views.users import user_expiry_problems, user_problems
@@ -83,6 +84,7 @@ FINDERS = (
     Finder("certificates", certificate_problems),
     Finder("the dashboard", lambda view, _now: dashboard_problems(view)),
     Finder("webhooks", lambda view, _now: webhook_problems(view)),
+    Finder("release tags", lambda view, _now: skipped_tag_problems(view)),
     Finder("previews", lambda view, _now: forge_problems(view)),
     Finder("memory", oom_kill_problems),
     Finder("limits", lambda view, _now: limit_problems(view)),

@@ -92,6 +92,26 @@ def test_a_rollback_to_a_tag_outlasts_a_new_range_and_the_deletion_of_the_bad_ta
 
 
 @pytest.mark.long
+def test_a_rollback_over_two_tags_outlasts_the_deletion_of_one_and_a_restart_until_a_retry(project):
+    for replicas, tag in enumerate(("v1.1.0", "v1.2.0"), 2):
+        project.release(tag, replicas)
+        project.run("sync --wait")
+    project.release("v1.3.0-2", 4)
+    assert "pre-release" in project.run("sync --wait")
+    project.git("tag", "-d", "v1.2.0")
+    project.run("sync", code=1)
+    project.run("rollback v1.0.0 --yes")
+    project.node.kill()
+    project.node.start()
+    assert "before the rollback" in project.run("sync")
+    assert "before the rollback" in project.run(f"plan --source {project.source}")
+    assert project.replicas() == 1
+    project.run("sync --retry")
+    assert project.replicas() == 2
+    assert "protect these tags" in project.run(f"source update {project.source} --ref tags:v1.*")
+
+
+@pytest.mark.long
 def test_a_second_tag_renames_a_release_and_an_unreleased_commit_is_only_planned(project):
     project.git("tag", "v1.0.1")
     project.run("sync")

@@ -1,4 +1,4 @@
-"""Saves a git source that may have been given a builder, and says what its admin should know about that node."""
+"""Saves a git source, and says what its admin should know about its builder and its release tags."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from stackd.api.control.sources import PUT_SOURCE, SOURCES, PutSourceRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import NodeView, SourceView
 from stackd.base.errors import Refused, Unavailable
+from stackd.base.refs import follows_tags
 from stackd.base.waiting import change_builder_hint
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until
@@ -20,13 +21,16 @@ REGISTER_SECONDS = 30.0
 
 
 def put_source(daemon: Daemon, request: PutSourceRequest) -> SourceView:
-    """Add or update a source, and print the warnings about a builder that the request names. Raises StackdError."""
+    """Add or update a source, and print the warnings about a builder or tags that the request names. Raises StackdError."""
     if request.auto_builder and not daemon.call(SOURCES, Empty()).has_auto_builders:
         message = f"cannot give source {request.name} an automatic builder: a manager runs an older stackd"
         raise Refused("cluster.upgrading", message, hint="upgrade all managers, or use --builder NODE")
     if request.builder == "self":
         request = replace(request, builder=_own_hostname(daemon))
     source = daemon.call(PUT_SOURCE, request)
+    if request.ref and follows_tags(request.ref):
+        note = "whoever can push a matching tag can deploy any commit; protect these tags on the git host"
+        click.echo(f"note: {note}, because its rules for branches don't cover them", err=True)
     if not (request.builder or request.auto_builder):
         return source
     if not source.builder:

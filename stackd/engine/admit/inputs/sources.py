@@ -10,6 +10,7 @@ from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import NotificationSettings, Principal, SentNotification, SkippedCommit, SkippedFile, Webhook
+from stackd.engine.state.values.known_tags import KnownTags
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.engine.state.values.source_previews import PreviewSettings
 
@@ -114,6 +115,8 @@ class ReportSource(Record):
     earlier_readings: Pairs | None = None
     tag: str = ""
     """The release tag of the commit `seen`."""
+    known_tags: KnownTags | None = None
+    """None keeps the stored ones."""
 
 
 class ReportNotifications(Record):

@@ -327,7 +327,7 @@ class SourcePlanner:
                 warnings += tuple(outdated_warnings(before, await self._tags.find_outdated(drafted.prepared)))
             plan = replace(plan, cluster=entries, changes=plan.changes or bool(entries), warnings=warnings)
         plan = replace(plan, warnings=(*_hold_warnings(writer.view, source, drafted.command), *plan.warnings))
-        deferred = list(_deferrals(source, decision, drafted))
+        deferred = list(_deferrals(writer.view, source, decision, drafted))
         has_passed = snapshot.label in promotable_commits(writer.view, source, now := writer.deadline_time())
         if source.after and not has_passed and promotion_of(writer.view, source, now).commit != snapshot.label:
             waiting = promotion_view(writer.view, source, now)
@@ -404,13 +404,18 @@ def _hold_warnings(view: View, source: Source, commit: DeployCommit) -> Iterator
             yield WarningView(message=f"the stack {hold.stack} would stay rolled back", hint=hint)
 
 
-def _deferrals(source: Source, decision: Decision, deployment: PreparedDeployment) -> Iterator[str]:
+def _deferrals(view: View, source: Source, decision: Decision, deployment: PreparedDeployment) -> Iterator[str]:
     """Yield what the deployment of a commit has to wait for."""
     if source.suspension is not None:
         yield RESUMPTION.describe("the commit", source.name)
     if code := deferral_code(source, deployment.command.label, deployment.command.content):
         subject = "the source" if code == HELD else "the commit"
         yield awaited_by_deferred(source, code).describe(subject, source.name)
+    status = view.source_statuses.get(source.name)
+    if status is not None and status.known_tags is not None:
+        for tag in status.known_tags.skipped:
+            if tag.commit == deployment.command.label:
+                yield f"the tag {tag.name} isn't deployed: {tag.skipped}"
     for wait in decision.verdict.waits:
         if wait.reason is WaitReason.BUILD:
             yield f"{wait.stack} is waiting for {wait.awaited}; once the commit is in the source, {build_hint(source)}"

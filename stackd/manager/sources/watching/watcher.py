@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -19,7 +20,9 @@ from stackd.engine.state.sources.directories import DORMANT, is_dormant
 from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.sources.progress import progress_of
 from stackd.engine.state.status import SourceStatus
+from stackd.engine.state.values.known_tags import KnownTags
 from stackd.engine.state.values.pending_changes import PENDING_LEVEL, SyncProgress, merge_progress
+from stackd.gitops.git.tag_selector import TagListing
 from stackd.gitops.snapshot import SnapshotProvider, SourceSnapshot
 from stackd.launch.overlay import launched_names
 from stackd.manager.sources.builds.matching import match_builds
@@ -28,6 +31,7 @@ from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.deciding.gates import seconds_until_recheck
 from stackd.manager.sources.options import POLL, SYNC, SyncOptions
 from stackd.manager.sources.watching.commit_review import deployed_commit, launched_texts, review_commit
+from stackd.manager.sources.watching.known_tags import review_tags, skips_highest
 from stackd.manager.sources.watching.poll_result import PollResult
 from stackd.manager.sources.watching.replaced_files import ReplacedFiles
 
@@ -44,6 +48,7 @@ class SourceWatcher:
         deployer: SourceDeployer,
         clock: Clock,
         mounted: ReplacedFiles | None = None,
+        listed_tags: Callable[[], TagListing | None] | None = None,
     ) -> None:
         self.name = name
         self.snapshot: SourceSnapshot | None = None
@@ -56,6 +61,7 @@ class SourceWatcher:
         self._origin = origin_of_source(self._writer.view, name)
         self._clock = clock
         self._mounted = mounted
+        self._listed_tags = listed_tags
         self._poll_lock = asyncio.Lock()
         self._requested_polls: set[asyncio.Task[StackdError | None]] = set()
         self._woken = asyncio.Event()
@@ -147,7 +153,15 @@ class SourceWatcher:
             snapshot = snapshot.without_grace()
         if options.precondition is not None and options.precondition.commit != snapshot.label:
             raise StalePlan
+        if skips_highest(self._review_tags()):
+            return SourceSnapshot("")  # there is nothing to deploy, so the rollback holds
         return snapshot
+
+    def _review_tags(self) -> KnownTags | None:
+        source = self._writer.view.sources.get(self.name)
+        if source is None or self._listed_tags is None or (listing := self._listed_tags()) is None:
+            return None
+        return review_tags(self._writer.view, source, listing)
 
     async def _deploy(self, snapshot: SourceSnapshot, options: SyncOptions, result: PollResult) -> None:
         """Deploy what may be deployed of a snapshot, and add each step's outcome to `result`."""
@@ -200,6 +214,7 @@ class SourceWatcher:
         view = self._writer.view
         report = result.report(self._status(), self._progress(), self._deployer.sealer)
         report = replace(report, earlier_readings=readings_to_record(view, self.name, result.snapshot))
+        report = replace(report, known_tags=self._review_tags())
         self._check_same_preview()
         if self._origin is not None:
             report = replace(report, outlets=None)  # a branch must not choose where secrets and messages are sent

@@ -8,7 +8,8 @@ from stackd.gitops.git.tag_selector import RunningTag, Tag, parse_selector, vali
 
 
 def highest(ref, tags):
-    return parse_selector(ref).find_highest({f"refs/tags/{name}": f"commit of {name}" for name in tags.split()})
+    listing = parse_selector(ref).list_tags({f"refs/tags/{name}": f"commit of {name}" for name in tags.split()})
+    return next(iter(listing.selected), None)
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from stackd.base.levels import FEATURE_LEVEL, downgrade
+from stackd.base.refs import follows_tags
 from stackd.base.waiting import LOSS_APPROVAL
 from stackd.engine.admit.inputs import (
     Applied,
@@ -20,6 +21,7 @@ from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
     SkippedCommit,
 )
+from stackd.engine.state.values.known_tags import KnownTags
 from stackd.engine.state.values.pending_changes import merge_progress
 from stackd.engine.state.view import View
 
@@ -83,6 +85,7 @@ def _status_after(view: View, given: ReportSource) -> SourceStatus:
         outlets=given.outlets or before.outlets,
         skipped=given.skipped,
         passed=_skipped_commits(view, before.passed, given),
+        known_tags=_known_tags(view, before, given),
     )
     status = with_tag(view, status, given.seen, given.tag)
     if given.earlier_readings is not None:
@@ -90,6 +93,13 @@ def _status_after(view: View, given: ReportSource) -> SourceStatus:
     if given.progress is not None:
         status = with_progress(status, merge_progress(given.progress, progress_of(before), view.now))
     return msgspec.structs.replace(status, deferred=deferred_changes(before, status))
+
+
+def _known_tags(view: View, before: SourceStatus, given: ReportSource) -> KnownTags | None:
+    source = view.sources.get(given.name)
+    if source is None or not follows_tags(source.ref):
+        return None
+    return given.known_tags or before.known_tags
 
 
 def report_notifications(draft: Draft, given: ReportNotifications) -> Applied:
@@ -141,3 +151,13 @@ def _emit_events(draft: Draft, before: SourceStatus | None, status: SourceStatus
     held = before.held_prune if before is not None else ()
     if status.held_prune and status.held_prune != held:
         draft.event("source.prune_held", status.name, _prune_approval_message(status))
+    _name_skipped_tags(draft, before, status)
+
+
+def _name_skipped_tags(draft: Draft, before: SourceStatus | None, status: SourceStatus) -> None:
+    if status.known_tags is None:
+        return
+    named = before.known_tags.skipped if before is not None and before.known_tags is not None else []
+    for tag in status.known_tags.skipped:
+        if tag not in named:
+            draft.event("source.tag_skipped", status.name, f"the tag {tag.name} isn't deployed: {tag.skipped}")
