@@ -40,7 +40,7 @@ def object_lines(objects: Iterable[ObjectPlanView]) -> Iterator[str]:
 def rollout_notes(service: ServicePlanView) -> list[str]:
     """Return the lines about older differences, a moved tag, the rollout's order and canary, and what clients will notice."""
     notes = {"differs": service.differs, "note": service.moved_tag, "order": service.waits, "canary": service.canary}
-    notes |= {"ready": service.ready, "requests": service.requests}
+    notes |= {"ready": service.ready, "requests": service.requests, "stops": service.stops}
     return [f"{label:<11}{text}" for label, text in notes.items() if text]
 
 

@@ -241,12 +241,17 @@ class Controller(Protocol):
         """
         ...
 
-    async def stop(self, may_finish: Callable[[], bool] = bool, extension: Callable[[], int] = int) -> ExitStatus | None:
+    async def stop(
+        self,
+        may_finish: Callable[[], bool] = bool,
+        extension: Callable[[], int] = int,
+        prolongs_outage: Callable[[], bool] = bool,
+    ) -> ExitStatus | None:
         """Send the stop signal, wait for the grace period, then kill the task. Return None if its container was created but
         never ran.
 
-        The signal waits for the task's requests in progress, for as long as `may_finish` returns True. `extension` is as
-        for `GracePeriod`.
+        The signal waits for the task's requests in progress, for as long as `may_finish` returns True. `extension` and
+        `prolongs_outage` are as for `GracePeriod`.
         """
         ...
 

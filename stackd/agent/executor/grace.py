@@ -20,11 +20,15 @@ CLOCK_SECONDS = 0.005
 
 
 class GracePeriod:
-    """One stop's period, which begins now: the task's own, or the `extension` in nanoseconds for as long as that is granted."""
+    """One stop's period, which begins now: the task's own, or the `extension` in nanoseconds for as long as that is granted.
 
-    def __init__(self, own_ns: Duration, extension: Callable[[], int]) -> None:
+    After its own period, a task loses the extension as soon as it `prolongs_outage`.
+    """
+
+    def __init__(self, own_ns: Duration, extension: Callable[[], int], prolongs_outage: Callable[[], bool]) -> None:
         self._own_ns = own_ns
         self._extension = extension
+        self._prolongs_outage = prolongs_outage
         self._now = asyncio.get_running_loop().time
         self._began = self._now()
         self.length_ns = Duration(max(own_ns, extension()))
@@ -36,7 +40,10 @@ class GracePeriod:
 
     @property
     def is_over(self) -> bool:
-        return self._now() - self._began >= self.seconds - CLOCK_SECONDS
+        return self._has_lasted(self.length_ns)
+
+    def _has_lasted(self, period_ns: Duration) -> bool:
+        return self._now() - self._began >= period_ns / SECOND - CLOCK_SECONDS
 
     async def wait(self, stop: Coroutine[Any, Any, object]) -> None:
         """Wait for a `stop` that grants `seconds`. Cancel it if the period is shortened, and is then over."""
@@ -56,4 +63,6 @@ class GracePeriod:
         while self.length_ns == granted or not self.is_over:
             await asyncio.sleep(REVIEW_SECONDS)
             self.length_ns = Duration(min(granted, max(self._own_ns, self._extension())))
+            if self._has_lasted(self._own_ns) and self._prolongs_outage():
+                self.length_ns = self._own_ns
         self.is_cut_short = True

@@ -22,6 +22,7 @@ from stackd.agent.tasks.observer import TaskObserver
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.ready_probe import ReadyProbe
 from stackd.base.time import SECOND, Duration
+from stackd.engine.state.routes.listening import reachable_ports
 from stackd.engine.state.task_state import EarlyCheck, TaskState, is_terminal
 from stackd.engine.state.values.write_checks import DataBaseline
 from stackd.spec.stack import PublishMode, WhenUnhealthy
@@ -186,11 +187,21 @@ class TaskOperations:
         def may_finish() -> bool:
             return now() - began < self._task.assignment.finish_time_ns / SECOND and not is_hurried()
 
-        ended = None if untouched else await self._controller.stop(may_finish, extension)
+        ended = None if untouched else await self._controller.stop(may_finish, extension, self._prolongs_outage)
         if ended is not None and self._task.is_job:  # the run may have timed out
             lines = await self._observer.last_lines()
         baseline = None if ended is None else await self._hooks.take_baseline()
         self._task.shut_down(ended, lines, baseline)
+
+    def _prolongs_outage(self) -> bool:
+        """Return True if a stopping task still listens on a route that waits for its successor.
+
+        A program that shuts down closes that port first. A handler for the signal proves nothing: Node.js has one, and still
+        ignores SIGTERM as PID 1.
+        """
+        status = self._task.status
+        ports = {port or status.image_port for port in self._task.assignment.outage_ports}
+        return bool(ports and ports & reachable_ports(self._controller.listeners(status.pid)))
 
     async def fence_off(self) -> None:
         """Stop the task because this node is cut off from the managers, and another node may soon run its replacement. The

@@ -86,6 +86,7 @@ class Assignment(Record):
     - `confirm_after_ns`: report again when the task has been ready for this long (`TaskStatus.unconfirmed_ns`).
     - `finish_time_ns`: how long it may finish its requests when it stops. That ends at once if this becomes 0.
     - `extended_grace_ns`: a longer `stop_grace_period` than its own, or 0. It may be taken back during the stop.
+    - `outage_ports`: its routes have no task until it has ended, so it loses that extension if it keeps listening there.
     - `checks_host`: a running task is to stop for this one, so reject it if the host's ports or devices rule out its start.
     - `checks_program`: do the same if its program or user is missing. Only an unproven version needs that.
     - `layer_owner`: see `LayerReport.owner`. With 0, the node doesn't look at the task's writable layer.
@@ -133,6 +134,7 @@ class Assignment(Record):
     layer_owner: Instant = Instant(0)
     disposable_paths: tuple[str, ...] = ()
     extended_grace_ns: Duration = Duration(0)
+    outage_ports: tuple[int, ...] = ()
 
     @property
     def name(self) -> str:

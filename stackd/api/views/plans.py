@@ -67,6 +67,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     - `is_job`: its tasks run to completion, so it has no downtime.
     - `ready`: where new tasks without a health check must listen.
     - `requests`: what happens to the requests of its routes while its tasks are replaced.
+    - `stops`: how long its old tasks may take to stop, if that is longer than by default. `duration_seconds` leaves it out.
     - `blocked`: why it would not converge. With `is_reverted`, the cluster would then undo the change.
     - `differs`: why it differs from its file apart from `action`. `changes` and `files` include those differences.
     """
@@ -97,6 +98,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     entries: tuple[ChangeView, ...] = ()
     is_reverted: bool = False
     differs: str = ""
+    stops: str = ""
 
 
 class ObjectPlanView(View, frozen=True, kw_only=True):

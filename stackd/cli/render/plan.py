@@ -232,8 +232,7 @@ def _format_step(step: PlanStepView) -> str:
 def _rollout_summary(service: ServicePlanView) -> str:
     """Summarize a service's rollout: the number of affected tasks, the minimum number running and the estimated duration."""
     tasks = task_effect(service)
-    return (
-        f"{tasks}; about {format_short_duration(service.duration_seconds)} without image pulls"
-        if tasks
-        else "no tasks affected"
-    )
+    if not tasks:
+        return "no tasks affected"
+    left_out = "image pulls and slow stops" if service.stops else "image pulls"
+    return f"{tasks}; about {format_short_duration(service.duration_seconds)} without {left_out}"

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from stackd.base.ids import ServiceId, SpecDigest
 from stackd.base.time import Duration
 from stackd.engine.slots.readiness import is_checked, is_proven, loading_time, was_stable
+from stackd.engine.slots.releases.grace_periods import extended_grace
 from stackd.engine.slots.releases.start_ports import can_be_awaited, is_same_program, served_at_start, served_last, stored_names
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import is_running
@@ -25,6 +26,7 @@ from stackd.engine.state.routes.inner_ports import inner_ports, is_inner_tier, n
 from stackd.engine.state.routes.listening import AwaitedPorts
 from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.routes.port_targets import lends_network, port_targets, routed_targets
+from stackd.engine.state.routes.traffic import takes_traffic
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import version_of
@@ -191,3 +193,18 @@ def guessed_delay(view: View, service: Service, task: Task) -> Duration:
     if awaited is None or (awaited.is_inner and is_checked(view, task)):
         return Duration(0)
     return awaited.longest_guess
+
+
+def outage_ports(view: View, task: Task) -> tuple[int, ...]:
+    """Return the ports of the routes that nothing serves until a task with an `extended_grace` has ended.
+
+    If the task still listens there when its own period ends, it hasn't begun to shut down. Its node then kills it.
+    """
+    service = view.services.get(task.service_id)
+    if service is None or not extended_grace(view, task):
+        return ()
+    ports = routed_targets(view, version_of(service, task))
+    if not ports or any(takes_traffic(view, other) for other in view.each_task_of_service(service.id)):
+        return ()
+    is_awaited = any(other.desired is TaskState.READY for other in view.each_task_of_service(service.id))
+    return tuple(sorted(ports)) if is_awaited else ()

@@ -47,7 +47,7 @@ from stackd.manager.deploy.plan_diff import (
 )
 from stackd.manager.deploy.plan_failures import crash_outcomes, describe_revert, new_loss_warnings
 from stackd.manager.deploy.plan_ports import proxy_port_warnings
-from stackd.manager.deploy.plan_requests import describe_readiness, describe_requests
+from stackd.manager.deploy.plan_requests import describe_readiness, describe_requests, describe_stops
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.images.image_lookups import lookup_warnings
 from stackd.manager.views.nodes.members import member_warnings
@@ -254,7 +254,7 @@ def _service_plans(
         if not is_same_definition(diff.new, final):
             plan = _as_reverted(plan, states.submitted, diff, _revert_cause(result, diff.service, diffs))
         elif final is not None:
-            plan = _with_result(plan, result, final, moments.get(final.id, ()), options)
+            plan = _with_result(states.before, plan, result, final, moments.get(final.id, ()), options)
         changes, files = listed_changes(states, diff, options.read_archive, values=options.values, from_source=from_source)
         plans.append(replace(plan, changes=changes, files=files))
     return plans
@@ -290,11 +290,12 @@ def _service_plan(
 
 
 def _with_result(
-    plan: ServicePlanView, result: Forecast, final: Service, seen: Sequence[ForecastEvent], options: PlanOptions
+    before: View, plan: ServicePlanView, result: Forecast, final: Service, seen: Sequence[ForecastEvent], options: PlanOptions
 ) -> ServicePlanView:
     """Add how a service that keeps its new definition rolls out and runs."""
     view = result.view
     successors = [one.task for one in seen if one.action == RUNNING] if plan.removed and not final.iteration else []
+    stopped = [one.task for one in seen if one.action == STOPPED] if successors else []
     return replace(
         plan,
         wanted=views.desired_task_count(view, final),
@@ -304,6 +305,7 @@ def _with_result(
         canary=describe_planned_canary(view, final, [one.task for one in seen if one.action == CREATED]),
         ready=describe_readiness(view, final, successors),
         requests=describe_requests(view, final, successors, has_gap=not plan.lowest_running),
+        stops=describe_stops(before, view, final, stopped, has_gap=not plan.lowest_running),
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from stackd.base.formatting import format_short_duration
 from stackd.base.time import SECOND
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.readiness import is_checked
@@ -18,13 +19,14 @@ from stackd.engine.state.routes.lookups import (
     ingress_ports,
     routes_of,
 )
-from stackd.engine.state.routes.port_targets import lends_network
+from stackd.engine.state.routes.port_targets import lends_network, routed_targets
 from stackd.engine.state.routes.request_limits import WAIT_SECONDS, WAITING_IN_ALL, WAITING_PER_ROUTE
+from stackd.engine.state.services.rollbacks import is_restored
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.exclusive_data import keeps_exclusive_volume
 from stackd.engine.update.standby import allows_handover, lockable_sources
 from stackd.manager.deploy.plan_sharing import suggest_shared_mounts
-from stackd.spec.stack import EndpointMode
+from stackd.spec.stack import ContainerSpec, EndpointMode
 
 
 def describe_readiness(view: View, service: Service, started: Sequence[Task]) -> str:
@@ -89,6 +91,25 @@ def describe_requests(view: View, service: Service, started: Sequence[Task], *, 
     if description and has_gap and (suggestion := suggest_shared_mounts(view, service)):
         return f"{description}; {suggestion}"
     return description
+
+
+def describe_stops(before: View, view: View, service: Service, stopped: Sequence[Task], *, has_gap: bool) -> str:
+    """Say how long the `stopped` tasks may hold up a release, or return "" if they have no more than the default period."""
+    old_specs = filter(None, (before.specs.get(digest) for digest in {task.spec for task in stopped}))
+    own = max((row.spec.container.stop_grace_ns for row in old_specs), default=None)
+    if own is None:
+        return ""
+    longest = own
+    if not is_restored(view, service):
+        longest = max(own, spec_of(view, service.spec).container.stop_grace_ns)
+    if longest == own <= ContainerSpec(image="").stop_grace_ns:
+        return ""
+    description = f"an old task gets up to {format_short_duration(longest / SECOND)} (stop_grace_period)"
+    if not has_gap or not routed_targets(view, service):
+        return description
+    if longest > own:
+        description += f", but only {format_short_duration(own / SECOND)} if it still listens on the route's port"
+    return f"{description}; no task serves the route meanwhile"
 
 
 def _describe_finish_time(view: View, service: Service, *, has_gap: bool) -> str:

@@ -20,7 +20,7 @@ from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest, NodeId, SpecDigest, TaskId
 from stackd.base.time import Duration, Instant
 from stackd.engine.orchestrate.ready_requests import ready_request
-from stackd.engine.orchestrate.served_ports import awaited_ports
+from stackd.engine.orchestrate.served_ports import awaited_ports, outage_ports
 from stackd.engine.slots.readiness import confirmation_time, is_proven
 from stackd.engine.slots.releases.grace_periods import extended_grace
 from stackd.engine.slots.releases.untried_images import has_untried_image
@@ -302,6 +302,7 @@ class NodeAssignments:
             early_check_ports=task.early_check_ports,
             finish_time_ns=finish_time(self._view, task),
             extended_grace_ns=extended_grace(self._view, task),
+            outage_ports=outage_ports(self._view, task),
             is_withdrawn=task.is_withdrawn,
             starts_soon=task.starts_soon,
             watched=watched_data(self._view, service, task) if service else None,

@@ -29,6 +29,7 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.orchestrate.ready_requests import tasks_with_stale_requests
 from stackd.engine.slots.nodes.stranded import is_tied_to_node
+from stackd.engine.slots.releases.grace_periods import lengthens_period
 from stackd.engine.slots.routes.request_draining import dependent_finishers
 from stackd.engine.slots.slots import is_live, is_shutting_down
 from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Service, Task
@@ -261,6 +262,7 @@ class Dispatcher:
             self._touch(task.node_id, task.id)
         self._touch_finishers(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
         self._touch_stopping(row for row in changes.puts if isinstance(row, Service))
+        self._touch_extended(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
         self._touch_data_of(row for row in changes.puts if isinstance(row, Service))
         for table, key in changes.deletes:
             if table in ("tasks", "guests") and (node_id := self._node_of.pop(TaskId(key), None)):
@@ -298,6 +300,12 @@ class Dispatcher:
             for task in self._view.each_task_of_service(service.id):
                 if not is_live(task) and has_process(self._view.status_of(task.id).state):
                     self._touch(task.node_id, task.id)
+
+    def _touch_extended(self, changed: Iterable[TaskId]) -> None:
+        """Review the stopping tasks that keep a longer grace period only while another task of their service serves."""
+        service_ids = {task.service_id for task in filter(None, map(self._view.tasks.get, changed))}
+        services = filter(None, map(self._view.services.get, service_ids))
+        self._touch_stopping(service for service in services if lengthens_period(self._view, service))
 
     def _touch_data_of(self, services: Iterable[Service]) -> None:
         """Flag the nodes that have data of changed services, whose settings decide whether it is disposable."""

@@ -340,7 +340,12 @@ class DockerController:
         with self._host.container_networks.hiding_at_exit(self._context.id):
             return await self._waiter.wait_ended(on_oom_kills)
 
-    async def stop(self, may_finish: Callable[[], bool] = bool, extension: Callable[[], int] = int) -> ExitStatus | None:
+    async def stop(
+        self,
+        may_finish: Callable[[], bool] = bool,
+        extension: Callable[[], int] = int,
+        prolongs_outage: Callable[[], bool] = bool,
+    ) -> ExitStatus | None:
         await self._wait_pending()
         await kill_lost_processes(self._container)
         container = None if self._container.is_released else self._started_container or await self._container.find()
@@ -357,7 +362,7 @@ class DockerController:
             await self._host.ports.drain(self._context.id, container.pid, drain_seconds)
             if may_finish():
                 await finish_requests(container.pid, reachable_ports(self.listeners(container.pid)), may_finish)
-            grace = GracePeriod(self._context.spec.container.stop_grace_ns, extension)
+            grace = GracePeriod(self._context.spec.container.stop_grace_ns, extension, prolongs_outage)
             await grace.wait(self._container.signal(watched, container.stop_signal, grace.seconds))
             if not watched.ended:
                 await self._container.kill(watched)

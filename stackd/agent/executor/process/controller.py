@@ -242,7 +242,12 @@ class ProcessController:
             report(total - self._oom_kills)
             self._oom_kills = total
 
-    async def stop(self, may_finish: Callable[[], bool] = bool, extension: Callable[[], int] = int) -> ExitStatus | None:
+    async def stop(
+        self,
+        may_finish: Callable[[], bool] = bool,
+        extension: Callable[[], int] = int,
+        prolongs_outage: Callable[[], bool] = bool,
+    ) -> ExitStatus | None:
         monitor = self._monitor()
         if monitor is not None:
             if self._is_paused:
@@ -251,7 +256,7 @@ class ProcessController:
             await self._host.networks.wait_for_batch()
             if self._ports.gets_connections:
                 await self._ports.drain(monitor, await self._pid_to_drain(monitor), may_finish)
-            grace = GracePeriod(self._container.stop_grace_ns, extension)
+            grace = GracePeriod(self._container.stop_grace_ns, extension, prolongs_outage)
             request = f"stop {stop_signal(self._container.stop_signal)} {grace.seconds}"
             await grace.wait(self._terminate(monitor, request, grace.seconds + KILL_SECONDS))
             if grace.is_cut_short:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from stackd.base.ids import SpecDigest
 from stackd.base.time import Duration
 from stackd.engine.slots.slots import is_live
-from stackd.engine.state.model import Task
+from stackd.engine.state.model import Service, Task
 from stackd.engine.state.services.rollbacks import is_restored
 from stackd.engine.state.task_state import has_process
 from stackd.engine.state.view import View
@@ -12,7 +13,7 @@ from stackd.engine.state.view import View
 
 def grace_period(view: View, task: Task) -> Duration:
     """Return the longer of a task's period and that of its service's newest version. A rollback lengthens nothing."""
-    own = _own_period(view, task)
+    own = _period_of(view, task.spec)
     service = view.services.get(task.service_id)
     if service is None:
         return own
@@ -27,9 +28,16 @@ def extended_grace(view: View, task: Task) -> Duration:
     if is_live(task) or not has_process(view.status_of(task.id).state):
         return Duration(0)
     period = grace_period(view, task)
-    return period if period > _own_period(view, task) else Duration(0)
+    return period if period > _period_of(view, task.spec) else Duration(0)
 
 
-def _own_period(view: View, task: Task) -> Duration:
-    row = view.specs.get(task.spec)
+def lengthens_period(view: View, service: Service) -> bool:
+    """Return True if a version that a service's tasks may still run has a shorter period than its newest one."""
+    earlier = [version.spec for version in (service.previous, *service.outgoing) if version is not None]
+    newest = _period_of(view, service.submitted.spec)
+    return any(_period_of(view, spec) < newest for spec in (service.spec, *earlier))
+
+
+def _period_of(view: View, spec: SpecDigest) -> Duration:
+    row = view.specs.get(spec)
     return row.spec.container.stop_grace_ns if row is not None else Duration(0)

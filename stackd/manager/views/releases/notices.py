@@ -7,11 +7,14 @@ from collections.abc import Iterable, Iterator
 from stackd.api.views import KNOW, ProblemView, WarningView, rfc3339
 from stackd.api.views.problems import KILLED, OLDER_COMMIT, UNDONE_ROLLBACK
 from stackd.base.time import DAY, SECOND, Instant
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Service, Stack
 from stackd.engine.state.model.releases import Release
+from stackd.engine.state.services.executor_choice import chosen_executor
 from stackd.engine.state.services.rollbacks import is_restored
 from stackd.engine.state.values.notices import GraceKill, ReturnedCode
 from stackd.engine.state.view import View
+from stackd.spec.stack import PROCESS
 
 SHOWN_FOR_NS = DAY
 """Time after which a notice ends if nothing changes."""
@@ -63,7 +66,7 @@ def _kills(view: View, services: Iterable[Service], now: Instant) -> Iterator[Pr
         kill = service.grace_kill
         if kill is None or now - kill.at >= SHOWN_FOR_NS or _has_changed_since(view, service, kill):
             continue
-        seconds = kill.period_ns / SECOND
+        first_step, *other_steps = _advise_on_kill(view, service, kill)
         yield ProblemView(
             level=KNOW,
             kind=KILLED,
@@ -71,11 +74,24 @@ def _kills(view: View, services: Iterable[Service], now: Instant) -> Iterator[Pr
             stack=service.stack,
             since=rfc3339(kill.at),
             what=f"a task of {service.name} was killed",
-            why=f"it was still running after its stop_grace_period of {seconds:g} s",
-            next=f"if it was finishing its work, set `stop_grace_period: {int(seconds // 30) + 1}m` or more",
-            other_steps=("if the program has no handler for SIGTERM, set `init: true`",),
+            why=f"it was still running after its stop_grace_period of {kill.period_ns / SECOND:g} s",
+            next=first_step,
+            other_steps=tuple(other_steps),
             expected=True,
         )
+
+
+def _advise_on_kill(view: View, service: Service, kill: GraceKill) -> list[str]:
+    """Return the remedies that a service's newest version lacks. `init` leads: no period helps against a lost signal."""
+    spec = spec_of(view, service.submitted.spec)
+    is_host_process = chosen_executor(service, spec) == PROCESS and spec.container.init is None  # it isn't PID 1
+    steps = []
+    if not spec.container.init and not is_host_process:
+        steps.append("if the program ignores SIGTERM, as many do as PID 1, set `init: true`")
+    if spec.container.stop_grace_ns <= kill.period_ns:
+        minutes = kill.period_ns // (30 * SECOND) + 1
+        steps.append(f"if it was finishing its work, set `stop_grace_period: {minutes}m` or more")
+    return steps or ["change nothing, because the service's new tasks already have a longer period"]
 
 
 def _has_changed_since(view: View, service: Service, kill: GraceKill) -> bool:
