@@ -3,6 +3,7 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
+TOOLS := build/tools/bin/python
 PIP := -m pip --quiet --disable-pip-version-check
 BUILD_OPTIONS := --no-build-isolation
 ARGS ?=
@@ -118,7 +119,7 @@ test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/docker
 	  STACKD_REQUIRE=sops,restic,root,docker $(CURRENT)/venv/bin/pytest -q -p no:cacheprovider \
 	  $(or $(TESTS),$(if $(SAMPLE),$(CURRENT_SAMPLE),$(CURRENT_TESTS))) $(ARGS)
 
-test-vm: deb     ## test the package on two Debian 13 virtual machines (ARGS='-k apparmor'); needs root and QEMU
+test-vm: $(STAMP) deb  ## test the package on two Debian 13 virtual machines (ARGS='-k apparmor'); needs root and QEMU
 	PATH="$$PATH:/usr/sbin:/sbin" STACKD_VM=1 $(BIN)/pytest -v --timeout=0 --durations=10 tests/vm $(ARGS)
 
 test-untidy: $(STAMP)  ## compare stacks and applications with earlier releases (ARGS=--help); applications need root
@@ -182,15 +183,21 @@ mutants: $(STAMP) ## SEED=1 COUNT=60: check that the tests detect planted bugs (
 
 ##@ Build
 
-deb: $(STAMP)    ## build the Debian package for this machine's architecture (DEB_ARGS='--architectures arm64': for another)
-	$(BIN)/python packaging/deb/build.py $(DEB_ARGS)
+build/tools/.installed: packaging/requirements-build.txt
+	@packaging/check-python.sh $(PYTHON)
+	$(PYTHON) -m venv $(@D)
+	$(TOOLS) $(PIP) install --require-hashes --requirement $<
+	@touch $@
+
+deb: build/tools/.installed  ## build the Debian package for this machine's architecture (DEB_ARGS='--architectures arm64': for another)
+	$(TOOLS) packaging/deb/build.py $(DEB_ARGS)
 
 # The wheel is built from the sdist, so that it holds nothing from earlier builds and proves the sdist complete.
-dist: $(STAMP)   ## DIST=dist: build the sdist, the wheel, the Debian packages for amd64 and arm64, and their checksums
+dist: build/tools/.installed  ## DIST=dist: build the sdist, the wheel, the Debian packages for amd64 and arm64, and their checksums
 	rm -f "$(DIST)"/stackd-*.tar.gz "$(DIST)"/stackd-*.whl "$(DIST)/SHA256SUMS"
-	$(BIN)/python -c 'import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])' "$(DIST)" >/dev/null
-	$(BIN)/python $(PIP) wheel --no-deps --no-build-isolation --no-cache-dir --wheel-dir "$(DIST)" "$(DIST)"/stackd-*.tar.gz
-	$(BIN)/python packaging/deb/build.py --out "$(DIST)" --architectures amd64 arm64 $(DEB_ARGS)
+	$(TOOLS) -c 'import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])' "$(DIST)" >/dev/null
+	$(TOOLS) $(PIP) wheel --no-deps --no-build-isolation --no-cache-dir --wheel-dir "$(DIST)" "$(DIST)"/stackd-*.tar.gz
+	$(TOOLS) packaging/deb/build.py --out "$(DIST)" --architectures amd64 arm64 $(DEB_ARGS)
 	cd "$(DIST)" && sha256sum stackd-*.tar.gz stackd-*.whl stackd_*.deb >SHA256SUMS
 
 build/docs/.installed: packaging/requirements-docs.txt
@@ -220,6 +227,7 @@ lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the l
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-dev.txt --extra dev
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
 	$(COMPILE) $(UPGRADE) --output-file packaging/requirements-docs.txt packaging/requirements-docs.in
+	$(COMPILE) $(UPGRADE) --output-file packaging/requirements-build.txt packaging/requirements-build.in
 
 build/zig-$(ZIG_VERSION)/.installed:
 	$(PYTHON) -m venv $(@D)

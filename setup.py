@@ -1,4 +1,4 @@
-"""Adds the JSON schemas, and the commit for `stackd version`, to built packages. All other settings are in pyproject.toml."""
+"""Adds the JSON schemas, the build's own files and the commit to built packages. All other settings are in pyproject.toml."""
 
 import runpy
 import shutil
@@ -17,11 +17,21 @@ def record_commit(tree: str) -> None:
     file.write_text(f"{commit}\n")
 
 
+def bundle_build_files(tree: str) -> None:
+    """Copy the files into `tree` with which an installed stackd builds its Debian package on a server."""
+    sources = runpy.run_path("stackd/util/source_files.py")
+    for name, path in sources["build_files"]().items():
+        target = Path(tree, sources["BUNDLE"], name)
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(path, target)
+
+
 class BuildWithCommit(build_py):
     def run(self) -> None:
         super().run()
         if not self.editable_mode:
             record_commit(self.build_lib)
+            bundle_build_files(self.build_lib)
             for name in ("stack.schema.json", "settings.schema.json"):  # the cluster file's schema is generated
                 shutil.copyfile(Path("schemas", name), Path(self.build_lib, "stackd/spec", name))
 

@@ -1,4 +1,4 @@
-"""Builds the Debian package from this checkout: `make deb`.
+"""Builds the Debian package from this checkout: `make deb`. The installer runs it on a server.
 
 One package serves every supported Python. It is laid out as a virtual environment whose versions share one directory of
 packages; their extension modules have the version in their names, so they don't collide. Nothing is compiled, so any
@@ -35,7 +35,6 @@ GLIBC = 36
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 """Debian's names of the supported architectures, and their names in wheels."""
 
-_SOURCES = ("pyproject.toml", "setup.py", "README.md", "LICENSE", "NOTICE")
 _COMPLETIONS = {
     "bash": "usr/share/bash-completion/completions/stackd",
     "zsh": "usr/share/zsh/vendor-completions/_stackd",
@@ -139,10 +138,9 @@ def _version_specific_requirements(packages: Path) -> str:
 
 def _install_stackd(packages: Path, source: Path) -> None:
     """Install stackd from a copy of the checkout, so that nothing left by an earlier build gets in."""
-    shutil.copytree(CHECKOUT / "stackd", source / "stackd", ignore=shutil.ignore_patterns("__pycache__"))
-    shutil.copytree(CHECKOUT / "schemas", source / "schemas")
-    for name in _SOURCES:
-        shutil.copy(CHECKOUT / name, source)
+    for name, path in runpy.run_path(str(CHECKOUT / "stackd/util/source_files.py"))["source_files"]().items():
+        (source / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(path, source / name)
     commit = runpy.run_path(str(CHECKOUT / "stackd/util/build_commit.py"))["build_commit"]()
     _write(source / "stackd/commit.txt", f"{commit}\n")
     shutil.rmtree(packages / "bin")  # the libraries' own commands
@@ -165,8 +163,9 @@ def _add_system_files(root: Path, packages: Path) -> None:
     _write(root / "usr/bin/stackd", (HERE / "stackd").read_text(), mode=0o755)
     for unit in HERE.parent.glob("*.service"):
         _write(root / "usr/lib/systemd/system" / unit.name, unit.read_text().replace("/usr/bin/env stackd", "/usr/bin/stackd"))
+    # This imports only pure Python from the package, so it also works for another architecture.
     for shell, path in _COMPLETIONS.items():
-        _write(root / path, _output(sys.executable, "-m", "stackd.cli", "completion", shell, cwd=CHECKOUT))
+        _write(root / path, _output(sys.executable, "-B", "-m", "stackd.cli", "completion", shell, cwd=packages))
     documents = root / "usr/share/doc/stackd"
     libraries = sorted(path.name.removesuffix(".dist-info") for path in packages.glob("*.dist-info"))
     notices = {"notice": (CHECKOUT / "NOTICE").read_text(), "libraries": "\n".join(f"  {name}" for name in libraries)}
@@ -195,7 +194,7 @@ def _add_control_files(root: Path, *, version: str, architecture: str, pythons: 
 
 def _pip_install(target: Path, *arguments: str) -> None:
     quiet = ("--quiet", "--disable-pip-version-check", "--root-user-action=ignore")
-    locked = ("--no-deps", "--no-build-isolation")  # the build uses the locked setuptools of this environment
+    locked = ("--no-deps", "--use-pep517", "--no-build-isolation")  # the build uses the locked setuptools of this environment
     _output(sys.executable, "-m", "pip", "install", *quiet, *locked, "--no-compile", f"--target={target}", *arguments)
 
 

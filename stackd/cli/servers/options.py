@@ -26,11 +26,11 @@ class InstallOptions(NamedTuple):
 
 
 def install_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add --install and --package to a command with a `server` parameter, which receives them as `install`."""
+    """Add --install and --package to a command, which receives them as `install`. They need its --server, if it has one."""
 
     @functools.wraps(command)
     def run(*arguments: Any, install: bool, package: Path | None, **given: Any) -> None:
-        if (install or package) and not given["server"]:
+        if (install or package) and given.get("server") == "":
             raise click.UsageError("--install and --package require --server")
         command(*arguments, install=InstallOptions(install, package), **given)
 

@@ -1,11 +1,79 @@
-"""Installs what a server lacks, once the user has agreed."""
+"""Installs what a server lacks, once the user has agreed. What it already has is left alone."""
 
 from __future__ import annotations
 
+import click
+
+from stackd.base.errors import Refused
+from stackd.cli.core.width import wrap
+from stackd.cli.servers.installation import Installation
 from stackd.cli.servers.options import InstallOptions
-from stackd.cli.servers.server import Server
+from stackd.cli.servers.payload import payload_for
+from stackd.cli.servers.server import INSTALL_WITH_PIP, STOPPED, Server
+from stackd.cli.servers.system import survey
+
+_DEPENDENCIES = "the programs that it uses, where they are missing: git, gpg, HAProxy, nftables, restic and an ssh client"
+_DOCKER = (
+    "Docker, from the distribution (docker.io, with docker-buildx where that is separate). Docker turns on IP forwarding and "
+    "changes the firewall's rules for it, and ports that containers publish bypass ufw"
+)
 
 
-def prepare_first_server(server: Server, options: InstallOptions, *, is_attended: bool, dry_run: bool = False) -> bool:
-    """Install stackd and Docker where they are missing. Return False if a dry run has only listed them."""
+def prepare_first_server(
+    server: Server, options: InstallOptions, *, is_attended: bool, dry_run: bool = False, wants_docker: bool = True
+) -> bool:
+    """Install what the first node of a cluster lacks. Return False if a dry run has only listed it. Raises StackdError."""
+    installation = plan_installation(server, options, wants_docker=wants_docker)
+    if installation is None:
+        return True
+    if installation.payload:
+        server.check_way_to_manager()
+    if dry_run:
+        _show(installation)
+        return False
+    install_if_agreed(installation, options, is_attended=is_attended)
     return True
+
+
+def plan_installation(server: Server, options: InstallOptions, *, wants_docker: bool) -> Installation | None:
+    """Return what the server lacks, or None. It changes nothing. Raises StackdError if that can't be installed."""
+    system = survey(server)
+    lacks_docker = wants_docker and not system.has_docker
+    if system.has_stackd and options.package:
+        click.echo(f"note: {server.destination} keeps its stackd; to replace it, use `stackd node upgrade`", err=True)
+    if system.has_stackd and lacks_docker:  # a node in a cluster has chosen its executor for good
+        lacks_docker = server.local_state()[0] in (STOPPED, "idle")
+    if system.has_stackd and not lacks_docker:
+        return None
+    if cause := system.why_unsupported():
+        if system.has_stackd:  # each command's own check of Docker has the instructions
+            return None
+        raise Refused(server.purpose.code, f"cannot install stackd on {server.destination}: {cause}", hint=INSTALL_WITH_PIP)
+    server.check_root()
+    if system.has_stackd:
+        return Installation(server, None, has_docker=True)
+    return Installation(server, payload_for(server, system, options.package), has_docker=lacks_docker)
+
+
+def install_if_agreed(installation: Installation, options: InstallOptions, *, is_attended: bool) -> None:
+    """List what is to be installed, ask unless --install was given, and install it. Raises StackdError."""
+    server = installation.server
+    _show(installation)
+    if not options.is_agreed:
+        if not is_attended:
+            message = f"cannot set up {server.destination}: it lacks these programs, and nobody has agreed to install them"
+            raise Refused(server.purpose.code, message, hint="repeat the command with --install")
+        if not click.confirm("Install them?", err=True):
+            raise Refused("cli.declined", "nothing was changed")
+    installation.prepare()
+    installation.install()
+
+
+def _show(installation: Installation) -> None:
+    parts = []
+    if installation.payload:
+        parts += [installation.payload.describe(), _DEPENDENCIES]
+    if installation.has_docker:
+        parts.append(_DOCKER)
+    lines = (f"On {installation.server.destination}, apt will install:", *(f"  - {part}" for part in parts))
+    click.echo(wrap("\n".join(lines)), err=True)

@@ -26,8 +26,8 @@ from stackd.util.ssh import has_jump_host
 
 STOPPED = "stopped"
 MANAGER = "manager"
+INSTALL_WITH_PIP = "install stackd there with pip, and link its command into /usr/bin"
 
-_PACKAGE_ARCHITECTURES = ("amd64", "arm64")
 _CLUSTER_INFO = ("stackd", "cluster", "info", "-o", "json")
 _START_SECONDS = 60
 _CONNECT_SECONDS = 3
@@ -50,22 +50,29 @@ class Server:
             raise click.BadParameter("write USER@HOST", param_hint=purpose.parameter)
         self.purpose = purpose
         self.destination = destination
-        self._ssh = SshConnection(destination, purpose.code)
-        settings = self._ssh.settings
+        self.ssh = SshConnection(destination, purpose.code)
+        settings = self.ssh.settings
         self.address = settings.get("hostname") or destination.rpartition("@")[2]
         self.has_jump_host = has_jump_host(settings)
-        self._prefix = [] if settings.get("user") == "root" else ["sudo", "-n"]
+        self.as_root = [] if settings.get("user") == "root" else ["sudo", "-n"]
 
     def local_state(self) -> tuple[str, str]:
         """Return the state of the host's node, or STOPPED, and the ID of its cluster. Raises StackdError."""
+        node = self.local_node()
+        if node is None:
+            return STOPPED, ""
+        return node["state"], node["cluster"]
+
+    def local_node(self) -> Any:
+        """Return the host's LocalNodeView as JSON, or None if no daemon runs. Raises StackdError."""
         done = self._try(*_CLUSTER_INFO)
         if "api.no_daemon" in done.stderr:
-            return STOPPED, ""
+            return None
         node = json.loads(_json_in(self._checked(done, _CLUSTER_INFO)))["node"]
         if node is None:
             message = f"cannot set up {self.destination}: root's commands there go to a remote cluster"
             raise Refused(self.purpose.code, message, hint="run `stackd context use local` there as root")
-        return node["state"], node["cluster"]
+        return node
 
     def node_state(self) -> tuple[str, str]:
         """Return the `local_state` of a host that is a manager or can become the first one. Raises StackdError."""
@@ -75,6 +82,16 @@ class Server:
             raise Refused(self.purpose.code, message, hint="name a running manager with --server")
         return state, cluster
 
+    def check_root(self) -> None:
+        """Raise StackdError if the user is not root, and sudo refuses or wants a password."""
+        if not self.as_root:
+            return
+        done = self._try("true")
+        if done.returncode:
+            rule = f"{self.ssh.settings['user']} ALL=(ALL) NOPASSWD: ALL"
+            hint = f"connect as root, or have root add `{rule}` with `visudo -f /etc/sudoers.d/stackd`"
+            raise StackdError(self.purpose.code, f"cannot use sudo on {self.destination}: {error_text(done)}", hint=hint)
+
     def start_daemon(self) -> None:
         self.run("stackd", "service-unit", "install")
         if not poll_until(lambda: self.local_state()[0] != STOPPED, _START_SECONDS, 1):
@@ -82,9 +99,9 @@ class Server:
             hint = f"as root there, read `journalctl -u stackd`; if it has another --data-dir, use {self.purpose.by_hand}"
             raise Unavailable(self.purpose.code, message, hint=hint)
 
-    def create_cluster(self) -> None:
+    def create_cluster(self, *options: str) -> None:
         if self.node_state()[0] != MANAGER:  # a daemon that was only stopped already has one
-            self.run("stackd", "cluster", "init")
+            self.run("stackd", "cluster", "init", *options)
 
     def add_admin(self) -> Context:
         """Create credentials for this laptop. They first try the address of `ssh`, since the advertised one may be private."""
@@ -94,7 +111,7 @@ class Server:
 
     def check_way_to_manager(self) -> None:
         """Raise Refused if this computer could reach a new cluster's manager neither directly nor through ssh."""
-        if _may_be_open(self.address, DEFAULT_PORT) or not self._ssh.forbids_forwarding(f"{LOOPBACK}:{DEFAULT_PORT}"):
+        if _may_be_open(self.address, DEFAULT_PORT) or not self.ssh.forbids_forwarding(f"{LOOPBACK}:{DEFAULT_PORT}"):
             return
         message = f"cannot set up {self.destination}: its port {DEFAULT_PORT} can't be reached, and its sshd forbids forwarding"
         hint = (
@@ -126,10 +143,10 @@ class Server:
         return json.loads(_json_in(self._checked(done, command)))
 
     def close(self) -> None:
-        self._ssh.close()
+        self.ssh.close()
 
     def _try(self, *command: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        return self._ssh.run(*self._prefix, *command, stdin=stdin)
+        return self.ssh.run(*self.as_root, *command, stdin=stdin)
 
     def _checked(self, done: subprocess.CompletedProcess[str], command: Sequence[str]) -> str:
         if not done.returncode:
@@ -144,22 +161,11 @@ class Server:
         """Raise StackdError if a program has failed because sudo refuses it, or because it isn't installed."""
         if not self._try(program, "--help").returncode:
             return
-        if self._prefix and self._try("true").returncode:
-            rule = f"{self._ssh.settings['user']} ALL=(ALL) NOPASSWD: ALL"
-            hint = f"connect as root, or have root add `{rule}` with `visudo -f /etc/sudoers.d/stackd`"
-            raise StackdError(self.purpose.code, f"cannot use sudo on {self.destination}: {failure}", hint=hint)
-        message = f"cannot run {program} on {self.destination}: {failure}"
-        raise StackdError(self.purpose.code, message, hint=self._install_hint(program))
-
-    def _install_hint(self, program: str) -> str:
+        self.check_root()
+        hint = INSTALL_WITH_PIP
         if program == "docker":
-            return "install Docker there, from the package docker.io or docker-ce"
-        printed = self._try("dpkg", "--print-architecture").stdout.split()
-        if not printed or printed[-1] not in _PACKAGE_ARCHITECTURES:
-            return "install stackd there with pip, and link its command into /usr/bin"
-        package = f"stackd_*_{printed[-1]}.deb"
-        install = " ".join((*self._prefix[:1], "apt install", f"./{package}"))
-        return f"copy {package} from a release or from `make dist` to the server, and run `{install}` there"
+            hint = "install Docker there, from the package docker.io or docker-ce"
+        raise StackdError(self.purpose.code, f"cannot run {program} on {self.destination}: {failure}", hint=hint)
 
 
 def release_of(version: str) -> tuple[int, ...]:

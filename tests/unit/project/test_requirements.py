@@ -46,6 +46,7 @@ def test_requirements_files_have_hashes_and_no_registry_urls() -> None:
         assert len(pinned(path.name)) == len(re.findall(r"\\\n    --hash=sha256:[0-9a-f]{64}(?: \\\n    --hash=\S+)*\n", text))
 
 
-def test_production_requirements_pin_the_same_versions_as_the_dev_requirements() -> None:
+@pytest.mark.parametrize("file", ["requirements.txt", "requirements-build.txt"])
+def test_production_requirements_pin_the_same_versions_as_the_dev_requirements(file: str) -> None:
     tested = pinned("requirements-dev.txt")
-    assert {name: tested.get(name) for name in pinned("requirements.txt")} == pinned("requirements.txt")
+    assert {name: tested.get(name) for name in pinned(file)} == pinned(file)

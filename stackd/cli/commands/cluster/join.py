@@ -33,6 +33,7 @@ from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, host_option
 from stackd.cli.render.cluster import format_host_access_notice, format_join_instructions
 from stackd.cli.render.formats import document
 from stackd.cli.render.results import report, result_option
+from stackd.cli.servers.options import InstallOptions, install_options
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.values import Availability, Role
@@ -60,6 +61,7 @@ _ADVERTISE = click.option(
 
 @click.command(
     epilog=example(
+        "stackd cluster init --server root@203.0.113.7 --git https://git.example.org/ops.git",
         "stackd cluster init",
         "stackd cluster init --encrypt-traffic",
         "stackd cluster init --git https://git.example.org/ops.git --path stacks",
@@ -67,6 +69,9 @@ _ADVERTISE = click.option(
         "stackd cluster init --listen-addr 10.0.0.1:2377 --advertise-addr 203.0.113.7",
     )
 )
+@click.option("--server", default="", metavar="USER@HOST", help="Set up this host through ssh, and store a context for it.")
+@install_options
+@click.option("--no-docker", is_flag=True, help="With --server, don't install Docker. Without it, tasks run as processes.")
 @_LISTEN
 @_ADVERTISE
 @key_option(SETTINGS["encrypt_traffic"], default=None)
@@ -89,6 +94,9 @@ _ADVERTISE = click.option(
 @pass_invocation
 def init(
     invocation: Invocation,
+    server: str,
+    install: InstallOptions,
+    no_docker: bool,
     listen_addr: str,
     advertise_addr: str,
     encrypt_traffic: bool | None,
@@ -105,6 +113,9 @@ def init(
 
     This node becomes the first manager. `stackd daemon` or `stackd up` must be running on it; existing stacks keep running.
 
+    With --server, that host becomes the first manager instead. On Debian or Ubuntu, the command offers to install stackd and
+    Docker there. Run it again to continue after an interruption.
+
     With --manage-cluster, the cluster is rebuilt from the repository's cluster file: its settings, sources, stacks and data.
     This approves the newest commit. The command ends with the URLs, and with what still needs a person.
     """
@@ -117,6 +128,22 @@ def init(
     if git:
         git = absolute_location(git)
         check_repository(git, source_options)
+    if no_docker and not server:
+        raise click.UsageError("--no-docker requires --server")
+    if server:
+        from stackd.cli.commands.cluster.init_server import init_on_server  # lazy: only this form needs ssh
+
+        if invocation.host or ca_cert or source_options.get("manages_cluster"):
+            raise click.UsageError("--server cannot be combined with --host, --data-dir, --ca-cert or --manage-cluster")
+        init_on_server(
+            invocation,
+            server,
+            install,
+            wants_docker=not no_docker,
+            init_options=_as_options(listen_addr, advertise_addr, encrypt_traffic),
+            source=PutSourceRequest(name=MAIN, git=git, **source_options) if git else None,
+        )
+        return
     request = InitRequest(
         listen=listen_addr,
         advertise=advertise_addr,
@@ -152,6 +179,17 @@ def init(
         click.echo(f"\nAdded {git} as the source {MAIN}; run `stackd status` to see its sync status.")
     if HOST not in allowed:
         click.echo(f"\n{format_host_access_notice(allowed)}")
+
+
+def _as_options(listen_addr: str, advertise_addr: str, encrypt_traffic: bool | None) -> list[str]:
+    options = []
+    if listen_addr:
+        options.append(f"--listen-addr={listen_addr}")
+    if advertise_addr:
+        options.append(f"--advertise-addr={advertise_addr}")
+    if encrypt_traffic is not None:
+        options.append("--encrypt-traffic" if encrypt_traffic else "--no-encrypt-traffic")
+    return options
 
 
 def _check_no_main_source(daemon: Daemon) -> None:

@@ -1,4 +1,4 @@
-"""`stackd up|daemon|down|version|completion`: start and stop the daemon, and print the version or a completion script."""
+"""`stackd up|daemon|down|version`: start and stop the daemon, and print the version."""
 
 from __future__ import annotations
 
@@ -361,19 +361,3 @@ def version(invocation: Invocation, ask_daemon: bool) -> None:
     if ask_daemon:
         commit = f"commit {response.commit}, " if response.commit else ""
         click.echo(f"daemon {response.version} ({commit}pid {response.pid}, data in {response.data_dir})")
-
-
-@click.command(
-    epilog=example('eval "$(stackd completion bash)"', "stackd completion fish > ~/.config/fish/completions/stackd.fish")
-)
-@click.argument("shell", type=click.Choice(("bash", "zsh", "fish")))
-@click.pass_context
-def completion(ctx: click.Context, shell: str) -> None:
-    """Print a shell completion script."""
-    from click.shell_completion import get_completion_class
-
-    from stackd.cli.main import COMPLETE_VARIABLE
-
-    kind = get_completion_class(shell)
-    assert kind is not None  # click supports every shell in the Choice above
-    click.echo(kind(ctx.find_root().command, {}, "stackd", COMPLETE_VARIABLE).source())

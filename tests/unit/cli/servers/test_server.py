@@ -35,8 +35,6 @@ def server_with(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("setup", "message", "hint"),
     [
-        ({"dpkg": "echo arm64"}, "cannot run stackd", "`sudo apt install ./stackd_*_arm64.deb`"),
-        ({"dpkg": "echo amd64", "user": "root"}, "cannot run stackd", "`apt install ./stackd_*_amd64.deb`"),
         ({}, "cannot run stackd", "with pip"),
         ({"sudo": "echo a password is required >&2; exit 1"}, "a password is required", "ann ALL=(ALL) NOPASSWD"),
         ({"stackd": "echo no leader >&2; [ $1 = --help ]"}, "info` failed on ann@server.test: no leader", "correct that"),

@@ -66,8 +66,7 @@ class ServerChecks:
             _warn(f"the server has stackd {version}, and {leader.hostname} has {leader.version}; upgrade the older one soon")
 
     def _check_docker(self) -> None:
-        """Require Docker if every node has it. Without it, the daemon would choose the other executor for good."""
-        if not all("docker" in node.executors for node in self.admission.nodes if node.executors):
+        if not self.admission.requires_docker:
             return
         self.server.run("docker", "version")
         if self.admission.role is Role.MANAGER and self.server.lacks_buildx():

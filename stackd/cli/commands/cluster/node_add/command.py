@@ -16,10 +16,13 @@ from stackd.base.errors import NotFound
 from stackd.base.time import SECOND, Duration
 from stackd.cli.commands.cluster.node_add.checks import ServerChecks, is_entry
 from stackd.cli.commands.cluster.node_add.rules import Admission, describe_quorum
+from stackd.cli.core.confirm import will_ask
 from stackd.cli.core.context_upkeep import add_ssh_destination
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, timeout_option
 from stackd.cli.render.results import report, result_option
+from stackd.cli.servers.options import InstallOptions, install_options
+from stackd.cli.servers.preparation import install_if_agreed, plan_installation
 from stackd.cli.servers.server import STOPPED, Purpose, Server
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.model import ENTRY_LABEL
@@ -45,6 +48,7 @@ _FOLLOW_UP_HINT = "run `stackd cluster info` on the server to see what it waits 
     help="IP address, DNS name or interface at which other nodes reach it (default: that of its route to the managers).",
 )
 @click.option("--no-port-check", is_flag=True, help="Don't check the ports between the nodes, as for a worker behind NAT.")
+@install_options
 @timeout_option
 @result_option
 @host_option
@@ -56,13 +60,14 @@ def add(
     entry: bool,
     advertise_addr: str,
     no_port_check: bool,
+    install: InstallOptions,
     timeout: Duration,
 ) -> None:
     """Add a server to the cluster through ssh.
 
-    The server must have the stackd package, because nothing is installed. The command first checks its version and the ports
-    between it and the nodes, and changes nothing if a check fails. It then starts the daemon and joins it. Your context learns
-    the address of a new manager.
+    On Debian or Ubuntu, it offers to install stackd if that is missing, and Docker if all nodes have it. It then checks the
+    server's version and the ports between it and the nodes, starts the daemon, and joins it. Your context learns the address
+    of a new manager.
 
     Run it again to continue after an interruption, or to add --manager or --entry. It never takes a role away.
     """
@@ -80,6 +85,11 @@ def add(
         cluster = daemon.call(CLUSTER_INFO, Empty()).cluster
         admission = Admission(destination, role, cluster.id, daemon.call(NODES, Empty()).items)
         click.echo(f"==> check {destination}", err=True)
+        if installation := plan_installation(server, install, wants_docker=admission.requires_docker):
+            if installation.payload:
+                admission.check_new_version(installation.payload.version)
+            install_if_agreed(installation, install, is_attended=will_ask(invocation, yes=False))
+            steps.append("install the packages")
         is_running = server.local_state()[0] != STOPPED
         checks = ServerChecks(daemon, server, admission, advertise_addr)
         node = checks.run(is_running=is_running, wants_entry=entry, checks_ports=not no_port_check)

@@ -56,6 +56,11 @@ class Admission:
         found = [node for node in self.nodes if node.manager_status in ("leader", "reachable")]
         return sorted(found, key=lambda node: node.manager_status != "leader")
 
+    @property
+    def requires_docker(self) -> bool:
+        """Return True if every node has Docker. Without it, the server would choose the other executor for good."""
+        return all("docker" in node.executors for node in self.nodes if node.executors)
+
     def addresses_to_reach(self) -> tuple[str, ...]:
         """Return the TCP addresses to which the server must be able to connect."""
         addresses = []
@@ -88,6 +93,18 @@ class Admission:
         if release_of(version) < release_of(oldest):
             hint = f"install stackd {oldest} there, and restart its daemon if that runs"
             raise self._refusal("node.add.version", f"it has stackd {version}, and the managers have {oldest}", hint)
+
+    def check_new_version(self, version: str) -> None:
+        """Refuse to install a release that no manager runs. Adding a server must not begin an upgrade of the cluster."""
+        versions = sorted((node.version for node in self.managers), key=release_of)
+        cause = f"it would get stackd {version}, and the managers have {' and '.join(dict.fromkeys(versions))}"
+        if release_of(version) > release_of(versions[-1]):
+            hint = "first run `stackd node upgrade` for the managers, or pass their version with --package FILE"
+            raise self._refusal("node.add.version", cause, hint)
+        if release_of(version) < release_of(versions[0]):
+            hint = f"install stackd {versions[0]} on this computer, or pass that version with --package FILE"
+            raise self._refusal("node.add.version", cause, hint)
+        self.check_version(version)
 
     def check_name(self, report: HostReport) -> None:
         for node in self.nodes:

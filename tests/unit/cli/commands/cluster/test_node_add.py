@@ -7,6 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from stackd import __version__
 from stackd.api.cluster import JOIN_TOKEN, UPDATE_NODE, JoinTokenResponse
 from stackd.api.control.new_hosts import PROBE_HOST, SentProbes
 from stackd.cli.commands.cluster.node_add.on_server import HostReport
@@ -29,13 +30,19 @@ class Host:
         self.settings = {"user": "root"}
         self.version = "1.5.2"
         self.has_docker = True
+        self.has_stackd = True
         self.report = HostReport(hostname="west", address="10.0.0.2")
         self.changes = []
+        self.installed = None
 
     def run(self, *command, stdin=""):
         assert TOKEN not in " ".join(command)
         printed = {}
         match command:
+            case ("sh", "-s"):
+                facts = {"distribution": "debian", "release": 12, "architecture": "amd64", "has_systemd": "true"}
+                facts |= {"has_stackd": int(self.has_stackd), "has_docker": int(self.has_docker)}
+                return CompletedProcess(command, 0, "".join(f"stackd:{name}={facts[name]}\n" for name in facts), "")
             case ("docker", *_):
                 return CompletedProcess(command, int(not self.has_docker), "Docker version 20.10", "")
             case (_, "cluster", "info", *_) if not self.changes:
@@ -53,6 +60,11 @@ class Host:
             case _:
                 self.changes.append(" ".join(command))
         return CompletedProcess(command, 0, json.dumps(printed, indent=2), "")
+
+    def follow(self, *command, **_):
+        action, kind, _, docker = command[-4:]
+        self.installed = (action, kind, docker)
+        return 0, []
 
     def become(self, node):
         self.control.node_list = (EAST, node)
@@ -117,6 +129,24 @@ def test_server_without_the_programs_of_the_nodes_is_refused(stackd, host, fact,
     setattr(host, fact, value)
     assert said in stackd(*ADD).err
     assert host.changes == []
+
+
+@pytest.mark.parametrize(("executor", "docker"), [("docker", "yes"), ("process", "no")])
+def test_bare_server_gets_docker_only_if_all_nodes_have_it(stackd, host, executor, docker):
+    stackd.control.node_list = (replace(EAST, version=__version__, executors=(executor,)),)
+    host.has_stackd = host.has_docker = False
+    assert "--install" in stackd(*ADD).err
+    assert host.installed is None
+    stackd(*ADD, "--install")
+    assert host.installed == ("install", "source", docker)
+
+
+@pytest.mark.parametrize(("version", "said"), [("1.5.0", "stackd node upgrade"), ("99.0.0", "on this computer")])
+def test_no_release_is_installed_that_the_managers_do_not_run(stackd, host, version, said):
+    stackd.control.node_list = (replace(EAST, version=version),)
+    host.has_stackd = False
+    assert said in " ".join(stackd(*ADD, "--install").err.split())
+    assert host.installed is None
 
 
 def test_removed_node_must_leave_first(stackd, host):

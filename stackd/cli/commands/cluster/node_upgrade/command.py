@@ -1,0 +1,246 @@
+"""`stackd node upgrade`: install this computer's version on nodes through ssh, one at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import NamedTuple
+
+import click
+
+from stackd.api.cluster import UNLOCK_KEY
+from stackd.api.control.service import INSPECT, NODES, SERVICES, TASKS, ListRequest, NameRequest
+from stackd.api.rpc.method import Empty
+from stackd.api.views import NodeView, TaskView
+from stackd.base.errors import NotFound, Refused, Unavailable
+from stackd.base.time import SECOND, Duration
+from stackd.cli.commands.cluster.node_upgrade.rules import (
+    Health,
+    check_installation,
+    fenced_tasks_at_risk,
+    needs_upgrade,
+    refusal,
+)
+from stackd.cli.core.confirm import confirm, yes_option
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
+from stackd.cli.core.options import DURATION, example, host_option
+from stackd.cli.core.width import wrap
+from stackd.cli.render.results import report, result_option
+from stackd.cli.servers.installation import Installation
+from stackd.cli.servers.options import package_option
+from stackd.cli.servers.payload import Payload, payload_for
+from stackd.cli.servers.server import Purpose, Server
+from stackd.cli.servers.system import System, survey
+from stackd.cli.wait.poll import PollResult, wait_with_progress
+from stackd.engine.state.values import Role
+
+_PURPOSE = Purpose(command="stackd node upgrade", code="node.upgrade.server", parameter="USER@HOST", by_hand="apt")
+_BACKUPS = "/var/backups/stackd"
+_STOPPED_HINT = "no further node was upgraded; see `stackd status` and `journalctl -u stackd`, and then repeat this command"
+
+
+class _Examined(NamedTuple):
+    server: Server
+    system: System
+    node_id: str
+
+
+@dataclass(frozen=True, slots=True)
+class _Host:
+    """A server with the node that it runs."""
+
+    server: Server
+    node: NodeView
+    payload: Payload
+    is_outdated: bool
+
+    @property
+    def installation(self) -> Installation:
+        return Installation(self.server, self.payload)
+
+
+@click.command(
+    epilog=example(
+        "stackd node upgrade root@203.0.113.7 root@203.0.113.8 root@203.0.113.9",
+        "stackd node upgrade ann@west.example.org --package stackd_1.6.0_amd64.deb",
+    )
+)
+@click.argument("destinations", nargs=-1, required=True, metavar="USER@HOST...")
+@package_option
+@click.option("--timeout", type=DURATION, default="5m", show_default=True, help="How long to wait for each node (0: no limit).")
+@click.option("--dry-run", is_flag=True, help="Check the nodes and show the steps, and change nothing.")
+@yes_option
+@result_option
+@host_option
+@pass_invocation
+def upgrade(
+    invocation: Invocation, destinations: tuple[str, ...], package: Path | None, timeout: Duration, dry_run: bool, yes: bool
+) -> None:
+    """Upgrade nodes to this computer's version through ssh.
+
+    It builds the package on every server, and backs up the cluster on a manager. It then restarts one daemon at a time, with
+    the leader last, and unlocks it if autolock is on. Tasks keep running. It stops if a node or a service doesn't come back.
+
+    The nodes must run the Debian package. Run the command again to continue after an interruption.
+    """
+    with ExitStack() as connections:
+        servers = [connections.enter_context(closing(Server(destination, _PURPOSE))) for destination in destinations]
+        examined = list(map(_examine, servers))  # first, because a locked manager may be why the cluster doesn't answer
+        with invocation.daemon() as daemon:
+            unlock_key = daemon.call(UNLOCK_KEY, Empty()).key  # only an admin gets an answer
+            before = _health(daemon)
+            fenced = _fenced_tasks(daemon, before)
+        hosts = [_find_in_cluster(server, before, package) for server in examined]
+        if len({host.node.id for host in hosts}) < len(hosts):
+            raise click.UsageError("two of these hosts are the same node")
+        for host in hosts:
+            if not host.is_outdated:
+                _report(host, "already has", backup="")
+        outdated = sorted((host for host in hosts if host.is_outdated), key=lambda host: host.node.manager_status == "leader")
+        if not outdated:
+            return
+        nodes = [host.node for host in outdated]
+        if doubts := before.doubts(before, nodes):
+            message = f"cannot upgrade: {'; '.join(doubts)}"
+            raise Refused("node.upgrade.refused", message, hint="correct that first; see `stackd node ls`")
+        _show_plan(outdated, before, fenced_tasks_at_risk(fenced, nodes, before.nodes), has_autolock=bool(unlock_key))
+        if dry_run:
+            click.echo("Nothing was changed.", err=True)
+            return
+        confirm(invocation, "Upgrade?", yes=yes)
+        _Upgrade(invocation, outdated, before, timeout).run()
+
+
+@dataclass(frozen=True, slots=True)
+class _Upgrade:
+    invocation: Invocation
+    hosts: Sequence[_Host]
+    before: Health
+    timeout: Duration
+
+    def run(self) -> None:
+        for host in self.hosts:
+            host.installation.prepare()
+        backup = self._back_up()
+        for host in self.hosts:
+            self._await_health()  # the builds took minutes
+            self._restart(host)
+            self._await_health(host)
+            _report(host, "now has", backup=backup)
+
+    def _back_up(self) -> str:
+        """Back up the cluster on a manager, and return where. Workers alone don't change what the managers store."""
+        host = _backup_host(self.hosts)
+        if host is None:
+            return ""
+        now = datetime.fromtimestamp(self.invocation.now() // SECOND, UTC)
+        path = f"{_BACKUPS}/before-{host.payload.version}-{now:%Y%m%d-%H%M%S}.backup"
+        click.echo(f"==> {host.server.destination}: back up the cluster to {path}", err=True)
+        host.server.run("install", "--directory", "--mode=700", _BACKUPS)
+        host.server.run("stackd", "cluster", "backup", path)
+        return f"{host.server.destination}:{path}"
+
+    def _restart(self, host: _Host) -> None:
+        with self.invocation.daemon() as daemon:
+            key = daemon.call(UNLOCK_KEY, Empty()).key  # afterwards, there may be no quorum to ask
+        host.installation.install()
+        if key and host.node.role == Role.MANAGER:
+            wait_with_progress(self.invocation, lambda: _unlock(host, key), self.timeout, _unlock_hint(host.server))
+
+    def _await_health(self, restarted: _Host | None = None) -> None:
+        def poll() -> PollResult:
+            try:
+                with self.invocation.daemon() as daemon:
+                    now = _health(daemon)
+            except Unavailable as error:
+                return PollResult({"cluster": f"waiting for the managers: {error.message}"}, False)
+            doubts = now.doubts(self.before, [host.node for host in self.hosts])
+            versions = {node.id: node.version for node in now.nodes}
+            if restarted and versions.get(restarted.node.id) != restarted.payload.version:
+                doubts.append(f"{restarted.node.hostname} hasn't reported the new version")
+            return PollResult({doubt: f"waiting: {doubt}" for doubt in doubts}, not doubts)
+
+        wait_with_progress(self.invocation, poll, self.timeout, _STOPPED_HINT)
+
+
+def _examine(server: Server) -> _Examined:
+    """Read a server's facts. Raises StackdError if it can't be upgraded through ssh."""
+    system = survey(server)
+    check_installation(server.destination, system)
+    server.check_root()
+    node = server.local_node()
+    if node is None:
+        hint = "read `journalctl -u stackd` there; if it has another --data-dir, install the package there with apt"
+        raise refusal(server.destination, "its daemon doesn't answer in /var/lib/stackd", hint)
+    if node["state"] == "locked":
+        raise refusal(server.destination, "it is locked", _unlock_hint(server))
+    return _Examined(server, system, node["node_id"])
+
+
+def _find_in_cluster(examined: _Examined, health: Health, package: Path | None) -> _Host:
+    server, system, node_id = examined
+    node = next((node for node in health.nodes if node.id == node_id), None)
+    if node is None:
+        raise refusal(server.destination, "it is not a node of this cluster", "check the host, and `stackd context ls`")
+    payload = payload_for(server, system, package)
+    return _Host(server, node, payload, needs_upgrade(server.destination, node, system, payload.version))
+
+
+def _health(daemon: Daemon) -> Health:
+    return Health(daemon.call(NODES, Empty()).items, daemon.call(SERVICES, ListRequest()).items)
+
+
+def _fenced_tasks(daemon: Daemon, health: Health) -> list[TaskView]:
+    fenced = set()
+    for service in health.services:
+        with suppress(NotFound):  # it has just been removed
+            spec = daemon.call(INSPECT, NameRequest(name=service.id)).spec
+            if spec and spec.get("fence"):
+                fenced.add(service.name)
+    tasks = daemon.call(TASKS, ListRequest(history=False)).items
+    return [task for task in tasks if task.service in fenced and task.state == "running"]
+
+
+def _backup_host(hosts: Sequence[_Host]) -> _Host | None:
+    return next((host for host in hosts if host.node.role == Role.MANAGER), None)
+
+
+def _show_plan(hosts: Sequence[_Host], health: Health, fenced: Sequence[TaskView], *, has_autolock: bool) -> None:
+    lines = [f"Each server gets {hosts[0].payload.describe()}. Then stackd will:"]
+    manager = _backup_host(hosts)
+    if manager:
+        lines.append(f"  - back up the cluster to {_BACKUPS} on {manager.node.hostname}")
+    lines += [f"  - upgrade {host.node.hostname} ({host.server.destination}) from {host.node.version}" for host in hosts]
+    if manager and sum(node.role == Role.MANAGER for node in health.nodes) <= 2:
+        lines.append("With fewer than three managers, nothing is deployed or moved while one restarts.")
+    if manager and has_autolock:
+        lines.append("Each manager is unlocked for you. In case of an interruption, save `stackd cluster unlock-key` first.")
+    if fenced:
+        names = ", ".join(sorted(task.name for task in fenced))
+        lines.append(f"These fenced tasks restart if their node has no manager for 15 seconds: {names}")
+    click.echo(wrap("\n".join(lines)), err=True)
+
+
+def _unlock(host: _Host, key: str) -> PollResult:
+    """Unlock the restarted manager once its daemon answers."""
+    node = host.server.local_node()
+    if node is None:
+        return PollResult({"daemon": f"waiting: the daemon of {host.node.hostname} is starting"}, False)
+    if node["state"] == "locked":
+        click.echo(f"==> {host.server.destination}: unlock the manager", err=True)
+        host.server.run_json("stackd", "cluster", "unlock", stdin=key)
+    return PollResult({}, True)
+
+
+def _unlock_hint(server: Server) -> str:
+    unlock = " ".join((*server.as_root[:1], "stackd cluster unlock"))
+    return f"run `ssh -t {server.destination} {unlock}`, and then repeat this command"
+
+
+def _report(host: _Host, verb: str, *, backup: str) -> None:
+    version = host.payload.version
+    message = f"{host.node.hostname} {verb} stackd {version}."
+    report(host.node.hostname, message, id=host.node.id, version=version, previous_version=host.node.version, backup=backup)

@@ -1,0 +1,126 @@
+# Installs stackd's package and Docker on a Debian or Ubuntu server. installation.py runs it as root.
+#
+# Arguments: ACTION KIND DIGEST DOCKER
+#   ACTION  `prepare` gets all files ready and restarts nothing; `install` then installs them
+#   KIND    what stdin has for `prepare`: `source` (a tar archive), `package`, or `none`
+#   DIGEST  its SHA-256
+#   DOCKER  `yes` or `no`
+#
+# Programs write to files, never to the connection, so that losing it can't interrupt dpkg. Each step can be repeated.
+set -eu
+umask 022
+export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive PATH=/usr/sbin:/usr/bin:/sbin:/bin
+export NEEDRESTART_SUSPEND=1 # otherwise Ubuntu restarts other services
+
+action=$1 kind=$2 digest=$3 docker=$4
+work=/var/cache/stackd-install # /tmp may be in memory
+package=$work/$digest.deb
+log=/var/log/stackd-install.log
+output=$work/output
+lock_seconds=1800
+
+step() { echo "stackd:step=$1"; }
+
+try() { # COMMAND...
+  status=0
+  "$@" </dev/null >"$output" 2>&1 9>&- || status=$?
+  { echo "$(date -u +%FT%TZ) $*" && cat "$output"; } >>"$log"
+  return "$status"
+}
+
+fail() {
+  tail -n 8 "$output"
+  exit 1
+}
+
+# apt's own DPkg::Lock::Timeout covers only one of its three locks, and waits silently.
+try_unlocked() { # COMMAND...
+  waited=0
+  until try "$@"; do
+    grep -qE 'Could not get lock|locked by another process' "$output" || return 1
+    [ "$waited" -lt "$lock_seconds" ] || fail
+    [ "$waited" -gt 0 ] || step "wait for another apt or dpkg to finish"
+    sleep 3
+    waited=$((waited + 3))
+  done
+}
+
+apt_install() { # ARGUMENT...
+  if [ -n "$(ls /var/lib/dpkg/updates)" ]; then # apt refuses to work after an interrupted dpkg, and then repairs the rest
+    try_unlocked dpkg --configure --pending --force-confdef --force-confold || true
+  fi
+  try_unlocked apt-get install --yes --quiet --no-remove --fix-broken \
+    --option DPkg::Options::=--force-confdef --option DPkg::Options::=--force-confold "$@" || fail
+}
+
+wanted_packages() {
+  [ "$kind" = none ] || echo "$package"
+  [ "$docker" = yes ] || return 0
+  echo docker.io
+  for separate in docker-cli docker-buildx; do
+    if apt-cache policy "$separate" | grep -q 'Candidate: [0-9]'; then
+      echo "$separate"
+    fi
+  done
+}
+
+build() {
+  if ! try python3 -c 'import ensurepip'; then
+    step "install python3-venv"
+    apt_install python3-venv ca-certificates
+  fi
+  step "build the package, which takes a few minutes"
+  (
+    cd "$work/build"
+    export TMPDIR="$PWD" PIP_NO_CACHE_DIR=1
+    try tar --extract --gzip --touch --file received &&
+      try python3 -m venv tools &&
+      try tools/bin/pip install --require-hashes --requirement packaging/requirements-build.txt &&
+      try tools/bin/python packaging/deb/build.py
+  ) || fail
+  mv "$work"/build/stackd_*.deb "$work/build/received"
+}
+
+keep_package() {
+  rm -rf "$work/build" "$work"/*.deb
+  mkdir "$work/build"
+  mv "$received" "$work/build/received"
+  [ "$kind" = package ] || build
+  chmod 644 "$work/build/received" # apt reads it as another user
+  sync "$work/build/received"
+  mv "$work/build/received" "$package"
+  rm -r "$work/build"
+}
+
+# This comes before the lock, because a connection that goes silent would keep it for hours.
+if [ "$action" = prepare ] && [ "$kind" != none ]; then
+  step "send the $kind"
+  received=$(mktemp /var/tmp/stackd-XXXXXX)
+  trap 'rm -f "$received"' EXIT
+  trap 'exit 1' HUP PIPE TERM
+  cat >"$received"
+  echo "$digest  $received" | sha256sum --check --quiet
+fi
+
+exec 9>/run/stackd-install.lock
+if ! flock --nonblock 9; then
+  step "wait for an earlier run to finish"
+  flock --verbose --timeout "$lock_seconds" 9
+fi
+mkdir -p "$work"
+
+# shellcheck disable=SC2046
+case $action in
+  prepare)
+    step "update the package lists"
+    try_unlocked apt-get update --quiet || step "go on with the old lists of the sources that failed (see $log)"
+    [ "$kind" = none ] || [ -e "$package" ] || keep_package
+    step "download the packages"
+    apt_install --download-only --reinstall $(wanted_packages)
+    ;;
+  install)
+    step "install the packages"
+    apt_install --reinstall $(wanted_packages)
+    rm -r "$work"
+    ;;
+esac

@@ -1,0 +1,102 @@
+"""A laptop whose user has no root, a private Gitea beside it, and servers that it reaches with ssh."""
+
+import shlex
+import shutil
+import subprocess
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+
+from stackd.cli.servers.payload import Payload, source_archive
+from tests.integration.install.conftest import ROOT, package_in
+from tests.support.builders.sources import write
+from tests.support.hosts.booted_debian import CACHE, booted_debian, server_tree
+from tests.support.hosts.namespaces import network_of_hosts
+from tests.support.servers.gitea import gitea_server
+
+SITE = {
+    "Dockerfile": 'FROM scratch\nCOPY busybox /\nCOPY www /www\nCMD ["/busybox", "httpd", "-f", "-p", "8000", "-h", "/www"]\n',
+    "www/index.html": "one",
+}
+
+
+def current_package():
+    """Return the result of `make deb`, which is cached until the source changes."""
+    folder = CACHE / "package"
+    stamp = folder / Payload("source", "", source_archive()).digest
+    if not stamp.exists():
+        shutil.rmtree(folder, ignore_errors=True)
+        subprocess.run(["make", "deb", f"DEB_ARGS=--out {folder}"], cwd=ROOT, check=True)
+        stamp.touch()
+    return package_in(folder)
+
+
+class Laptop:
+    def __init__(self, system, gitea, servers):
+        self.system = system
+        self.gitea = gitea
+        self.servers = servers
+        self.home = system.root / "home/ann"
+        self.url = f"{gitea.address}/example/shop.git"
+        self.git_options = "--token-file ~/token --ca ~/gitea.pem"
+
+    def run(self, script, code=0, on=None):
+        """Run a script in the checkout, and return its output. `on` has what to do once a line contains a text."""
+        left = dict(on or {})
+        command = self.system.command(f"runuser --login ann -c {shlex.quote(f'cd shop && {script}')}")
+        print(f"$ {script}")
+        output = ""
+        with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
+            for line in map(bytes.decode, process.stdout):
+                print(line, end="", flush=True)
+                output += line
+                for text in [text for text in left if text in line]:
+                    left.pop(text)()
+        assert (process.returncode, list(left)) == (code, []), output
+        return output
+
+    def push(self, files):
+        write(self.home / "shop", files)
+        self.system.run("chown -R ann: /home/ann/shop")
+        self.run("git add . && git commit -qm change && git push -qu origin main")
+
+    def copy(self, path):
+        """Copy a file into the home directory, and return its name for the shell."""
+        shutil.copy(path, self.home)
+        return f"~/{Path(path).name}"
+
+
+@contextmanager
+def laptop_and_servers(folder, repository, trees):
+    """Boot a server from each tree, and a laptop whose user has installed stackd from a git URL."""
+    with ExitStack() as exits:
+        *hosts, own = exits.enter_context(network_of_hosts(len(trees) + 1)).hosts
+        tree = server_tree("trixie", "laptop", "pipx", "git", "curl", "ca-certificates")
+        system = exits.enter_context(booted_debian(tree, folder / "laptop", own, ""))
+        system.run("useradd -m -s /bin/bash ann; runuser -u ann -- ssh-keygen -q -t ed25519 -N '' -f ~ann/.ssh/id_ed25519")
+        key = system.run("cat ~ann/.ssh/id_ed25519.pub")
+        servers = []
+        for number, (tree, host) in enumerate(zip(trees, hosts, strict=True), 1):
+            host.run("ip", "route", "replace", "default", "via", own.address)
+            servers.append(exits.enter_context(booted_debian(tree, folder / f"node{number}", host, key)))
+        laptop = Laptop(system, exits.enter_context(gitea_server(own.enter, f"https://{own.address}:3000")), servers)
+        _set_up_home(laptop, repository)
+        laptop.run(f"git init -qb main && git remote add origin {laptop.url}")
+        laptop.run("pipx install --pip-args=--prefer-binary git+file:///home/ann/stackd")
+        yield laptop
+
+
+def _set_up_home(laptop, repository):
+    gitea = laptop.gitea
+    git_settings = "[user]\nname = test\nemail = test@example.org\n[credential]\nhelper = store\n"
+    files = {
+        ".gitconfig": f"{git_settings}[http]\nsslCAInfo = ~/gitea.pem\n",
+        ".git-credentials": gitea.address.replace("//", f"//example:{gitea.token}@") + "\n",
+        ".ssh/config": "StrictHostKeyChecking accept-new\n",
+        "gitea.pem": gitea.certificate.read_text(),
+        "token": gitea.token,
+    }
+    write(laptop.home, files)
+    (laptop.home / "shop").mkdir()
+    shutil.copy(shutil.which("busybox"), laptop.home / "shop")
+    shutil.copytree(repository / ".git", laptop.home / "stackd")
+    laptop.system.run("chown -R ann: /home/ann")

@@ -1,0 +1,93 @@
+"""A new user goes from servers with only sshd to a running cluster, as getting-started/install.md says."""
+
+import json
+import subprocess
+
+import pytest
+
+from stackd import __version__
+from tests.integration.install.servers_support import SITE, current_package, laptop_and_servers
+from tests.support.hosts.booted_debian import server_tree
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.needs("root", "net", "git", "gitea", "busybox", "debootstrap"),
+    pytest.mark.timeout(1800),
+]
+
+HOLD_APT_LOCK = "apt-get update -o 'APT::Update::Pre-Invoke::=touch /run/held; until [ -e /run/go ]; do sleep 0.2; done'"
+AWAIT_UNPACKING = "timeout 300 sh -c 'until grep -qs \"^Unpacking %s\" /var/cache/stackd-install/output; do sleep 0.05; done'"
+
+STACK = """
+name: shop
+x-stackd: {defaults: "1.3"}
+services:
+  web:
+    image: site:1
+    ports: ["8080:8000"]
+    command: [sh, -c, "echo VERSION $$(hostname) >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"]
+    init: true
+    deploy: {mode: global, update_config: {monitor: 1s}}
+"""
+
+
+def test_launch_prepares_a_bare_server_despite_a_held_lock_and_a_dropped_connection(tmp_path, repository):
+    with laptop_and_servers(tmp_path, repository, [server_tree("trixie")]) as laptop:
+        (server,) = laptop.servers
+        laptop.push(SITE | {"compose.yaml": "services: {web: {build: ., ports: ['80:8000']}}"})
+        launch = f"stackd launch --server {server.login} {laptop.git_options} --domain shop.test --yes"
+
+        packages = server.run("dpkg --get-selections")
+        assert "bypass ufw" in laptop.run(f"{launch} --dry-run")
+        assert "with --install" in laptop.run(launch, code=3)
+        assert server.run("dpkg --get-selections; ls /var/cache/stackd* 2>/dev/null || true") == packages
+
+        def drop_connection():
+            server.run(f"{AWAIT_UNPACKING % 'haproxy'}; kill -KILL $(pidof sshd-session)")
+
+        with subprocess.Popen(server.command(HOLD_APT_LOCK), stdout=subprocess.DEVNULL):
+            server.run("timeout 60 sh -c 'until [ -e /run/held ]; do sleep 0.1; done'")
+            on = {"wait for another apt": lambda: server.run("touch /run/go"), "install the packages": drop_connection}
+            assert "lost the connection" in laptop.run(f"{launch} --install", code=1, on=on)
+
+        said = laptop.run(f"{launch} --install")
+        assert "build the package" not in said
+        assert "https://shop.test answers with status 200" in said
+        assert laptop.run(f"curl -sSfk --resolve shop.test:443:{server.host.address} https://shop.test") == "one"
+        assert server.run("stackd version") == laptop.run("stackd version")
+        assert server.run("dpkg --audit; dpkg --verify stackd haproxy nftables; ls /var/cache | grep stackd || true") == ""
+        server.run("docker buildx version")
+        assert "apt will install" not in laptop.run(launch)
+
+
+def test_three_nodes_are_formed_from_bare_servers_and_deploy_a_push(tmp_path, repository):
+    with laptop_and_servers(tmp_path, repository, [server_tree("trixie")] * 3) as laptop:
+        first, second, third = laptop.servers
+        install = f"--install --package {laptop.copy(current_package())}"
+        laptop.push({"README": "no stack yet"})
+
+        init = f"stackd cluster init --server {first.login} --git {laptop.url} {laptop.git_options}"
+        laptop.run(f"{init} {install}")
+        assert "apt will install" not in laptop.run(init)
+        assert laptop.run("stackd context ls -o name").split() == [first.host.address]
+
+        assert "with --install" in laptop.run(f"stackd node add {second.login}", code=3)
+        assert "not stackd's Debian package" in laptop.run(f"stackd node add {second.login} --package ~/token", code=3)
+        laptop.run(f"stackd node add {second.login} --manager {install}")
+
+        def kill_dpkg():
+            third.run(f"{AWAIT_UNPACKING % 'stackd'}; kill -KILL $(pidof dpkg)")
+
+        add_third = f"stackd node add {third.login} --manager {install}"
+        assert "again, which continues" in laptop.run(add_third, code=1, on={"install the packages": kill_dpkg})
+        assert "3 managers, of which 1 may fail" in laptop.run(add_third)
+        nodes = json.loads(laptop.run("stackd node ls -o json"))["items"]
+        assert [(node["version"], "docker" in node["executors"]) for node in nodes] == [(__version__, True)] * 3
+
+        for server in laptop.servers:
+            server.import_busybox("site:1")
+        for version in ("one", "two"):
+            laptop.push({"shop.yaml": STACK.replace("VERSION", version)})
+            laptop.run("stackd sync --wait")
+            for server in laptop.servers:
+                assert laptop.run(f"curl -sSf -m 20 {server.host.address}:8080").startswith(version)

@@ -1,0 +1,108 @@
+"""`stackd node upgrade` takes three managers with autolock from the package of 1.5.0, as operations/upgrade.md says."""
+
+import json
+import shutil
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from stackd import __version__
+from tests.integration.install.conftest import package_in
+from tests.integration.install.servers_support import current_package, laptop_and_servers
+from tests.released.releases import Release
+from tests.support.hosts.booted_debian import CACHE, server_tree
+from tests.support.hosts.debian_tree import package_relations
+
+pytestmark = [
+    pytest.mark.long,
+    pytest.mark.needs("root", "net", "git", "gitea", "busybox", "debootstrap"),
+    pytest.mark.timeout(1800),
+]
+
+RELEASE = "af5cf01"
+STACK = """
+name: shop
+services:
+  web:
+    image: site:1
+    command: [sh, -c, "echo hello >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"]
+    ports: ["8080:8000"]
+    x-stackd: {route: [{host: shop.test, port: 8000, tls: "off"}]}
+    deploy: {replicas: 3, update_config: {monitor: 1s}}
+  lock:
+    image: site:1
+    command: [sleep, "100000"]
+    x-stackd: {fence: true}
+    deploy: {update_config: {monitor: 1s}}
+"""
+
+
+def released_tree():
+    """Return a server's tree with Docker and the release's package."""
+    folder = CACHE / f"package-{RELEASE}"
+    if not list(folder.glob("*.deb")):
+        subprocess.run([sys.executable, Release(RELEASE).source / "packaging/deb/build.py", "--out", folder], check=True)
+    package = package_in(folder)
+    tree = server_tree("trixie", RELEASE, "docker.io", "docker-cli", *package_relations(package, "Depends"))
+    if not (tree.root / "usr/bin/stackd").exists():
+        shutil.copy(package, tree.root / "tmp")
+        tree.run(f"dpkg --install /tmp/{package.name}; rm /tmp/{package.name}")
+    return tree
+
+
+def form_cluster(laptop):
+    """Form three managers that all serve the route. The servers keep their version."""
+    first, *others = laptop.servers
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda server: server.import_busybox("site:1"), laptop.servers))
+    laptop.push({"shop.yaml": STACK})
+    laptop.run(f"stackd cluster init --server {first.login} --git {laptop.url} {laptop.git_options}")
+    laptop.run("stackd node update --entry on node1")
+    for server in others:
+        laptop.run(f"stackd node add {server.login} --manager --entry --no-port-check")
+    laptop.run("stackd cluster update --autolock >/dev/null 2>&1 && stackd sync --wait")
+
+
+def versions(laptop):
+    return {node["version"] for node in json.loads(laptop.run("stackd node ls -o json"))["items"]}
+
+
+def containers(laptop):
+    return [server.run("docker ps --all --quiet --no-trunc | sort") for server in laptop.servers]
+
+
+def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_replaced_task(tmp_path, repository):
+    with laptop_and_servers(tmp_path, repository, [released_tree()] * 3) as laptop:
+        first = laptop.servers[0]
+        form_cluster(laptop)
+        upgrade_all = f"stackd node upgrade {' '.join(server.login for server in laptop.servers)}"
+        assert "shop_lock.1" in laptop.run(f"{upgrade_all} --dry-run")
+        assert versions(laptop) == {"1.5.0"}
+
+        urls = " ".join(f"{server.host.address}:{port}" for server in laptop.servers for port in (80, 8080))
+        request = f"curl -sS -m 10 -H 'Host: shop.test' {urls}"
+        laptop.run(f'timeout 60 sh -c "until {request} --fail --fail-early >/dev/null 2>&1; do sleep 1; done"')
+        before = containers(laptop)
+        with ThreadPoolExecutor() as pool:
+            traffic = pool.submit(laptop.run, f"until [ -e ~/end ]; do {request}; sleep 0.3; done >~/visits 2>&1")
+            try:
+                laptop.run(f"stackd node upgrade {laptop.servers[2].login}")
+                assert versions(laptop) == {"1.5.0", __version__}
+                said = laptop.run(f"{upgrade_all} --package {laptop.copy(current_package())}")
+            finally:
+                (laptop.home / "end").touch()
+            traffic.result()
+
+        assert "node3 already has" in said
+        assert said.count("unlock the manager") == 2
+        assert versions(laptop) == {__version__}
+        visits = (laptop.home / "visits").read_text().splitlines()
+        print(f"{len(visits)} requests")
+        assert set(visits) == {"hello"}
+        assert containers(laptop) == before
+        assert laptop.servers[2].run("stat --format=%a /var/backups/stackd/*") == "600\n"
+
+        old_package = laptop.copy(package_in(CACHE / f"package-{RELEASE}"))
+        assert "newer than 1.5.0" in laptop.run(f"stackd node upgrade {first.login} --package {old_package}", code=3)

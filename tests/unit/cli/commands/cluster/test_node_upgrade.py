@@ -1,0 +1,161 @@
+"""Tests the course of `stackd node upgrade`. tests/integration/install/test_node_upgrade.py has real servers."""
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from stackd import __version__
+from stackd.api.cluster import UNLOCK_KEY, UnlockKeyResponse
+from stackd.api.control.service import INSPECT, ServiceDetail
+from stackd.base.errors import StackdError
+from stackd.cli.commands.cluster.node_upgrade import command
+from stackd.cli.commands.cluster.node_upgrade.rules import version_order
+from stackd.cli.servers.installation import Installation
+from stackd.cli.servers.system import System
+from tests.support.fakes.control_service import a_node, a_service, a_task
+
+OLD = "1.5.0"
+UPGRADE = ("node", "upgrade", "east", "west", "north", "--timeout", "1ms")
+
+
+class Cluster:
+    """Three managers, of which east leads. `done` has each change of a server."""
+
+    def __init__(self, control):
+        self.control = control
+        self.done = []
+        self.key = ""
+        self.locked = set()
+        self.after_restart = lambda name: None
+        system = System(distribution="debian", release="12", architecture="amd64", package_version=OLD)
+        self.systems = dict.fromkeys(UPGRADE[2:5], replace(system, has_systemd=True, has_stackd=True, runs_service=True))
+        control.node_list = tuple(
+            a_node(id=name, hostname=name, version=OLD, manager_status="reachable") for name in self.systems
+        )
+        self.change("east", manager_status="leader")
+
+    def change(self, name, **fields):
+        self.control.node_list = tuple(replace(node, **fields) if node.id == name else node for node in self.control.node_list)
+
+    def server(self, name, _purpose):
+        def unlock(*_, stdin):
+            assert stdin == self.key
+            self.locked.remove(name)
+            self.done.append(f"unlock {name}")
+
+        def run(*words):
+            if "backup" in words:
+                self.done.append(f"back up {name}")
+
+        server = SimpleNamespace(destination=name, as_root=[], run=run, run_json=unlock)
+        server.check_root = server.close = lambda: None
+        server.local_node = lambda: {"node_id": name, "state": "locked" if name in self.locked else "manager"}
+        return server
+
+    def install(self, name):
+        self.done.append(f"install {name}")
+        self.change(name, version=__version__)
+        self.systems[name] = replace(self.systems[name], package_version=__version__.replace(".dev", "~dev"))
+        if self.key:
+            self.locked.add(name)
+        self.after_restart(name)
+
+
+@pytest.fixture
+def cluster(stackd, monkeypatch):
+    cluster = Cluster(stackd.control)
+    stackd.control.handlers[UNLOCK_KEY] = lambda _: UnlockKeyResponse(key=cluster.key)
+    stackd.control.handlers[INSPECT] = lambda _: ServiceDetail(service=a_service(), spec={"fence": True})
+    stackd.control.service_list = (a_service(),)
+    monkeypatch.setattr(command, "Server", cluster.server)
+    monkeypatch.setattr(command, "survey", lambda server: cluster.systems[server.destination])
+    monkeypatch.setattr("stackd.cli.servers.payload.source_archive", lambda: b"")
+    monkeypatch.setattr("stackd.cli.wait.poll.POLL_INTERVAL_SECONDS", 0)
+    monkeypatch.setattr(Installation, "prepare", lambda self: cluster.done.append(f"build {self.server.destination}"))
+    monkeypatch.setattr(Installation, "install", lambda self: cluster.install(self.server.destination))
+    return cluster
+
+
+def test_all_is_built_and_backed_up_first_and_the_leader_is_last(stackd, cluster):
+    assert stackd(*UPGRADE, "--dry-run").code == 0
+    assert cluster.done == []
+    assert stackd(*UPGRADE).code == 0
+    assert stackd(*UPGRADE).out.count("already has") == 3
+    builds = ["build west", "build north", "build east"]
+    assert cluster.done == [*builds, "back up west", "install west", "install north", "install east"]
+
+
+def test_failed_build_restarts_nothing(stackd, cluster, monkeypatch):
+    def build(installation):
+        if installation.server.destination == "east":
+            raise StackdError("server.install", "no PyPI")
+
+    monkeypatch.setattr(Installation, "prepare", build)
+    assert stackd(*UPGRADE).code == 1
+    assert cluster.done == []
+
+
+def test_each_manager_is_unlocked_before_the_next_restarts(stackd, cluster):
+    cluster.key = "STKEY-secret"
+    done = stackd(*UPGRADE)
+    assert cluster.done[4:7] == ["install west", "unlock west", "install north"]
+    assert (done.code, cluster.locked) == (0, set())
+    assert cluster.key not in done.out + done.err
+
+
+@pytest.mark.parametrize("fault", [{"state": "down"}, {"manager_status": "unreachable"}, {"version": OLD}, {}])
+def test_upgrade_stops_at_a_node_or_service_that_does_not_return(stackd, cluster, fault):
+    def fail(name):
+        cluster.change(name, **fault)
+        if not fault:
+            stackd.control.service_list = (a_service(running=2),)
+
+    cluster.after_restart = fail
+    done = stackd(*UPGRADE)
+    assert (done.code, cluster.done[-1]) == (4, "install west")
+    assert "no further node" in done.err
+
+
+def test_service_that_was_already_broken_does_not_stop_the_upgrade(stackd, cluster):
+    stackd.control.service_list = (a_service(running=1, converged=False),)
+    cluster.after_restart = lambda _: setattr(stackd.control, "service_list", (a_service(running=0, converged=False),))
+    assert stackd(*UPGRADE).code == 0
+
+
+@pytest.mark.parametrize(
+    ("node", "system", "said"),
+    [
+        ({"version": "99.0.0"}, {}, "newer than"),
+        ({}, {"package_version": "99.0.0"}, "newer than"),
+        ({}, {"package_version": ""}, "/opt/stackd/bin/pip install"),
+        ({}, {"runs_service": False}, "isn't running"),
+        ({"id": "other"}, {}, "not a node of this cluster"),
+        ({"manager_status": "unreachable"}, {}, "north is unreachable"),
+    ],
+)
+def test_doubt_about_the_last_host_changes_none(stackd, cluster, node, system, said):
+    cluster.change("north", **node)
+    cluster.systems["north"] = replace(cluster.systems["north"], **system)
+    done = stackd(*UPGRADE)
+    assert (done.code, cluster.done) == (3, [])
+    assert said in " ".join(done.err.split())
+
+
+def test_manager_left_locked_is_named_with_the_command_that_unlocks_it(stackd, cluster):
+    cluster.locked.add("west")
+    assert "ssh -t west stackd cluster unlock" in " ".join(stackd(*UPGRADE).err.split())
+
+
+@pytest.mark.parametrize(("managers", "named"), [(3, ["shop_web.1"]), (2, ["shop_web.1", "shop_web.2"])])
+def test_fenced_tasks_are_named_on_every_node_that_loses_its_managers(stackd, cluster, managers, named):
+    stackd.control.task_list = (a_task(1, node="east"), a_task(2, node="north"))
+    if managers == 2:
+        cluster.change("north", role="worker", manager_status="")
+    said = stackd("node", "upgrade", "east", "--dry-run").err
+    assert [task.name for task in stackd.control.task_list if task.name in said] == named
+
+
+def test_development_build_is_older_than_its_release():
+    versions = ["1.5.0", "1.6.0.dev0", "1.6.0", "1.6.1", "1.10.0"]
+    assert sorted(versions[::-1], key=version_order) == versions
