@@ -95,12 +95,9 @@ SECTIONS = {
         CommandEntry("whoami", "cluster.context:whoami", "Show your user, role and cluster."),
         CommandEntry("trust", "host.trust:trust", "Trust the cluster's certificates for local host names."),
     ),
-    "Migrate from Docker": (
-        CommandEntry("import", "takeover.import_:import_", "Import from Swarm, Compose or a Compose repository."),
-        CommandEntry("release", "takeover.release:release", "Return a stack to Docker Compose or Swarm."),
-    ),
     "Other commands": (
-        CommandEntry("completion", "host.daemon:completion", "Print a shell completion script."),
+        CommandEntry("import", "takeover.import_:import_", "Import from Swarm, Compose or a Compose repository."),
+        CommandEntry("completion", "host.completion:completion", "Print a shell completion script."),
         CommandEntry("version", "host.daemon:version", "Show the stackd version."),
     ),
 }
@@ -123,6 +120,7 @@ EVERYDAY = {
         "info": "stackd.cli.commands.cluster.cluster:info",
         "ls": "stackd.cli.commands.stacks.stack:ls",
         "inspect": "stackd.cli.commands.services.service:inspect",
+        "release": "stackd.cli.commands.takeover.hand_back:hand_back",
         "swarm": "stackd.cli.commands.cluster.cluster:cluster",
     },
     context_settings={"help_option_names": ["-h", "--help"]},

@@ -104,13 +104,13 @@ async def move(run):
 
 @member_operation("replace-member", lambda run: run.lost)
 async def follow_release_hints(run):
-    """Run each `volume release` that `status` prints. Only the members of lost nodes may move as a result."""
+    """Run each `volume abandon` that `status` prints. Only the members of lost nodes may move as a result."""
     problems = (await run.world.call(STATUS, Empty())).problems
     if not (
         hints := {
             line
             for one in problems
-            for line in re.findall(r"`stackd (volume release [^`]*)`", " ".join((one.why, *one.remedies)))
+            for line in re.findall(r"`stackd (volume abandon [^`]*)`", " ".join((one.why, *one.remedies)))
         }
     ):
         raise NotApplicable("the node isn't down yet")

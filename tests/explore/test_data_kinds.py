@@ -27,7 +27,7 @@ def test_a_database_keeps_its_rows(scenario):
 def test_a_hint_that_drops_the_data_of_a_drained_node_is_a_violation():
     with simulation(SHAPES["folder"], seed=1) as (run, advance):
         advance(run.play([Step("drain")]))
-        Hints(run).check_text("run `stackd volume release /srv/db`")
+        Hints(run).check_text("run `stackd volume abandon /srv/db`")
         assert set(run.violations) == {"7: a hint drops data that it doesn't name", "7: a hint drops data on a connected node"}
 
 

@@ -34,7 +34,7 @@ def test_a_stack_moves_from_swarm_and_back_and_then_outlives_the_swarm(tmp_path)
         user.follow(PAGE["Move from Swarm", 1])
         assert PAGE["Move from Swarm", 3].shown_in(user.follow(PAGE["Move from Swarm", 2]), "x3k9", "p2v7", "node2")
         user.follow(PAGE["Move from Swarm", 4], words=CONFIRMED)
-        user.type(PAGE.quoted("stackd release shop"))
+        user.type(PAGE.quoted("stackd stack hand-back shop"))
         type_until(user, "docker service ls | grep -c 1/1", "2")
         user.type(f"{IN_DATABASE} cat /data/rows")
 

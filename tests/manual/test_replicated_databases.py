@@ -149,7 +149,7 @@ def release_without_a_host_and_replace_it(user, database):
 
     spare.join(user.cluster.token(Role.WORKER, user.manager), user.manager.join_address)
     user.follow(PAGE["Replace a host"], 0, 1, words={"node3": lost.name})
-    named = re.findall(r"volume release (patroni_\w+)-(\d)", user.attempt(PAGE["Replace a host"].command(2)).stdout)
+    named = re.findall(r"volume abandon (patroni_\w+)-(\d)", user.attempt(PAGE["Replace a host"].command(2)).stdout)
     words = {f"{name}-3": f"{name}-{slot}" for name, slot in named}
     assert len(words) == 2
     user.follow(PAGE["Replace a host", 1], words=words)

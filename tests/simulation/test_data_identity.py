@@ -96,7 +96,7 @@ def test_one_replica_waits_on_a_reset_or_swapped_disk_until_a_user_accepts_it(is
         await restart(home)
         (problem,) = problems(cluster)
         assert text in problem.what
-        assert f"`stackd volume release shop_data --to {home.host.hostname}`" in problem.next
+        assert f"`stackd volume abandon shop_data --to {home.host.hostname}`" in problem.next
         assert not running(home)
         await cluster.submit(ReleaseVolume(name=NAME, to=home.id, principal=SYSTEM))
         await asyncio.sleep(30)

@@ -295,7 +295,7 @@ class VolumeBackupRunner:
         if not folder.with_name(_STAGING).exists() or any(folder.iterdir()) or self._locks.users_of(volume):
             hint = (
                 "choose another name; or, to delete that volume's data, stop the services that use it, "
-                f"run `stackd volume release {volume}` and `stackd volume rm {volume}`, and restore again"
+                f"run `stackd volume abandon {volume}` and `stackd volume rm {volume}`, and restore again"
             )
             raise StackdError("backup.volume.exists", f"volume {volume} already exists on this node", hint=hint)
 

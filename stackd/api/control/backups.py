@@ -128,7 +128,7 @@ class RestoreProgress(Message, frozen=True, kw_only=True):
 
 class ResumeBackupsRequest(Message, frozen=True, kw_only=True):
     """Request to resume the scheduled backups of a volume. They are paused after `stackd volume restore` or `volume
-    release`.
+    abandon`.
     """
 
     volume: str

@@ -131,7 +131,7 @@ class NodeHandlers:
 
     @handles(RELEASE)
     async def release(self, request: ReleaseRequest, caller: Caller) -> ReleaseView:
-        """Hand the containers that stackd took over for a stack back to Docker Compose (`stackd release`). Raises
+        """Hand the containers that stackd took over for a stack back to Docker Compose (`stackd stack hand-back`). Raises
         Refused("daemon.in_place").
         """
         return await release(self._supervisor.runtime.executor, request)

@@ -54,8 +54,8 @@ def choices_for_new_volume(view: View, name: str, target: str) -> str:
     to = f" --to {next(fitting, 'NODE')}" if len(view.nodes) > 1 else ""
     restore = f"stackd volume restore {shlex.quote(name)} --from {target}{to}"
     nodes = (node_argument(view, one.node_id) for one in unclaimed_copies(view, name) if one.candidacy is Candidacy.FOUND)
-    found = "".join(f", or use the copy on {node}: `stackd volume release {name} --to {node}`" for node in nodes)
-    return f"restore it: `{restore}`" + (found or f", or start empty: `stackd volume release {name}`")
+    found = "".join(f", or use the copy on {node}: `stackd volume abandon {name} --to {node}`" for node in nodes)
+    return f"restore it: `{restore}`" + (found or f", or start empty: `stackd volume abandon {name}`")
 
 
 def unreported_nodes(view: View, name: str) -> list[NodeId]:

@@ -59,5 +59,5 @@ def _describe(view: View, restore: AwaitedRestore) -> PlacementFailure:
     name, node = restore.volume, node_argument(view, restore.node_id)
     if not restore.error:
         return PlacementFailure(VOLUME_UNCHECKED, f"restoring volume {name} on {node}, if it has a backup", lacks_room=False)
-    choices = f"choose its data: `stackd volume restore {name} --to {node}`, or start empty: `stackd volume release {name}`"
+    choices = f"choose its data: `stackd volume restore {name} --to {node}`, or start empty: `stackd volume abandon {name}`"
     return PlacementFailure(VOLUME_UNDECIDED, f"cannot restore volume {name}: {restore.error}; {choices}", lacks_room=False)

@@ -129,14 +129,14 @@ def ways_to_leave(view: View, copy: Volume, to: str = "NODE") -> list[str]:
     status, name = view.node_statuses.get(copy.node_id), copy_arguments(view, copy)
     if status is not None and status.state is NodeState.READY:
         if is_folder(copy.name):
-            return [f"stop the service, copy the folder to {to}, and run `stackd volume release {name} --to {to}`"]
+            return [f"stop the service, copy the folder to {to}, and run `stackd volume abandon {name} --to {to}`"]
         return [f"move the data: `stackd volume move {name} --to {to}`"]
     if status is not None and (status.state is not NodeState.DOWN or status.is_unhealthy or status.host_answers):
         return []
     is_record_outdated = copy.since <= data_history(view).restored_at and view.cluster and view.cluster.backup_targets
     has_backup = is_record_outdated or (copy.backup is not None and copy.backup.at)
     restore = [f"restore its backup: `stackd volume restore {name} --to {to}`"] if has_backup else []
-    return [*restore, f"start without the data: `stackd volume release {name}`"]
+    return [*restore, f"start without the data: `stackd volume abandon {name}`"]
 
 
 def _settings_that_unpin(view: View, copy: Volume) -> list[str]:

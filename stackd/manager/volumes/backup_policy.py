@@ -108,7 +108,7 @@ def pause_of(view: View, backup: ScheduledBackup) -> BackupPause | None:
 
 def paused_schedules(view: View) -> dict[str, tuple[BackupPause, Service]]:
     """Return the volumes whose scheduled backups are paused, by name, each with the pause record and the service that has the
-    schedule. The volume may not exist on any node, for example after `stackd volume release`.
+    schedule. The volume may not exist on any node, for example after `stackd volume abandon`.
     """
     found = {}
     for service in view.services.values() if view.cluster is not None and view.cluster.paused_backups else ():

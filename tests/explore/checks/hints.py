@@ -1,6 +1,6 @@
 """Guarantee 7 for advice: no hint drops data that it doesn't name, or data whose node is connected.
 
-Each `volume release` and `volume rm` that `status` or `why` prints is tried on a copy of the cluster's state.
+Each `volume abandon` and `volume rm` that `status` or `why` prints is tried on a copy of the cluster's state.
 """
 
 import random
@@ -17,7 +17,7 @@ from stackd.engine.step import step
 from stackd.manager.views.services.placement import verdicts_on
 from tests.explore.checks.check import Check
 
-_COMMAND = re.compile(r"`stackd volume ((?:release|rm) [^`]*)`")
+_COMMAND = re.compile(r"`stackd volume ((?:abandon|release|rm) [^`]*)`")
 
 
 class Hints(Check):
@@ -58,7 +58,7 @@ class Hints(Check):
                 value = words.pop(words.index(option) + 1)
                 options[option[2:]] = ids.get(value, value)
                 words.remove(option)
-            yield (ReleaseVolume if verb == "release" else RemoveVolume)(name=words[0], principal=SYSTEM, **options)
+            yield (RemoveVolume if verb == "rm" else ReleaseVolume)(name=words[0], principal=SYSTEM, **options)
 
 
 def _is_connected(cluster, node_id):

@@ -132,7 +132,7 @@ async def copy_folder(run):
     if world.rows_on(_home(run)) != world.written:
         raise NotApplicable("the folder is gone")
     world.disk(node)[world.volume] = FakeVolume(world.written)
-    await _stackd(run, "volume", "release", world.volume, "--to", _name(node))
+    await _stackd(run, "volume", "abandon", world.volume, "--to", _name(node))
 
 
 @data_operation("swap-storage", lambda run: run.world.written and not run.shape.is_applied and not run.shape.migrates_rows)
@@ -171,7 +171,7 @@ data_operation("restore-elsewhere", lambda run: not run.running("web"))(partial(
 
 @data_operation("release", lambda run: not run.running("web"))
 async def release(run):
-    await _stackd(run, "volume", "release", run.world.volume, permits=lambda rows: not rows)
+    await _stackd(run, "volume", "abandon", run.world.volume, permits=lambda rows: not rows)
 
 
 @data_operation("choose")
@@ -179,11 +179,11 @@ async def choose_newest_copy(run):
     """Run the command that `stackd status` offers for the copy with the latest row."""
     hints = " ".join(" ".join(one.remedies) for one in (await run.world.call(STATUS, Empty())).problems)
     if not (
-        offered := [int(one) - 1 for one in re.findall(rf"`stackd volume release {run.world.volume} --to host-(\d)`", hints)]
+        offered := [int(one) - 1 for one in re.findall(rf"`stackd volume abandon {run.world.volume} --to host-(\d)`", hints)]
     ):
         raise NotApplicable("no copy is offered")
     node = max(offered, key=lambda one: run.world.rows_on(one)[-1:])
-    await _stackd(run, "volume", "release", run.world.volume, "--to", _name(node), permits=run.world.rows_on(node).__eq__)
+    await _stackd(run, "volume", "abandon", run.world.volume, "--to", _name(node), permits=run.world.rows_on(node).__eq__)
 
 
 async def _reboot_with(run, volumes):

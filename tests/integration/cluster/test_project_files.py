@@ -38,8 +38,8 @@ def test_project_starts_beside_its_folder_and_its_uploads_follow_a_drain(tmp_pat
         assert seen() == "one two node3"
 
         drain = here.cli("node", "update", "--availability", "drain", "node3")
-        assert f"copy the folder and run `stackd volume release {project}/data " in drain.err
+        assert f"copy the folder and run `stackd volume abandon {project}/data " in drain.err
         assert (list(here.running_tasks("shop_db")), "data/state" in here.cli("volume", "ls").out) == ([], False)
-        assert here.cli("volume", "release", f"{project}/data", "--to", "node1").code == 0
+        assert here.cli("volume", "abandon", f"{project}/data", "--to", "node1").code == 0
         assert (done := here.cli("apply", "-f", str(project), "--timeout", "45s")).code == 0, done.err
         assert seen() in ("edited two node1", "edited two node2")

@@ -62,7 +62,7 @@ def test_task_waits_for_the_down_node_that_has_its_volume_until_a_user_gives_up_
     manager.eventually(
         lambda: "which is down" in manager.cli("service", "ps", "db_pg", "-o", "json").out, "the task waits again"
     )
-    assert manager.cli("volume", "release", "db_data").code == 0
+    assert manager.cli("volume", "abandon", "db_data").code == 0
     manager.eventually(lambda: manager.running_tasks("db_pg"), "the task runs on the other node with an empty volume")
     other = volume_node(cluster)
     assert other is not home

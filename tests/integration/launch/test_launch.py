@@ -147,7 +147,7 @@ def test_application_under_a_removed_ones_name_is_told_of_its_volumes(tmp_path):
         laptop.run("stackd source rm shop && stackd stack rm shop")
         again = f"{laptop.launch_command()} --token-file ~/token --dry-run"
         assert "a removed application has left in shop_db" in " ".join(laptop.run(again).split())
-        laptop.run("stackd volume release shop_db && stackd volume rm shop_db")
+        laptop.run("stackd volume abandon shop_db && stackd volume rm shop_db")
         assert "left in shop_db" not in " ".join(laptop.run(again).split())
 
 

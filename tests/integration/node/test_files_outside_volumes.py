@@ -162,7 +162,7 @@ def test_kept_container_holds_no_secret_network_or_volume(docker_node: RunningNo
     docker_node.eventually(lambda: not secret.exists(), "the secret's file is deleted")
     docker_node.eventually(lambda: "shop_default" not in engine.docker("network", "ls"), "the network is deleted")
     assert shop.kept()
-    shop.run("volume", "release", f"shop_{shop.volume}")
+    shop.run("volume", "abandon", f"shop_{shop.volume}")
     shop.run("volume", "rm", f"shop_{shop.volume}")
     docker_node.eventually(lambda: shop.volume not in shop.run("volume", "ls"), "the volume is deleted")
 

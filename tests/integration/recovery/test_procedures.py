@@ -218,7 +218,7 @@ def test_rebuild_a_cluster_from_git_with_and_without_its_data(executor, tmp_path
         user.follow("Add a backup target", 0)
         assert "won't start before you choose" in user.attempt("stackd plan -f shop.yaml").stdout
         assert "won't start before you choose" in user.type("stackd apply -f shop.yaml --detach")
-        assert "stackd volume release shop_data" in user.type("stackd status")
+        assert "stackd volume abandon shop_data" in user.type("stackd status")
         user.follow("Backups of an earlier cluster")
         assert user.rows() == []
 

@@ -6,7 +6,9 @@ import subprocess
 import sys
 
 import click
+import pytest
 
+from stackd.cli.core.groups import find_command
 from stackd.cli.main import SECTIONS, cli
 from tests.support.fakes.cli_runner import CliRunner
 
@@ -36,9 +38,17 @@ def test_help_summary_of_each_command_matches_its_docstring() -> None:
 def test_help_imports_no_command_modules() -> None:
     script = """
 import sys
+from stackd.cli.core.groups import find_command
 from stackd.cli.main import cli
 cli.main(["--help"], standalone_mode=False)
 print([name for name in sys.modules if name.startswith("stackd.cli.commands")])
 """
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=True)
     assert result.stdout.splitlines()[-1] == "[]"
+
+
+@pytest.mark.parametrize(("group", "new"), [((), ("stack", "hand-back")), (("volume",), ("volume", "abandon"))])
+def test_former_name_release_works_but_is_not_listed(stackd: CliRunner, group: tuple[str, ...], new: tuple[str, ...]) -> None:
+    assert find_command(cli, (*group, "release"))[0] is find_command(cli, new)[0]
+    assert f"\n  {new[1]} " in stackd(new[0], "--help").out
+    assert "\n  release " not in stackd("--help-all").out + stackd("volume", "--help").out

@@ -1,4 +1,4 @@
-"""`stackd node`: add, list, inspect, update and remove nodes."""
+"""`stackd node`: add, list, inspect, update, upgrade and remove nodes."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ from stackd.base.records import pairs
 from stackd.base.time import Duration
 from stackd.cli.commands.cluster.node_add.command import add
 from stackd.cli.commands.cluster.node_add.on_server import examine
+from stackd.cli.commands.cluster.node_upgrade.command import upgrade
 from stackd.cli.commands.key_options import key_option
 from stackd.cli.commands.objects.arguments import parse_key_values
 from stackd.cli.commands.sources.builder import removal_warnings
@@ -65,6 +66,7 @@ def node() -> None:
 
 node.add_command(add)
 node.add_command(examine)
+node.add_command(upgrade)
 
 
 @node.command(epilog=example("stackd node ls", "stackd node ls -o wide"))
@@ -252,7 +254,7 @@ def _confirm_drain(invocation: Invocation, daemon: Daemon, target: NodeView, *, 
     for name, slots in stopping.items():
         which = f" --node {target.hostname}" * (sum(one.name == name and bool(one.used_by) for one in volumes) > 1)
         arguments = f"{shlex.quote(name)}{which} --to {to}"
-        by_hand = f"once it has stopped, copy the folder and run `stackd volume release {arguments}`"
+        by_hand = f"once it has stopped, copy the folder and run `stackd volume abandon {arguments}`"
         how = by_hand if name.startswith("/") else f"`stackd volume move {arguments}`"
         click.echo(f"  {', '.join(slots)}: {how}", err=True)
     if invocation.interactive and not yes and not ask(invocation, "Drain the node now?"):

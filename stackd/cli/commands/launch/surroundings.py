@@ -142,7 +142,7 @@ def _note_old_volumes(session: Session, release: Release, findings: Findings) ->
         text = (
             f"{release.name} gets the data that a removed application has left in {', '.join(names)}. To start empty, stop "
             "here and pass another --name, or delete each volume, as with "
-            f"`stackd volume release {names[0]} && stackd volume rm {names[0]}`."
+            f"`stackd volume abandon {names[0]} && stackd volume rm {names[0]}`."
         )
         findings.note("old-data", text)
 

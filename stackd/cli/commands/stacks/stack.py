@@ -12,7 +12,7 @@ from stackd.base.time import SECOND, Instant
 from stackd.cli.commands.services.lifecycle import restart, start, stop
 from stackd.cli.commands.stacks.deploy import deploy
 from stackd.cli.core.confirm import will_ask, yes_option
-from stackd.cli.core.groups import Group
+from stackd.cli.core.groups import LazyGroup
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, override_option
 from stackd.cli.removal import confirm_stack_removal, owned_stack_hint
@@ -25,7 +25,12 @@ from stackd.cli.targets import complete_target
 _COLUMNS = ("NAME", "SERVICES", "SOURCE", "SYNC", "HEALTH", "CONVERGED")
 
 
-@click.group(cls=Group, aliases={"up": "deploy", "down": "rm"}, epilog=example("stackd stack ls", "stackd stack ps shop"))
+@click.group(
+    cls=LazyGroup,
+    commands_at={"hand-back": "stackd.cli.commands.takeover.hand_back:hand_back"},
+    aliases={"up": "deploy", "down": "rm"},
+    epilog=example("stackd stack ls", "stackd stack ps shop"),
+)
 def stack() -> None:
     """Manage stacks."""
 

@@ -1,1 +1,1 @@
-"""Migration from Docker Compose and Swarm: `stackd import`, `stackd release` and the `--in-place` option."""
+"""Migration from Docker Compose and Swarm: `stackd import`, `stackd stack hand-back` and the `--in-place` option."""

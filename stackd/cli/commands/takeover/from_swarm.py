@@ -240,7 +240,7 @@ class SwarmMigration:
 
 
 class SwarmRelease:
-    """Migrates one stack from stackd back to Docker Swarm, for `stackd release`."""
+    """Migrates one stack from stackd back to Docker Swarm, for `stackd stack hand-back`."""
 
     def __init__(self, daemon: Daemon, stack: str) -> None:
         self._daemon = daemon
@@ -253,7 +253,7 @@ class SwarmRelease:
 
     @property
     def services(self) -> tuple[str, ...]:
-        """Return the names of the services that `stackd release` moves from stackd back to Docker Swarm, including those that
+        """Return the names of the services that `stack hand-back` moves from stackd to Docker Swarm, including those that
         an interrupted migration left running in both.
         """
         return tuple(sorted(self._stopped.keys() | self._overlapping))

@@ -49,7 +49,7 @@ def backup() -> None:
 def resume(invocation: Invocation, volumes: tuple[str, ...]) -> None:
     """Resume the scheduled backups of volumes.
 
-    `stackd volume restore` and `volume release` pause them, so that a backup doesn't overwrite a restored database dump or
+    `stackd volume restore` and `volume abandon` pause them, so that a backup doesn't overwrite a restored database dump or
     displace good snapshots. Resume them once you have checked the data. A backup that was missed meanwhile is made at once.
     From then on, a rebuild restores this cluster's snapshots of the volumes, so don't run this on a trial rebuild.
     """

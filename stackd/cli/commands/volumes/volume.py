@@ -40,7 +40,9 @@ from stackd.engine.state.volumes.persistent_volumes import normalize_name
 _name_argument = click.argument("name", callback=lambda _context, _parameter, name: normalize_name(name))
 
 
-@click.group(cls=Group, epilog=example("stackd volume ls", "stackd volume backup shop_data --to nas"))
+@click.group(
+    cls=Group, aliases={"release": "abandon"}, epilog=example("stackd volume ls", "stackd volume backup shop_data --to nas")
+)
 def volume() -> None:
     """Manage volumes and their backups.
 
@@ -81,14 +83,14 @@ def inspect(invocation: Invocation, name: str) -> None:
         click.echo("\n\n".join(format_volume(one, invocation.now()) for one in found))
 
 
-@volume.command(epilog=example("stackd volume release shop_data", "stackd volume release shop_data --to west"))
+@volume.command(epilog=example("stackd volume abandon shop_data", "stackd volume abandon shop_data --to west"))
 @_name_argument
 @click.option("--to", default="", metavar="NODE", help="Use this node's copy of the volume from now on.")
 @click.option("--node", default="", metavar="NODE", help="Node whose copy of the volume to give up, if several are in use.")
 @result_option
 @host_option
 @pass_invocation
-def release(invocation: Invocation, name: str, to: str, node: str) -> None:
+def abandon(invocation: Invocation, name: str, to: str, node: str) -> None:
     """Give up the data that a volume has on its node.
 
     Use this if the node or the data is permanently lost, or if `stackd status` asks you to choose the data. The service then

@@ -1,4 +1,4 @@
-"""Pauses of a volume's scheduled backups after its data was replaced by a restore, or abandoned with `stackd volume release`.
+"""Pauses of a volume's scheduled backups after its data was replaced by a restore, or abandoned with `stackd volume abandon`.
 
 Without the pause, the next backup's `before` command, such as `pg_dump`, would overwrite a restored dump that nobody has loaded
 yet. Or an empty volume would become the day's snapshot. Backups also pause if a volume's first backup would hide the backup of

@@ -248,7 +248,7 @@ _REASONS: Mapping[str, Explain] = {
     "schedule.volume_stale": _single_reason(
         lambda demand, info: "the node has outdated data in a volume of the same name",
         6,
-        "choose the data to keep: run `stackd volume ls`, then `stackd volume release --to {node} NAME`",
+        "choose the data to keep: run `stackd volume ls`, then `stackd volume abandon --to {node} NAME`",
     ),
 }
 """Explanation for each scheduler filter code. Port conflicts are handled separately, because they need the cluster state."""
@@ -260,7 +260,7 @@ _NEXT_FOR_NO_NODE: dict[str, Remedies] = {
     "schedule.max_per_node": ("raise `max_replicas_per_node`", "add a node"),
     "schedule.port_in_use": ("publish another port", "add a node"),
     "schedule.network_owner": ("get that service running", "move it with `stackd service update --force SERVICE`"),
-    "schedule.volume_stale": ("choose the data to keep: run `stackd volume ls`, then `stackd volume release --to NODE NAME`",),
+    "schedule.volume_stale": ("choose the data to keep: run `stackd volume ls`, then `stackd volume abandon --to NODE NAME`",),
 }
 """Generic fix for an unschedulable task, by reason code. Used when nodes are not compared individually."""
 

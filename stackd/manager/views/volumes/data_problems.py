@@ -49,7 +49,7 @@ def _dispute(view: View, disputed: Volume, now: Instant) -> ProblemView:
     node = node_argument(view, disputed.node_id)
     argument = shlex.quote(name)
     choices = [
-        f"use the copy on {copy.hostname}: `stackd volume release {argument} --to {node_argument(view, copy.node_id)}`"
+        f"use the copy on {copy.hostname}: `stackd volume abandon {argument} --to {node_argument(view, copy.node_id)}`"
         for copy in copies
         if not is_gone(copy) and copy.node_id in view.nodes and (copy.node_id not in data_history(view).awaited)
     ]

@@ -80,7 +80,7 @@ def _empty_external(view: View, copy: Volume) -> Iterator[ProblemView]:
     users = filter(None, (view.service_named(one.service) for one in users_of(view, copy))) if copy.started_empty else ()
     stacks = [stack for one in users if (stack := view.stacks.get(one.stack)) is not None]
     if stacks and all(copy.name in stack.external_volumes for stack in stacks):
-        elsewhere = f"stop the service and run `stackd volume release {copy_arguments(view, copy)} --to NODE`"
+        elsewhere = f"stop the service and run `stackd volume abandon {copy_arguments(view, copy)} --to NODE`"
         yield ProblemView(
             level=KNOW,
             kind="warning",
@@ -117,4 +117,4 @@ def _unrestorable(view: View, copy: Volume) -> Iterator[ProblemView]:
 
 
 def _confirmation(view: View, copy: Volume) -> str:
-    return f"`stackd volume release {copy_arguments(view, copy)} --to {node_argument(view, copy.node_id)}`"
+    return f"`stackd volume abandon {copy_arguments(view, copy)} --to {node_argument(view, copy.node_id)}`"

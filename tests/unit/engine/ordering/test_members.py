@@ -198,7 +198,7 @@ def test_hint_releases_one_of_two_lost_copies():
     db = Database("plain")
     db.crash(2)
     db.crash(3)
-    assert "`stackd volume release data --node host3`" in db.view.status_of(db.live("shop_db")[2].id).error
+    assert "`stackd volume abandon data --node host3`" in db.view.status_of(db.live("shop_db")[2].id).error
     db.submit(ReleaseVolume(name="data", node="node3", principal=TEST_USER))
     assert [len(db.view.volumes.get(f"data@node{one}").holders) for one in (2, 3)] == [1, 0]
 
@@ -234,7 +234,7 @@ def test_queued_update_does_not_hide_a_lost_member():
     needs = (Dependency(service="other", condition=DependencyCondition.HEALTHY),)
     db.crash(3)
     db.deploy(("db", spec, replace(wanted, depends_on=needs)), ("other", a_spec(), settings()))
-    assert "stackd volume release data-3" in db.health("shop_db").message
+    assert "stackd volume abandon data-3" in db.health("shop_db").message
 
 
 def test_older_node_is_not_asked_to_back_up_a_task_that_it_cannot_find():

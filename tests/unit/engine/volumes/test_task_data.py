@@ -40,7 +40,7 @@ def test_a_task_waits_for_the_node_with_its_data_as_the_forecast_says(mount):
     forecast = node_loss(cluster.store, running_on(cluster))
     assert ([one.running for one in forecast.services], len(forecast.volumes)) == ([0], 1)
     home = cluster.lose_home()
-    assert f"`stackd volume release {forecast.volumes[0].name}" in pending_reason(cluster)[1]
+    assert f"`stackd volume abandon {forecast.volumes[0].name}" in pending_reason(cluster)[1]
     cluster.recover(number_of(home))
     cluster.settle()
     assert running_on(cluster) == home
@@ -74,7 +74,7 @@ def test_nothing_moves_a_task_off_a_connected_node_or_offers_to_drop_its_data(mo
     assert set(cluster.nodes_in_use()) <= {home}
     waiting = next(task for task in cluster.live() if not task.node_id)
     said = [pending_reason(cluster)[1], *(one.change for one in verdicts_on(cluster.view, cluster.service(), waiting))]
-    assert not [text for text in said if "volume release" in text and "copy the folder" not in text]
+    assert not [text for text in said if "volume abandon" in text and "copy the folder" not in text]
     assert ("no space left" in said[0]) == (cause == "full disk")
 
 

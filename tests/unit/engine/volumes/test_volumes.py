@@ -37,7 +37,7 @@ def test_task_with_a_volume_on_a_down_node_waits_for_that_node() -> None:
     assert code == "schedule.volume_elsewhere"
     host = f"host{number_of(volume_node)}"
     assert f"volume shop_data is on {host}, which is down" in message
-    assert "stackd volume release shop_data" in message
+    assert "stackd volume abandon shop_data" in message
     cluster.recover(number_of(volume_node))
     cluster.settle()
     assert running_on(cluster) == volume_node

@@ -228,13 +228,13 @@ def remove_volume(draft: Draft, dirty: Dirty, given: RemoveVolume) -> Applied:
             "volume.template", f"{copy.name} is a template for several volumes, whose names only the node knows", hint
         )
     if copy.candidacy is Candidacy.DISPUTED and copy.found is not None and copy.found.is_in_use and copy.node_id in draft.nodes:
-        hint = f"choose another copy first: `stackd volume release {given.name} --to NODE`"
+        hint = f"choose another copy first: `stackd volume abandon {given.name} --to NODE`"
         raise Refusal("volume.in_use", f"volume {copy.name} is in use by a task on {copy.hostname}", hint)
     if copy.holders and is_gone(copy):
         pause_after_release(draft, copy)
     elif copy.holders:
         users = ", ".join(f"{one.service}.{one.slot}" for one in copy.holders)
-        hint = f"run `stackd volume release {copy_arguments(draft, copy)}` first"
+        hint = f"run `stackd volume abandon {copy_arguments(draft, copy)}` first"
         raise Refusal("volume.needed", f"volume {given.name} on {copy.hostname} holds the data of {users}", hint)
     if copy.node_id in draft.nodes and not is_folder(copy.name):
         draft.put(msgspec.structs.replace(copy, removing=True, holders=(), candidacy=None))

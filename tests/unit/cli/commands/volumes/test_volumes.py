@@ -36,7 +36,7 @@ def test_volume_inspect_fails_for_an_unknown_volume(stackd: CliRunner) -> None:
 
 
 def test_volume_release_and_rm_send_the_given_options(stackd: CliRunner) -> None:
-    assert stackd("volume", "release", "shop_data", "--to", "west").code == 0
+    assert stackd("volume", "abandon", "shop_data", "--to", "west").code == 0
     assert stackd("volume", "rm", "shop_data", "--node", "east").code == 0
     assert [one for one in stackd.control.requests if isinstance(one, ReleaseVolumeRequest | RemoveVolumeRequest)] == [
         ReleaseVolumeRequest(name="shop_data", to="west"),

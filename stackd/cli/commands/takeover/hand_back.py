@@ -1,6 +1,4 @@
-"""`stackd release`: hand a stack back to Docker Compose or Swarm, undoing the takeover of its containers by `stackd apply
---in-place`.
-"""
+"""`stackd stack hand-back`: undo `stackd apply --in-place`, and return a stack to Docker Compose or Swarm."""
 
 from __future__ import annotations
 
@@ -18,14 +16,14 @@ from stackd.cli.render.formats import document
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 
 
-@click.command(epilog=example("stackd release shop", "stackd release shop --timeout 1m"))
+@click.command(epilog=example("stackd stack hand-back shop", "stackd stack hand-back shop --timeout 1m"))
 @click.argument("stack")
 @override_option
 @click.option("--timeout", type=DURATION, default=DEFAULT_WAIT, show_default=True, help="Maximum time to wait.")
 @output_option("table", "json")
 @local_host_option
 @pass_invocation
-def release(invocation: Invocation, stack: str, override: bool, timeout: Duration) -> None:
+def hand_back(invocation: Invocation, stack: str, override: bool, timeout: Duration) -> None:
     """Return a stack to Docker Compose or Swarm.
 
     Undoes `stackd apply --in-place`. Adopted containers keep running, with their original names and restart policies. Replaced
@@ -55,9 +53,9 @@ def release(invocation: Invocation, stack: str, override: bool, timeout: Duratio
             left = swarm.advance()
             if is_single_node and not left:
                 left = daemon.call(RELEASE, ReleaseRequest(stack=stack, step="finish")).waiting
-            return PollResult({one: f"{one}: not released yet" for one in left}, done=not left)
+            return PollResult({one: f"{one}: not handed back yet" for one in left}, done=not left)
 
-        wait_with_progress(invocation, poll, timeout, f"run `stackd release {stack}` again")
+        wait_with_progress(invocation, poll, timeout, f"run `stackd stack hand-back {stack}` again")
     _print(invocation, ReleaseView(kept=begun.kept, restored=(*begun.restored, *swarm.services)))
 
 
