@@ -17,7 +17,7 @@ _LOG = "/var/log/stackd-install.log"
 
 @dataclass(frozen=True, slots=True)
 class Installation:
-    """What is to be installed on a server. Each method raises StackdError, and can be repeated after any failure."""
+    """The programs to install on a server. Each method raises StackdError, and can be repeated after any failure."""
 
     server: Server
     payload: Payload | None

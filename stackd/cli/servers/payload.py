@@ -1,4 +1,4 @@
-"""What a server gets stackd from: this computer's source files, or a package file of the user's."""
+"""The file from which a server gets stackd: this computer's source, or a package of the user's."""
 
 from __future__ import annotations
 
