@@ -81,7 +81,7 @@ def laptop_and_servers(folder, repository, trees):
         laptop = Laptop(system, exits.enter_context(gitea_server(own.enter, f"https://{own.address}:3000")), servers)
         _set_up_home(laptop, repository)
         laptop.run(f"git init -qb main && git remote add origin {laptop.url}")
-        laptop.run("pipx install --pip-args=--prefer-binary git+file:///home/ann/stackd")
+        laptop.run("pipx install --pip-args=--prefer-binary git+file://localhost/home/ann/stackd")
         yield laptop
 
 

@@ -158,4 +158,4 @@ def test_fenced_tasks_are_named_on_every_node_that_loses_its_managers(stackd, cl
 
 def test_development_build_is_older_than_its_release():
     versions = ["1.5.0", "1.6.0.dev0", "1.6.0", "1.6.1", "1.10.0"]
-    assert sorted(versions[::-1], key=version_order) == versions
+    assert sorted(set(versions), key=version_order) == versions
