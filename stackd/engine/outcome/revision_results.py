@@ -27,13 +27,13 @@ from stackd.engine.outcome.members import (
 )
 from stackd.engine.outcome.phases import phases_of
 from stackd.engine.outcome.revert_extent import Extents, stacks_with_deferred_failure
-from stackd.engine.outcome.revisions import FAILURES, latest_revision
+from stackd.engine.outcome.revisions import FAILURES, latest_revision, record_revert_decision
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.state.dirty import REVERTING, UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, OutcomeState, ServiceOutcome
-from stackd.engine.state.model.releases import Release
+from stackd.engine.state.model.releases import Release, RevertState
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
@@ -236,7 +236,13 @@ def _finish_releases(draft: Draft, stacks: Set[str], deferred: Set[str], extents
             continue
         revision = draft.revisions.get(release.revision)
         if result.cause is not None and revision is not None and revision.may_revert:
-            draft.more[REVERTING] = None  # another stack may have decided the revision's result
+            _request_revert(draft, revision)  # another stack may have decided the revision's result
+
+
+def _request_revert(draft: Draft, failed: Revision) -> None:
+    """Make the next step decide about a revert, and store that with the failure, so that no reader takes it for final."""
+    record_revert_decision(draft, failed.id, RevertState.DUE)
+    draft.more[REVERTING] = None
 
 
 def _open_with_replaced(draft: Draft) -> set[str]:
@@ -323,7 +329,7 @@ def _put_result(draft: Draft, revision: Revision, result: Result) -> Revision:
     )
     draft.put(row)
     if revision.may_revert and result.cause is not None:
-        draft.more[REVERTING] = None
+        _request_revert(draft, row)
     return row
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 from typing import Annotated, ClassVar
 
 from stackd.base.ids import ManifestDigest, RevisionId
@@ -18,6 +19,9 @@ RELEASES_LEVEL = 8
 
 GROUPS_LEVEL = 9
 """Feature level from which every hold is stored, and stacks are reverted and freed by group."""
+
+REVERT_DECISIONS_LEVEL = 12
+"""Feature level from which a failed revision has the decision about its revert."""
 
 
 class Served(Record):
@@ -52,6 +56,25 @@ class Revert(Record):
     rejected: int
     displaced: tuple[str, ...]
     not_started: tuple[str, ...] = ()
+
+
+class RevertState(enum.StrEnum):
+    DUE = "due"
+    """The engine tries the revert in its next step."""
+    DONE = "done"
+    REFUSED = "refused"
+
+
+class RevertDecision(Record):
+    """What has become of the automatic revert of a failed revision. `revisions` has a revert for each group that got one.
+
+    A further failure, as of another group, makes a revert due again.
+    """
+
+    needs_level: ClassVar[int] = REVERT_DECISIONS_LEVEL
+
+    state: RevertState
+    revisions: tuple[RevisionId, ...] = ()
 
 
 class Release(Record, tag="release"):

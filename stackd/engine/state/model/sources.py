@@ -12,7 +12,14 @@ from stackd.base.records import Record
 from stackd.base.time import Duration, Instant
 from stackd.engine.state.model.outcomes import OUTCOMES_LEVEL, Cause
 from stackd.engine.state.model.promotion_candidates import STACK_PROMOTION_LEVEL
-from stackd.engine.state.model.releases import GROUPS_LEVEL, RELEASES_LEVEL, ExpiredRelease, StackHold
+from stackd.engine.state.model.releases import (
+    GROUPS_LEVEL,
+    RELEASES_LEVEL,
+    REVERT_DECISIONS_LEVEL,
+    ExpiredRelease,
+    RevertDecision,
+    StackHold,
+)
 from stackd.engine.state.values import (
     SYSTEM,
     Approval,
@@ -174,6 +181,8 @@ class Revision(Record, tag="revision"):
     """The results of its releases that are no longer retained."""
     failed_builds: Annotated[tuple[FailedBuild, ...], since(10)] = ()
     """The builds that have kept other parts of its commit from being deployed."""
+    revert: Annotated[RevertDecision | None, since(REVERT_DECISIONS_LEVEL)] = None
+    """The decision about its automatic revert, once it has failed and if it `may_revert`."""
 
     @property
     def kind(self) -> RevisionKind:

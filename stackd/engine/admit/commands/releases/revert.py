@@ -9,6 +9,8 @@ The engine calls `revert_failed_releases` in the step after a failure, and again
 4. deploys the old versions like a user's rollback, which also keeps the source from deploying the failed versions again
    (`holds`).
 
+`Revision.revert` has the decision: due from the failure until this step, and then done or refused.
+
 With `on_failure: revert`, every service returns. With `revert-unless-data`, some may stay (`revert_plan`). If an old
 version doesn't start, `reinstatement` takes over. A revert never restores data, because that would discard writes.
 
@@ -17,11 +19,11 @@ version doesn't start, `reinstatement` takes over. A revert never restores data,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 
 from msgspec.structs import replace
 
-from stackd.base.ids import ManifestDigest
+from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.base.time import MILLISECOND, after
 from stackd.engine.admit.commands.releases.deploy import restore_stacks
 from stackd.engine.admit.commands.releases.revert_plan import UNRELATED, RevertPlan, limit_to_returning
@@ -31,12 +33,12 @@ from stackd.engine.outcome.blame import blamed_services
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.outcome.failed_reverts import find_displaced
 from stackd.engine.outcome.members import affected_stacks
-from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision
+from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision, record_revert_decision
 from stackd.engine.state.dirty import REVERTING, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.manifest import StackManifest, manifest_of
-from stackd.engine.state.model.releases import Release, Revert
+from stackd.engine.state.model.releases import Release, Revert, RevertState
 from stackd.engine.state.releases.history import (
     current_manifest,
     current_release,
@@ -61,12 +63,14 @@ _Choice = Callable[[View, Sequence[Release]], ManifestDigest | None]
 
 def revert_failed_releases(draft: Draft, dirty: Dirty) -> None:
     """Revert every failed group of stacks that has automatic revert enabled, or report why the group can't be reverted."""
+    postponed: set[RevisionId] = set()
     for failed in list(_failed_groups(draft)):
         if not _is_still_deployed(draft, failed):
             continue
         if _was_just_rolled_back(draft, failed.source):
             # The revisions of a source are ordered only by time, so a second revert needs a later timestamp.
             draft.wake(after(draft.now, MILLISECOND), REVERTING)
+            postponed.add(failed.id)
             continue
         refusal = _try_revert(draft, dirty, failed, _last_served)
         if refusal is not None and refusal.reply.code != UNRELATED:
@@ -74,6 +78,17 @@ def revert_failed_releases(draft: Draft, dirty: Dirty) -> None:
             refusal = _try_revert(draft, dirty, failed, _last_whole_release)
         if refusal is not None:
             _emit_event_once(draft, failed, refusal.reply.message)
+    _settle_decisions(draft, postponed)
+
+
+def _settle_decisions(draft: Draft, postponed: Set[RevisionId]) -> None:
+    """Record that no further revert is coming, except for the revisions with a `postponed` group."""
+    for revision in list(draft.revisions.values()):
+        if revision.id in postponed:
+            record_revert_decision(draft, revision.id, RevertState.DUE)
+        elif revision.revert is not None and revision.revert.state is RevertState.DUE:
+            state = RevertState.DONE if revision.revert.revisions else RevertState.REFUSED
+            record_revert_decision(draft, revision.id, state)
 
 
 def _was_just_rolled_back(draft: Draft, source: str) -> bool:
@@ -96,6 +111,7 @@ def _try_revert(draft: Draft, dirty: Dirty, failed: Revision, choose: _Choice) -
         return refusal
     for stack, revert in reverts.items():
         record_revert(draft, stack, applied.revision, revert)
+    record_revert_decision(draft, failed.id, RevertState.DONE, RevisionId(applied.revision))
     return None
 
 
