@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 
 from stackd.api.control.plans import PLAN_SECONDS
-from stackd.api.control.revisions import CommitBuildView, EvidenceView, RemainsView
+from stackd.api.control.revisions import CommitBuildView, EndingView, EvidenceView, RemainsView
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import Scope, Targets
 from stackd.api.views import ServiceResultView, View, WarningView
@@ -73,6 +73,8 @@ class CommitResultView(View, frozen=True, kw_only=True):
     """That build."""
     service_results: tuple[ServiceResultView, ...] = ()
     """The services of a failed or failing commit, unless another deployment has followed it."""
+    ending: EndingView | None = None
+    """Whether the commit is over, including its revert. A manager before 1.6 sends None."""
 
 
 class Retried(Message, frozen=True, kw_only=True):

@@ -4,12 +4,16 @@ or roll back to one.
 
 from __future__ import annotations
 
+import enum
+
 from stackd.api.rpc.method import Message, Unary, methods_in
 from stackd.api.views import SavedVolumeView, View
 from stackd.engine.state.values import UserRole
 
 MIN_PREFIX_LENGTH = 4
 """Minimum length of a commit hash prefix by which a user can name a past deployment."""
+
+UNKNOWN_DECISION = "unknown"
 
 
 class RevisionChangeView(View, frozen=True, kw_only=True):
@@ -94,6 +98,44 @@ class CommitBuildView(View, frozen=True, kw_only=True):
     last_lines: tuple[str, ...] = ()
 
 
+class Remaining(enum.StrEnum):
+    """What a deployment still does by itself."""
+
+    NOTHING = ""
+    DEPLOYMENT = "deployment"
+    UPDATES = "updates"
+    """A service has failed, and others are still getting the new version."""
+    DECISION = "decision"
+    """The cluster is deciding whether to revert it."""
+    REVERT = "revert"
+
+
+class EndingView(View, frozen=True, kw_only=True):
+    """How a deployment or a commit has ended or, while something is `remaining`, how it stands.
+
+    - `state`: a state of a commit. It is failed as soon as a service has failed, and rolled_back once a revert has begun.
+    - `remaining`: deployment | updates | decision | revert, or "" if nothing more happens without a person, a member or a node.
+    - `decision`: due | done | refused for its automatic revert, or "" if it asks for none. It is unknown for a failure from
+      before all managers had 1.6.
+    - `failed`, `revert`: the IDs of the failed revision, and of its latest automatic revert.
+    """
+
+    state: str
+    remaining: str = ""
+    decision: str = ""
+    failed: str = ""
+    revert: str = ""
+
+    @property
+    def is_over(self) -> bool:
+        return not self.remaining
+
+    @property
+    def is_failing(self) -> bool:
+        """Return True between the first failure and the ending."""
+        return self.state in ("failed", "rolled_back", "paused") and not self.is_over
+
+
 class RevisionView(View, frozen=True, kw_only=True):
     """A deployment, or a commit that was not deployed (which has no `id`).
 
@@ -142,6 +184,8 @@ class RevisionView(View, frozen=True, kw_only=True):
     """Its commit's unfinished and failed builds. They don't change `result`."""
     tag: str = ""
     """The release tag of its commit, if the source has found it by one."""
+    ending: EndingView | None = None
+    """Whether it is over, including its revert. None for a commit that was not deployed, and from a manager before 1.6."""
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from stackd.api.control.revisions import RevisionView
+from stackd.api.control.revisions import EndingView, RevisionView
 from stackd.api.control.scopes import (
     DEPLOYMENT,
     LISTING,
@@ -169,6 +169,8 @@ class ListRequest(Message, frozen=True, kw_only=True):
     """Request to list services or tasks, filtered by `stack`, `service` and, for tasks, `node` (name or ID); "" matches all.
     `history` includes finished tasks. A non-empty `names` selects only those services, if they exist; an older manager ignores
     it and lists all. `revisions` asks for the results of these deployments along with the services.
+
+    The response's ending is that of `revisions`, of the further `deployments`, and of `commits`, which are given by source.
     """
 
     stack: str = ""
@@ -177,6 +179,8 @@ class ListRequest(Message, frozen=True, kw_only=True):
     node: str = ""
     names: tuple[str, ...] = ()
     revisions: tuple[str, ...] = ()
+    deployments: tuple[str, ...] = ()
+    commits: dict[str, str] = msgspec.field(default_factory=dict)
 
 
 class Stacks(Message, frozen=True, kw_only=True):
@@ -193,6 +197,8 @@ class Services(Message, frozen=True, kw_only=True):
     results: dict[str, str] = msgspec.field(default_factory=dict)
     service_results: tuple[ServiceResultView, ...] = ()
     """The versions that the services in `names` run after a failure: of `revisions` or, without any, in their stack."""
+    ending: EndingView | None = None
+    """The ending of the requested deployments. A manager before 1.6 sends None."""
 
 
 class Tasks(Message, frozen=True, kw_only=True):

@@ -35,8 +35,8 @@ class User(Protocol):
 
 
 class Follow(Protocol):
-    def __call__(self, expectation: RolloutExpectation, revision: str, *, reverts: bool) -> None:
-        """Show the rollout until it converges, or raise its failure. With `reverts`, a failure reverts the `revision`."""
+    def __call__(self, expectation: RolloutExpectation) -> None:
+        """Show the rollout until it converges, or raise its failure."""
 
 
 class Takeover(Protocol):

@@ -94,9 +94,11 @@ class ApplyWorkflow:
                 revisions=(response.revision,) if response.changed else (),
                 fails_fast=self.options.fails_fast,
                 repeats_failure=_repeats_failure(earlier, response),
+                deployments=(response.revision,),
+                reverts=request.reverts,
             )
             with takeover.handing_over() if takeover else nullcontext():
-                self.follow(expectation, response.revision, reverts=request.reverts)
+                self.follow(expectation)
         return response
 
     def _plan(self, files: Sequence[StackFile]) -> PlanView:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Generator
+from contextlib import suppress
 from dataclasses import replace
 
 import click
@@ -14,33 +15,26 @@ from stackd.api.control.commits import (
     CommitResultView,
     CommitState,
 )
-from stackd.api.control.revisions import RevisionView
+from stackd.api.control.revisions import UNKNOWN_DECISION, EndingView, Remaining
 from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
-from stackd.api.views import ServiceResultView, WaitView
+from stackd.api.views import WaitView
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolloutError, RolloutTimedOut
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.build_output import BuildOutputs
 from stackd.cli.wait.builds import build_failure
-from stackd.cli.wait.poll import POLL_INTERVAL_SECONDS, poll_until, polls
+from stackd.cli.wait.inferred_ending import infer_ending
+from stackd.cli.wait.poll import polls
 from stackd.cli.wait.progress import ProgressDisplay
 from stackd.cli.wait.results import STORED_RESULTS, result_error, verdicts
-from stackd.cli.wait.revert import (
-    REVERT_SECONDS,
-    OwnRevision,
-    add_unfinished_revert,
-    find_failure,
-    refresh_records,
-    revert_reports,
-)
-from stackd.cli.wait.service_results import add_service_results, is_changing, is_stalled, last_update_reports
+from stackd.cli.wait.revert import FailedDeployment
+from stackd.cli.wait.service_results import add_service_results
 from stackd.cli.wait.source_waits import fetch_waits
 from stackd.cli.wait.urls import print_warnings
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult
 from stackd.cli.wait.waiter import Report, follow
-from stackd.cli.wait.watch import TimeLimit
 
 _HINT = "the deployment continues; run the command again to keep waiting"
 _UNFINISHED = (CommitState.PENDING, CommitState.ROLLING)
@@ -68,56 +62,45 @@ class CommitWait:
         return f"{self.result.commit[:12]}{included}: {self.result.message}"
 
     def _reports(self, timeout: Duration) -> Generator[Report]:
-        limit = TimeLimit(timeout)
         report = Report({})
+        failed = FailedDeployment(self._daemon)
         was_watched = False
         for report in polls(self._poll, timeout):
             yield report
-            was_watched |= self.result.state is CommitState.ROLLING
-            if self._has_ended():
+            ending = self._ending()
+            was_watched |= not ending.is_over
+            if ending.revert:
+                failed.read(ending)
+            if ending.revert and was_watched:  # today's state says nothing about an old commit
+                with suppress(Unavailable):
+                    yield failed.report(RolloutExpectation(()))
+            if ending.is_over:
                 break
         if self.result.failed_build:
             raise build_failure(self._request.source, self.result, self._outputs)
-        if self.result.state is CommitState.FAILED:
-            sequel = poll_until(self._poll_revert_or_retry, REVERT_SECONDS, POLL_INTERVAL_SECONDS)
-            if sequel is CommitState.ROLLING:
-                yield from self._reports(limit.remaining())
-                return
         if self.result.state is CommitState.CONVERGED:
             return
-        records = None
-        if self.result.state is CommitState.ROLLED_BACK:
-            records = find_failure(self._daemon, OwnRevision(self._is_deployment))
-        if records is not None and (was_watched or records.is_reverting):  # today's state says nothing about an old commit
-            records = yield from revert_reports(self._daemon, records, limit.remaining())
-        if self.result.state is CommitState.ROLLED_BACK:
-            results = yield from last_update_reports(self._poll_rollback, limit.remaining())
-            if results and records is not None:
-                records = refresh_records(self._daemon, records)
         error = self._error(report)
-        if records is not None and isinstance(error, RolloutError):
-            add_unfinished_revert(error, records)
+        if isinstance(error, RolloutError):
+            failed.add_unfinished_revert(error)
         raise error
 
-    def _has_ended(self) -> bool:
-        """Return True if the commit has a result and no update goes on, except for a rollback, which is followed separately."""
-        results = self.result.service_results
-        if self.result.state is CommitState.ROLLING:
-            return is_stalled(results)
-        if self.result.state is CommitState.FAILED:
-            return not is_changing(results)
-        if self.result.state is CommitState.ROLLED_BACK:
-            return all(result.update != "proceeds" for result in results)
-        return self.result.state not in _UNFINISHED
-
-    def _poll_rollback(self) -> Sequence[ServiceResultView]:
-        if not self._is_reverted():
-            return ()
-        return self.result.service_results
-
-    def _is_deployment(self, revision: RevisionView) -> bool:
-        is_ours = revision.commit in (self.result.commit, self.result.included_in)
-        return is_ours and revision.result in ("failed", "rolled_back")
+    def _ending(self) -> EndingView:
+        """Return the ending of the commit, or infer it for an older manager."""
+        result = self.result
+        if result.ending is not None and result.ending.decision != UNKNOWN_DECISION:
+            return result.ending
+        is_stalled = {service.update for service in result.service_results} - {""} == {"waits"}
+        if result.state in _UNFINISHED and not is_stalled:
+            return EndingView(state=result.state, remaining=Remaining.DEPLOYMENT)
+        if result.state not in (CommitState.FAILED, CommitState.ROLLED_BACK) or result.failed_build:
+            return EndingView(state=result.state)
+        commits = (result.commit, result.included_in)
+        ending = infer_ending(self._daemon, result.service_results, lambda revision: revision.commit in commits)
+        if ending.revert and ending.is_over:  # the revert may have begun and ended since the last answer
+            with suppress(Unavailable):
+                self.result = self._daemon.call(COMMIT_RESULT, self._request)
+        return ending
 
     def _poll(self) -> Report:
         self.result = self._daemon.call(COMMIT_RESULT, self._request)
@@ -137,19 +120,6 @@ class CommitWait:
         sources = fetch_waits(self._daemon, [self._request.source])
         waits = (wait for source in sources for wait in source.waits)
         return [wait for wait in waits if wait.stack in (self.result.stacks or (wait.stack,))]
-
-    def _poll_revert_or_retry(self) -> CommitState | None:
-        """Return the new state of a failed commit, once it has been reverted or a retry has resumed it."""
-        later = self._daemon.call(COMMIT_RESULT, self._request)
-        if later.state not in (CommitState.ROLLED_BACK, CommitState.ROLLING):
-            return None
-        self.result = later
-        return later.state
-
-    def _is_reverted(self) -> bool:
-        if (later := self._daemon.call(COMMIT_RESULT, self._request)).state is CommitState.ROLLED_BACK:
-            self.result = later
-        return later.state is CommitState.ROLLED_BACK
 
     def _error(self, last: Report) -> StackdError:
         result, message = self.result, f"source {self._request.source}: {self.describe()}"

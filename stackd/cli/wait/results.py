@@ -9,7 +9,6 @@ from stackd.api.control.service import Services
 from stackd.api.views import OutcomeView, ServiceView
 from stackd.cli.core.errors import RolledBack, RolloutError, RolloutFailed, Superseded
 from stackd.cli.wait.older_managers import infer_verdict, with_failed_dependents
-from stackd.cli.wait.service_results import is_changing
 from stackd.cli.wait.verdict import (
     FAILURES,
     RolloutExpectation,
@@ -42,9 +41,8 @@ def command_result(snapshot: Services, expectation: RolloutExpectation) -> Rollo
         result = outcome(one for one in evaluated if one.result is not RolloutResult.SUPERSEDED)
     if result is RolloutResult.CONVERGED:
         return outcome(one for one in evaluated if one.name in expectation.gone)
-    awaited = _awaited(snapshot, expectation)
-    states = {one.outcome.state for one in awaited if one.outcome is not None}
-    gives_up = ("paused" in states and "rolling" not in states) or any(_keeps_crashing(one, expectation) for one in awaited)
+    states = {one.outcome.state for one in _awaited(snapshot, expectation) if one.outcome is not None}
+    gives_up = ("paused" in states and "rolling" not in states) or gives_up_early(snapshot, expectation)
     return RolloutResult.FAILED if result is RolloutResult.WAITING and gives_up else result
 
 
@@ -55,13 +53,9 @@ def known_failure(snapshot: Services, evaluated: Iterable[ServiceVerdict]) -> Ro
     return _worst(results) if results else None
 
 
-def awaits_updates(snapshot: Services, expectation: RolloutExpectation, evaluated: Iterable[ServiceVerdict]) -> bool:
-    """Return True if a failed release still changes services. A revert is followed separately."""
-    if any(_keeps_crashing(service, expectation) for service in _awaited(snapshot, expectation)):
-        return False
-    superseded = {verdict.name for verdict in evaluated if verdict.result is RolloutResult.SUPERSEDED}
-    taken_over = {result.stack for result in snapshot.service_results if result.service in superseded}
-    return is_changing([result for result in snapshot.service_results if result.stack not in taken_over])
+def gives_up_early(snapshot: Services, expectation: RolloutExpectation) -> bool:
+    """Return True if `--fail-fast` ends the wait before the deployment has ended."""
+    return any(_keeps_crashing(service, expectation) for service in _awaited(snapshot, expectation))
 
 
 def is_only_held_up(snapshot: Services, evaluated: Iterable[ServiceVerdict]) -> bool:

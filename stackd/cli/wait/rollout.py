@@ -2,31 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
-from contextlib import closing
+from collections.abc import Generator
+from contextlib import closing, suppress
+from functools import partial
 
 from msgspec.structs import replace
 
+from stackd.api.control.revisions import UNKNOWN_DECISION, EndingView, RevisionView
 from stackd.api.control.service import EVENTS, HISTORY, SERVICES, EventsRequest, HistoryRequest, ListRequest, Services
-from stackd.api.views import ServiceResultView, WarningView
-from stackd.base.errors import Unavailable
+from stackd.api.views import WarningView
+from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolloutError, RolloutTimedOut
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.causes import describe_exit
+from stackd.cli.wait.inferred_ending import infer_ending
 from stackd.cli.wait.kills import noting_kills
+from stackd.cli.wait.poll import polls
 from stackd.cli.wait.progress import ProgressDisplay
 from stackd.cli.wait.results import (
-    awaits_updates,
     command_result,
+    gives_up_early,
     is_only_held_up,
     known_failure,
     result_error,
     verdicts,
     will_end,
 )
-from stackd.cli.wait.revert import OwnRevision, final_error, find_failure, refresh_records, revert_reports
-from stackd.cli.wait.service_results import last_update_reports
+from stackd.cli.wait.revert import FailedDeployment
 from stackd.cli.wait.urls import print_warnings
 from stackd.cli.wait.verdict import (
     FAILURES,
@@ -34,6 +37,7 @@ from stackd.cli.wait.verdict import (
     RolloutResult,
     ServiceVerdict,
     latest_change,
+    without_superseded,
 )
 from stackd.cli.wait.waiter import Report, follow
 from stackd.cli.wait.watch import FOLLOW_UP_HINT, TimeLimit, watch_services
@@ -42,21 +46,15 @@ AUDIT_EVENT_LIMIT = 1000
 """Number of recent audit events to search to find out who changed a service while the CLI was waiting for its rollout."""
 
 
-def wait_for(
-    client: Daemon,
-    display: ProgressDisplay,
-    expectation: RolloutExpectation,
-    timeout: Duration,
-    deployment: OwnRevision | None = None,
-) -> list[WarningView]:
-    """Wait until the expected services converge, and return the printed warnings. `deployment` has changed them, if given.
+def wait_for(client: Daemon, display: ProgressDisplay, expectation: RolloutExpectation, timeout: Duration) -> list[WarningView]:
+    """Wait until the expected services converge, and return the printed warnings.
 
     Raises RolloutFailed, RolledBack, Superseded, RolloutTimedOut (a `timeout` of 0 means no limit), or Unavailable if the
     connection to the daemon is lost.
     """
     kills: list[WarningView] = []
-    reports = rollout_reports(client, expectation, timeout, deployment)
-    is_release = deployment is not None and bool(expectation.revisions)
+    reports = rollout_reports(client, expectation, timeout)
+    is_release = bool(expectation.deployments and expectation.revisions)
     try:
         follow(display, noting_kills(reports, kills, is_release=is_release), FOLLOW_UP_HINT)
     finally:
@@ -64,11 +62,14 @@ def wait_for(
     return kills
 
 
-def rollout_reports(
-    client: Daemon, expectation: RolloutExpectation, timeout: Duration, deployment: OwnRevision | None
-) -> Generator[Report]:
-    """Yield a report whenever one of the expected services changes, until they have a result and no update goes on."""
-    request = ListRequest(names=(*expectation.services, *expectation.gone), revisions=expectation.revisions)
+def rollout_reports(client: Daemon, expectation: RolloutExpectation, timeout: Duration) -> Generator[Report]:
+    """Yield a report whenever one of the expected services changes, until they have a result and their deployment has ended."""
+    request = ListRequest(
+        names=(*expectation.services, *expectation.gone),
+        revisions=expectation.revisions,
+        deployments=expectation.deployments,
+        commits=dict(expectation.commits),
+    )
     limit = TimeLimit(timeout)
     snapshot, result = yield from _reports_until_result(client, request, expectation, limit)
     evaluated = verdicts(snapshot.items, expectation)
@@ -76,27 +77,43 @@ def rollout_reports(
         yield Report.of_services(snapshot.items, evaluated)
         return
     error = _error_of(client, expectation, result, evaluated)
-    records = find_failure(client, deployment)
-    if records is not None and records.is_resumed:
-        yield from rollout_reports(client, expectation, limit.remaining(), deployment)
-        return
-    if records is not None and records.revert is not None:  # it is the revert that has changed these services again
-        evaluated = tuple(verdict for verdict in evaluated if verdict.result is not RolloutResult.SUPERSEDED)
+    ending = snapshot.ending or EndingView(state=result.value)
+    if ending.revert:
+        evaluated = without_superseded(evaluated)
     yield Report.of_services(snapshot.items, evaluated)
-    results: Sequence[ServiceResultView] = snapshot.service_results
-    if records is not None and records.revert is not None:
-        records = yield from revert_reports(client, records, limit.remaining(), evaluated)
-        of_failure = replace(request, revisions=(records.failed.id,))
-        results = yield from last_update_reports(lambda: client.call(SERVICES, of_failure).service_results, limit.remaining())
-        if results:
-            records = refresh_records(client, records)
-    raise final_error(error, records, results)
+    failed = FailedDeployment(client)
+    failed.read(ending)
+    if ending.revert:
+        request = replace(request, revisions=(ending.failed,))
+        with suppress(StackdError):  # the failure is known, and matters more than what follows it
+            for snapshot in polls(partial(client.call, SERVICES, request), limit.remaining()):
+                latest = _ending(client, snapshot, expectation)
+                if latest.revert:
+                    ending = latest
+                failed.read(ending)
+                yield failed.report(expectation)
+                if latest.is_over or not latest.revert:
+                    break
+    raise failed.final_error(error, ending, snapshot.service_results)
+
+
+def _ending(client: Daemon, snapshot: Services, expectation: RolloutExpectation) -> EndingView:
+    """Return the ending of a command's deployments, which have not converged."""
+    if snapshot.ending is not None and snapshot.ending.decision != UNKNOWN_DECISION:
+        return snapshot.ending
+
+    def is_ours(revision: RevisionView) -> bool:
+        return revision.id in expectation.deployments or expectation.commits.get(revision.source) == revision.commit
+
+    return infer_ending(client, snapshot.service_results, is_ours, reverts=expectation.reverts)
 
 
 def _reports_until_result(
     client: Daemon, request: ListRequest, expectation: RolloutExpectation, limit: TimeLimit
 ) -> Generator[Report, None, tuple[Services, RolloutResult]]:
-    """Return the last snapshot with the command's result. A known failure is the result even if the wait is cut short."""
+    """Return the last snapshot with the command's result, once only a revert may be left. A known failure is the result even
+    if the wait is cut short.
+    """
     evaluated: tuple[ServiceVerdict, ...] = ()
     failure = None
     try:
@@ -104,14 +121,14 @@ def _reports_until_result(
             for snapshot in snapshots:
                 evaluated = verdicts(snapshot.items, expectation)
                 result = command_result(snapshot, expectation)
-                if result is RolloutResult.WAITING:
-                    failure = known_failure(snapshot, evaluated)
-                    if failure is not None and is_only_held_up(snapshot, evaluated):
-                        return snapshot, failure
-                elif result in FAILURES and awaits_updates(snapshot, expectation, evaluated):
-                    failure = result
-                else:
+                if result is RolloutResult.CONVERGED:
                     return snapshot, result
+                failure = known_failure(snapshot, evaluated) if result is RolloutResult.WAITING else result
+                if failure is not None and (result is failure or is_only_held_up(snapshot, evaluated)):
+                    ending = _ending(client, snapshot, expectation)
+                    is_awaited = ending.is_failing and failure in FAILURES and not gives_up_early(snapshot, expectation)
+                    if ending.revert or not is_awaited:
+                        return replace(snapshot, ending=ending), failure
                 yield Report.of_services(snapshot.items, evaluated)
                 limit.suspend_if(will_end(snapshot, expectation))
             raise Unavailable("cli.watch.ended", "the daemon closed the connection", hint=FOLLOW_UP_HINT)

@@ -22,7 +22,6 @@ from stackd.cli.wait.older_managers import infer_commit_result
 from stackd.cli.wait.poll import PollResult, poll_reports
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.results import STORED_RESULTS, result_error
-from stackd.cli.wait.revert import OwnRevision
 from stackd.cli.wait.rollout import rollout_reports
 from stackd.cli.wait.service_results import add_service_results
 from stackd.cli.wait.source_waits import WaitingSource, fetch_waits
@@ -66,15 +65,9 @@ def _reports(
     services = daemon.call(SERVICES, ListRequest()).items
     expectation = _expectation(status, source, services, earlier)
     selected = selected_sources(status, source)
-    commits = {(chosen.name, chosen.seen) for chosen in selected}
-    deployment = OwnRevision(
-        lambda revision: (revision.source, revision.commit) in commits and revision.result in ("failed", "rolled_back"),
-        reverts=any(chosen.reverts for chosen in selected),
-        source=source,
-    )
     began_at = invocation.now()
     try:
-        yield from _without_unbuilt(rollout_reports(daemon, expectation, timeout, deployment), selected, services)
+        yield from _without_unbuilt(rollout_reports(daemon, expectation, timeout), selected, services)
     except Superseded:
         if not _has_passed_gate(selected_sources(status, source), daemon.call(STATUS, Empty())):
             raise
@@ -154,6 +147,8 @@ def _expectation(
         revisions=tuple(states) if reports_revisions else (),
         needs_all=True,
         undone=frozenset(name for one in selected_sources(status, source) for name in _undone_services(one, services)),
+        commits={one.name: one.seen for one in selected_sources(status, source)},
+        reverts=any(one.reverts for one in selected_sources(status, source)),
     )
 
 

@@ -41,6 +41,9 @@ class RolloutExpectation:
     `fails_fast` ends the wait when a service keeps crashing. With `needs_all`, the services of stacks that the revisions
     didn't change must converge too. `undone` has the services that a rollback had returned to an earlier version before the
     wait began.
+
+    After a failure, the command also waits for the ending of `deployments`, and of `commits`, which are given by source.
+    `reverts` is True if it has asked for their revert.
     """
 
     services: tuple[str, ...]
@@ -54,6 +57,9 @@ class RolloutExpectation:
     repeats_failure: bool = False
     needs_all: bool = False
     undone: frozenset[str] = frozenset()
+    deployments: tuple[str, ...] = ()
+    commits: Mapping[str, str] = field(default_factory=dict)
+    reverts: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +74,11 @@ class ServiceVerdict:
     problem: ProblemView | None = None
     is_undone: bool = False
     is_starting: bool = False
+
+
+def without_superseded(evaluated: Iterable[ServiceVerdict]) -> tuple[ServiceVerdict, ...]:
+    """Leave out the services that were changed again, for a wait in which a revert has done that."""
+    return tuple(verdict for verdict in evaluated if verdict.result is not RolloutResult.SUPERSEDED)
 
 
 def rollouts_of(services: Iterable[ServiceView]) -> dict[str, str | None]:

@@ -29,7 +29,7 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.slots.slots import has_completed, is_live
 from stackd.engine.state.images.local_builds import with_local_build
-from stackd.engine.state.model import Service, SpecRow, Task
+from stackd.engine.state.model import Revision, Service, SpecRow, Task
 from stackd.engine.state.store import View
 from stackd.manager import views
 from stackd.manager.control.local_builds import with_local_builds
@@ -38,6 +38,7 @@ from stackd.manager.core.lookup import find_node, find_service, known_service
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.views.releases.ending import deployments_of_commit, ending_of_deployments
 from stackd.manager.views.releases.results import deployment_result
 from stackd.manager.views.releases.service_results import results_beside_failures, results_of_revision
 from stackd.manager.views.urls import url_views
@@ -115,12 +116,21 @@ class ServiceHandlers:
 
     def _services(self, request: control.ListRequest) -> control.Services:
         selected = self._select(request)
+        service_results = self._service_results(request, selected)
         return control.Services(
             items=tuple(map(self._show.service, selected)),
             index=self._writer.applied.index,
             results=self._results(request),
-            service_results=self._service_results(request, selected),
+            service_results=service_results,
+            ending=ending_of_deployments(self._view, self._deployments(request), service_results),
         )
+
+    def _deployments(self, request: control.ListRequest) -> list[Revision]:
+        """Return the revisions whose ending a request asks for, oldest first."""
+        found = set(filter(None, map(self._view.revisions.get, (*request.revisions, *request.deployments))))
+        for source, commit in request.commits.items():
+            found.update(deployments_of_commit(self._view, source, commit))
+        return sorted(found, key=lambda revision: (revision.created_at, revision.id))
 
     def _service_results(self, request: control.ListRequest, selected: list[Service]) -> tuple[ServiceResultView, ...]:
         if not request.names:

@@ -59,8 +59,8 @@ def statuses_due(
         if commit not in current and known[commit].is_over and not is_rolled_back:
             continue  # its revision may have left the history
         text = _describe(result)
-        changing = [service for service in result.service_results if service.is_changing]
-        if outcome is Outcome.FAILED and changing:
+        if outcome is Outcome.FAILED and result.ending is not None and not result.ending.is_over:
+            changing = [service for service in result.service_results if service.is_changing]
             outcome = Outcome.ROLLING
             text = "; ".join(("failing", *describe_updates(changing), result.message))
         is_over = outcome not in (Outcome.WAITING, Outcome.ROLLING)

@@ -6,9 +6,19 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import click
 
-from stackd.api.control.service import SERVICES, SET_STOPPED, UPDATE, ListRequest, SetStoppedRequest, UpdateRequest
+from stackd.api.control.revisions import RevisionView
+from stackd.api.control.service import (
+    HISTORY,
+    SERVICES,
+    SET_STOPPED,
+    UPDATE,
+    HistoryRequest,
+    ListRequest,
+    SetStoppedRequest,
+    UpdateRequest,
+)
 from stackd.api.views import ServiceView
-from stackd.base.errors import Refused
+from stackd.base.errors import Refused, StackdError
 from stackd.base.time import Duration
 from stackd.cli.core.errors import NoSuchCommand, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -17,7 +27,6 @@ from stackd.cli.render.results import report, result_option
 from stackd.cli.targets import Needs, Resolver, Target, complete_target, hint_with, names_for
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.cli.wait.progress import create_display
-from stackd.cli.wait.revert import running_deployments
 from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.service_change import change_services
 from stackd.cli.wait.verdict import RolloutExpectation
@@ -157,7 +166,31 @@ def wait(invocation: Invocation, names: tuple[str, ...], timeout: Duration) -> N
         submissions = {
             one.name: one.spec_version for one in services if not (one.problem and one.problem.kind == "rolled-back")
         }
-        expectation = RolloutExpectation(services=tuple(one.name for one in services), submissions=submissions)
-        wait_for(daemon, create_display(invocation), expectation, timeout, running_deployments(daemon, services))
+        unfinished = _unfinished_deployments(daemon, {service.stack for service in services})
+        awaited = tuple(service.name for service in services)
+        expectation = RolloutExpectation(
+            services=awaited,
+            submissions=submissions,
+            revisions=tuple(revision.id for revision in unfinished if _is_reverting(revision, awaited)),
+            needs_all=True,
+            deployments=tuple(revision.id for revision in unfinished),
+        )
+        wait_for(daemon, create_display(invocation), expectation, timeout)
     for one in services:
         report(one.name, f"{one.name} converged", converged=True)
+
+
+def _unfinished_deployments(daemon: Daemon, stacks: set[str]) -> list[RevisionView]:
+    """Return the deployments of `stacks` that haven't ended, for a command that has started none itself."""
+    try:
+        history = daemon.call(HISTORY, HistoryRequest()).items
+    except StackdError:
+        return []  # the services have results of their own
+    own = (revision for revision in history if not stacks.isdisjoint(revision.changed or ()))
+    return [revision for revision in own if revision.result == "rolling" or (revision.ending and not revision.ending.is_over)]
+
+
+def _is_reverting(revision: RevisionView, services: tuple[str, ...]) -> bool:
+    """Return True if a deployment that has changed one of `services` is being reverted, which convergence would hide."""
+    has_revert = revision.ending is not None and bool(revision.ending.revert)
+    return has_revert and any(change.service in services for change in revision.changes)

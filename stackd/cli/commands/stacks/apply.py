@@ -45,7 +45,6 @@ from stackd.cli.stack_files import StackLoadResult
 from stackd.cli.stack_selection import StackSelection
 from stackd.cli.wait.first_answers import await_first_answers
 from stackd.cli.wait.progress import create_display
-from stackd.cli.wait.revert import OwnRevision
 from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.urls import deployment_warnings, fetch_urls, url_lines
 from stackd.cli.wait.verdict import RolloutExpectation
@@ -204,12 +203,9 @@ class _Terminal:
         return urls
 
 
-def _follow(
-    invocation: Invocation, daemon: Daemon, timeout: Duration, expectation: RolloutExpectation, revision: str, *, reverts: bool
-) -> None:
-    deployment = OwnRevision(lambda record: record.id == revision, reverts)
+def _follow(invocation: Invocation, daemon: Daemon, timeout: Duration, expectation: RolloutExpectation) -> None:
     try:
-        invocation.warnings.extend(wait_for(daemon, create_display(invocation), expectation, timeout, deployment))
+        invocation.warnings.extend(wait_for(daemon, create_display(invocation), expectation, timeout))
     except RolloutFailed as error:
         if expectation.repeats_failure:
             error.mark_as_old("from an earlier deployment", "the command with `--retry`")

@@ -37,6 +37,7 @@ from stackd.manager.sources.builds.bypassed_bases import bypass_warnings
 from stackd.manager.sources.builds.unbuilt_code import unbuilt_code_warnings
 from stackd.manager.sources.handlers.retries import check_windows_open, stacks_to_retry
 from stackd.manager.sources.plans.planner import SourcePlanner
+from stackd.manager.views.releases.ending import ending_of
 from stackd.manager.views.releases.leftovers import remains_of
 from stackd.manager.views.releases.notices import kill_warnings
 from stackd.manager.views.releases.rejected_values import rejected_value_warnings
@@ -223,8 +224,11 @@ class CommitHandlers:
     def _not_polled(self, source: Source, own: CommitResultView) -> CommitResultView:
         for one in source_chain(self._writer.view, source):
             if one.suspension is not None:
-                return replace(own, state=CommitState.BLOCKED, message=RESUMPTION.describe("the commit", one.name))
-        return replace(own, state=CommitState.PENDING, message="waiting for the next poll")
+                return self._with_state(own, CommitState.BLOCKED, RESUMPTION.describe("the commit", one.name))
+        return self._with_state(own, CommitState.PENDING, "waiting for the next poll")
+
+    def _with_state(self, result: CommitResultView, state: CommitState, message: str) -> CommitResultView:
+        return replace(result, state=state, message=message, ending=ending_of(self._writer.view, state, (), ()))
 
     async def _search(self, source: Source, prefix: str, current: tuple[str, ...]) -> _Search:
         if (known := self._searches.get((source, prefix, current))) is not None:

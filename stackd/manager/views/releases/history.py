@@ -81,6 +81,7 @@ def _with_details(view: View, shown: StackReleaseView, services: Set[str]) -> St
         back_from=whole.back_from,
         approved_by=whole.approved_by,
         may_revert=whole.may_revert,
+        ending=whole.ending,
         remains=tuple(remains for remains in whole.remains if remains.stack in shown.stacks),
         changes=tuple(one for one in whole.changes if one.service in services),
         evidence=tuple(one for one in whole.evidence if one.task.rpartition(".")[0] in services),

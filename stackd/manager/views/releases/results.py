@@ -12,7 +12,7 @@ from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.releases.history import release_histories
 from stackd.engine.state.sources.progress import progress_of, stacks_of_source
 from stackd.engine.state.sources.promotion import revisions_of
-from stackd.engine.state.values import RevisionState
+from stackd.engine.state.values import SYSTEM, RevisionState
 from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 from stackd.manager.views.releases.drift import requested_release
@@ -46,6 +46,8 @@ def _held_stacks_that_count(view: View, revision: Revision) -> list[str]:
 
 def rolled_back_by(view: View, revision: Revision) -> str:
     """Return the principal that has since rolled back one of a deployment's releases, or ""."""
+    if revision.revert is not None and revision.revert.revisions:
+        return str(SYSTEM)
     for stack in revision.changed or ():
         history = view.stored_releases(stack)
         for release in history:

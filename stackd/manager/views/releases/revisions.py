@@ -10,7 +10,6 @@ from stackd.api.control.revisions import CommitBuildView, EvidenceView, PhaseVie
 from stackd.api.views import rfc3339
 from stackd.base.ids import RevisionId
 from stackd.base.time import SECOND
-from stackd.engine.outcome.failed_reverts import reinstatement_times
 from stackd.engine.outcome.revisions import FAILURES, latest_revision
 from stackd.engine.slots.ordering.update_order import update_blockers
 from stackd.engine.state.model import Revision
@@ -19,6 +18,7 @@ from stackd.engine.state.values import Change, FailureEvidence, RevisionState, S
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.releases.commit_builds import commit_builds
+from stackd.manager.views.releases.ending import ending_of_revision, may_reinstate
 from stackd.manager.views.releases.leftovers import remains_of
 from stackd.manager.views.releases.restores import snapshots_before
 from stackd.manager.views.releases.results import deployment_result, rolled_back_by
@@ -134,7 +134,8 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         evidence=tuple(evidence_view(view, one) for one in result.evidence),
         may_revert=revision.may_revert,
         remains=_remains(view, revision),
-        may_reinstate=_may_reinstate(view, revision),
+        may_reinstate=may_reinstate(view, revision),
+        ending=ending_of_revision(view, revision),
         builds=_builds(view, revision),
     )
 
@@ -144,13 +145,6 @@ def _builds(view: View, revision: Revision) -> tuple[CommitBuildView, ...]:
     is_waiting = status is not None and status.seen == revision.label and bool(status.waits)
     is_latest = is_waiting and latest_revision(view, revision.source) == revision
     return commit_builds(view, revision.source, revision.label, revision.failed_builds, is_latest=is_latest)
-
-
-def _may_reinstate(view: View, revision: Revision) -> bool:
-    if revision.state not in FAILURES or not revision.kind.is_rollback:
-        return False
-    current = (release for stack in revision.changed or () for release in view.stored_releases(stack)[-1:])
-    return any(reinstatement_times(view, release) for release in current if release.revision == revision.id)
 
 
 def _remains(view: View, revision: Revision) -> tuple[RemainsView, ...]:

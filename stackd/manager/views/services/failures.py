@@ -11,6 +11,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from stackd.api.control.commits import CommitState
+from stackd.api.control.revisions import Remaining
 from stackd.api.views import ACT, ProblemView, describe_updates, describe_versions
 from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.waiting import NEW_COMMIT
@@ -25,6 +27,7 @@ from stackd.engine.state.releases.history import current_release, releases_of
 from stackd.engine.state.releases.holds import holds_of
 from stackd.engine.state.view import View
 from stackd.manager.views.releases.drift import requested_release
+from stackd.manager.views.releases.ending import ending_of
 from stackd.manager.views.releases.leftovers import describe_return, remains_of, with_remains
 from stackd.manager.views.releases.service_results import releases_in_effect, service_results
 from stackd.manager.views.routes.traffic import SERVER_ERRORS
@@ -180,7 +183,7 @@ def _with_progress(view: View, release: Release, main: ProblemView) -> ProblemVi
     if release.cause is None:
         results = [result for result in results if result.service != main.subject]  # the problem is about its update
     is_failing = release.cause is not None or main.level == ACT
-    is_provisional = is_failing and any(result.update == "proceeds" for result in results)
+    is_provisional = is_failing and ending_of(view, CommitState.FAILED, (), results).remaining == Remaining.UPDATES
     if is_provisional and not release.replaced_at:
         effects.append(f"release {release.number} is failing")
     if release.cause is None and not release.replaced_at:  # it has no remains yet, which would say this

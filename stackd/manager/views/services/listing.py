@@ -10,7 +10,6 @@ from stackd.base.ids import SpecDigest
 from stackd.base.time import Instant
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
-from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.health import PROGRESSING, service_condition
 from stackd.engine.slots.jobs.runs import runs_of
 from stackd.engine.slots.ordering.start_order import dependencies_of, startup_blockers
@@ -20,11 +19,11 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import OutcomeState
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
 from stackd.manager.core.canary_counts import CanaryCounts
 from stackd.manager.views.nodes.outdated_nodes import describe_outdated_nodes
 from stackd.manager.views.releases.canaries import canary_progress, canary_view
+from stackd.manager.views.releases.ending import has_deadline
 from stackd.manager.views.releases.notices import kill_warning
 from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.services.health import is_converged, reported_health
@@ -99,15 +98,14 @@ def service_view(
 def _outcome_view(view: View, service: Service, live: list[Task]) -> OutcomeView | None:
     if service.id not in view.outcomes:
         return None
-    outcome, canary = outcome_of(view, service), unfinished_canary(view, service)
-    awaits_decision = canary is not None and canary.phase is CanaryPhase.WAITING
+    outcome = outcome_of(view, service)
     own = (task for task in live if task.spec == service.submitted.spec and task.created_at >= outcome.since)
     return OutcomeView(
         state=outcome.state.value,
         cause=outcome.cause.kind.value if outcome.cause else "",
         message=outcome.cause.detail if outcome.cause else "",
         rollback=outcome.rollback.detail if outcome.rollback else "",
-        has_deadline=bool(service.submitted.settings.update.progress_deadline_ns) and not awaits_decision,
+        has_deadline=has_deadline(view, service),
         has_converged=outcome.has_converged,
         crashes=0 if outcome.state is OutcomeState.CONVERGED else sum(task.failures for task in own),
     )

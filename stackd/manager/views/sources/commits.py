@@ -29,6 +29,7 @@ from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReas
 from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
+from stackd.manager.views.releases.ending import deployments_of_commit, ending_of
 from stackd.manager.views.releases.results import carriers_of, changed_stacks, deployment_result, stacks_changed_elsewhere
 from stackd.manager.views.releases.revisions import evidence_view
 from stackd.manager.views.releases.service_results import has_deferred_failure, releases_in_effect, service_results
@@ -77,6 +78,8 @@ def commit_result(view: View, source: Source, commit: str, now: Instant, focus: 
     if found.state is CommitState.SUPERSEDED and (carried := judged.carried_results()):
         found = worst_finding(carried)
         carrier = carried[found]
+    results = _service_results(view, source, {commit, carrier}, judged.stacks, found)
+    deployments = _deployments(view, source, {commit, carrier}, judged.stacks, found)
     return CommitResultView(
         commit=commit,
         state=found.state,
@@ -90,8 +93,19 @@ def commit_result(view: View, source: Source, commit: str, now: Instant, focus: 
         failed_build=found.failed_build.services if found.failed_build is not None else "",
         build=found.failed_build,
         failed_seconds_ago=(now - found.ended_at) / SECOND if found.release is not None and found.ended_at else 0.0,
-        service_results=_service_results(view, source, {commit, carrier}, judged.stacks, found),
+        service_results=results,
+        ending=ending_of(view, found.state, deployments, results),
     )
+
+
+def _deployments(view: View, source: Source, commits: set[str], stacks: frozenset[str], found: Finding) -> list[Revision]:
+    """Return the revisions whose revert belongs to the ending of a failed commit, oldest first."""
+    if found.state not in (CommitState.FAILED, CommitState.ROLLED_BACK):
+        return []
+    revisions = {row for commit in commits for row in deployments_of_commit(view, source.name, commit, stacks)}
+    if found.release is not None and (failed := view.revisions.get(found.release.revision)) is not None:
+        revisions.add(failed)  # it may belong to the source that this one follows
+    return sorted(revisions, key=lambda revision: (revision.created_at, revision.id))
 
 
 def _service_results(

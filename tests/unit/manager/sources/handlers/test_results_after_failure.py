@@ -133,7 +133,7 @@ def test_failure_is_reported_at_once_by_a_manager_that_names_no_updates(tell):
         calls = team.calls
 
         def older(response):
-            return replace(response, service_results=()) if hasattr(response, "service_results") else response
+            return replace(response, service_results=(), ending=None) if hasattr(response, "service_results") else response
 
         async def call(*given):
             return older(await calls.call(*given))
