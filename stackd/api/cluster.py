@@ -12,6 +12,7 @@ import msgspec
 
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.api.views import AttachmentView, ClusterInfoView, NodeView, UserView
+from stackd.api.views.volumes import LeavePlan
 from stackd.base.errors import Refused
 from stackd.engine.state.values import Availability, Role, UserRole
 from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
@@ -202,6 +203,12 @@ class LeaveRequest(Message, frozen=True, kw_only=True):
     """A node's request to leave the cluster permanently. A manager may leave only if the remaining managers keep a quorum."""
 
 
+class PlanLeaveRequest(Message, frozen=True, kw_only=True):
+    """A node's question what would happen to data if it left the cluster, with or without `--force`."""
+
+    force: bool = False
+
+
 class AttachContainerRequest(Message, frozen=True, kw_only=True):
     """A node's request to attach a standalone container to a cluster network. `container` and `node` are full IDs."""
 
@@ -268,6 +275,8 @@ FIND_NETWORK = Unary("Cluster.FindNetwork", FindNetworkRequest, FoundNetwork, no
 ATTACH_CONTAINER = Unary("Cluster.AttachContainer", AttachContainerRequest, AttachmentView, nodes=Role.WORKER)
 DETACH_CONTAINER = Unary("Cluster.DetachContainer", DetachContainerRequest, Empty, nodes=Role.WORKER)
 LEAVE = Unary("Cluster.Leave", LeaveRequest, Empty, nodes=Role.WORKER)
+PLAN_LEAVE = Unary("Cluster.PlanLeave", PlanLeaveRequest, LeavePlan, nodes=Role.WORKER)
+REPORT_FORCED_LEAVE = Unary("Cluster.ReportForcedLeave", Empty, Empty, nodes=Role.WORKER)
 
 CLUSTER_METHODS = methods_in(globals())
 

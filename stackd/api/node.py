@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
 from stackd.api.views import AttachmentView, LogLineView, ProblemView
+from stackd.api.views.volumes import LeavePlan
 from stackd.spec.stack import StackSpec
 
 CHANGE_SECONDS = 300.0
@@ -224,6 +225,7 @@ LOCAL_NODE = Unary("Node.Info", Empty, LocalNodeView, local=True)
 INIT_CLUSTER = Unary("Node.Init", InitRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)
 JOIN_CLUSTER = Unary("Node.Join", JoinClusterRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)
 LEAVE_CLUSTER = Unary("Node.Leave", LeaveClusterRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)
+PLAN_LEAVE_CLUSTER = Unary("Node.PlanLeave", LeaveClusterRequest, LeavePlan, local=True)
 UNLOCK = Unary("Node.Unlock", UnlockRequest, LocalNodeView, local=True, timeout_seconds=CHANGE_SECONDS)
 TAKE_IN_PLACE = Unary("Node.TakeInPlace", InPlaceRequest, InPlaceView, local=True)
 RELEASE = Unary("Node.Release", ReleaseRequest, ReleaseView, local=True)

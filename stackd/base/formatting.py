@@ -44,6 +44,11 @@ def format_short_duration(seconds: float) -> str:
     return f"{whole // 3600}h{whole % 3600 // 60}m"
 
 
+def format_time(at: Instant) -> str:
+    """Format an instant for a sentence: "2030-01-31 14:15:09 UTC"."""
+    return f"{datetime.fromtimestamp(at // SECOND, UTC):%Y-%m-%d %H:%M:%S} UTC"
+
+
 def describe_expiry(until: Instant, now: Instant) -> str:
     """Return "expires on 2030-01-31" or "expired on 2030-01-31", in UTC."""
     return f"{'expires' if until > now else 'expired'} on {datetime.fromtimestamp(until // SECOND, UTC).date()}"

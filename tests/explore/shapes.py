@@ -137,6 +137,7 @@ class Shape:
     data_mount: str = NAMED
     migrates_rows: bool = False
     is_declared: bool = False
+    when_lost: str = ""
     is_usual: bool = False
     """The file has no update settings, so `order` and `failure_action` say what is expected of the defaults."""
     line: str = LINE
@@ -235,6 +236,8 @@ class Shape:
             web["x-stackd"]["backup"] = {"schedule": "* * * * *", "keep": {"last": 1}}
         if self.is_declared:
             web["x-stackd"]["volumes"] = {"when_missing": "restore"}
+        if self.when_lost:
+            web["x-stackd"].setdefault("volumes", {})["when_lost"] = self.when_lost
         if self.migrates_rows:
             web["x-stackd"]["backup"]["before_update"] = True
             services["migrate"] = program("migrate", build) | job | {"depends_on": {"web": {"condition": "service_healthy"}}}
@@ -543,6 +546,13 @@ SHAPES = {
         Shape("paths", order="start-first", **_PROBED),
         Shape("paths-volume", has_volume=True, is_applied=True, **_PROBED),
         _small("entries", "drain lose-node new-leader", replicas=3, order="start-first", has_route=True, has_health_path=True),
+        _small(
+            "leaving",
+            "leave forced-leave rejoin choose restore-elsewhere new-leader",
+            has_rows=True,
+            when_lost="restore",
+            prelude=("add-target", "back-up"),
+        ),
     )
 }
 

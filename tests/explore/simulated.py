@@ -74,6 +74,8 @@ class MemoryRepository:
         snapshot_of, cluster_snapshot = self._snapshot, self.cluster_snapshot
 
         class Reader:
+            listed_tags = None
+
             def __init__(self, location, *, named_environment, **_):
                 self._environment, self._manages_cluster = named_environment, location.manages_cluster
 

@@ -44,3 +44,10 @@ class VolumeView(View, frozen=True, kw_only=True):
     """False if the replicas in `used_by` may start on another node without it."""
     can_back_up: bool = True
     """False for a copy that backups don't cover, such as a host folder that no `backup.folders` names."""
+
+
+class LeavePlan(View, frozen=True, kw_only=True):
+    """The data in use that only a leaving node has, with the commands that move it. `effect` says what follows otherwise."""
+
+    warnings: tuple[WarningView, ...] = ()
+    effect: str = ""

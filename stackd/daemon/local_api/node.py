@@ -17,6 +17,7 @@ from stackd.api.node import (
     JOIN_CLUSTER,
     LEAVE_CLUSTER,
     LOCAL_NODE,
+    PLAN_LEAVE_CLUSTER,
     RELEASE,
     TAKE_IN_PLACE,
     UNLOCK,
@@ -34,11 +35,12 @@ from stackd.api.node import (
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import AttachmentView, ProblemView, rfc3339
+from stackd.api.views.volumes import LeavePlan
 from stackd.base.errors import Refused, StackdError
 from stackd.daemon.local_api.adoption import plan_adoption, release
 from stackd.daemon.local_api.cluster_init import init_cluster
 from stackd.daemon.local_api.cluster_join import join_cluster
-from stackd.daemon.local_api.cluster_leave import leave_cluster
+from stackd.daemon.local_api.cluster_leave import leave_cluster, plan_leave
 from stackd.daemon.local_api.role_change import switch_role
 from stackd.daemon.roles import base
 from stackd.daemon.roles.attached_containers import attach, detach
@@ -115,6 +117,10 @@ class NodeHandlers:
         async with self._command():
             await join_cluster(self._supervisor, request, self._report)
         return await self.info(Empty(), caller)
+
+    @handles(PLAN_LEAVE_CLUSTER)
+    async def plan_leave(self, request: LeaveClusterRequest, caller: Caller) -> LeavePlan:
+        return await plan_leave(self._supervisor, request)
 
     @handles(LEAVE_CLUSTER)
     async def leave(self, request: LeaveClusterRequest, caller: Caller) -> LocalNodeView:

@@ -14,6 +14,7 @@ from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.values.data_identity import Candidacy
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import describe_dispute, find_dispute, node_argument, unclaimed_copies
+from stackd.engine.state.volumes.departures import is_outside_cluster
 from stackd.engine.state.volumes.missing_volumes import is_missing
 from stackd.engine.state.volumes.restore_history import awaited_backup, awaits_survey, data_history, is_new, undecided_volumes
 
@@ -53,7 +54,8 @@ def choices_for_new_volume(view: View, name: str, target: str) -> str:
     fitting = (node_argument(view, one.id) for one in free if users and not why_unfit(view, users, one.id))
     to = f" --to {next(fitting, 'NODE')}" if len(view.nodes) > 1 else ""
     restore = f"stackd volume restore {shlex.quote(name)} --from {target}{to}"
-    nodes = (node_argument(view, one.node_id) for one in unclaimed_copies(view, name) if one.candidacy is Candidacy.FOUND)
+    reachable = (copy for copy in unclaimed_copies(view, name) if not is_outside_cluster(view, copy))
+    nodes = (node_argument(view, copy.node_id) for copy in reachable if copy.candidacy is Candidacy.FOUND)
     found = "".join(f", or use the copy on {node}: `stackd volume abandon {name} --to {node}`" for node in nodes)
     return f"restore it: `{restore}`" + (found or f", or start empty: `stackd volume abandon {name}`")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import replace
 
 import msgspec
@@ -25,6 +26,7 @@ from stackd.engine.state.volumes.copies import (
     copy_arguments,
     node_argument,
 )
+from stackd.engine.state.volumes.departures import has_left, is_outside_cluster
 from stackd.engine.state.volumes.persistent_volumes import is_folder, persistent_volumes
 from stackd.engine.state.volumes.restore_history import (
     data_history,
@@ -112,10 +114,13 @@ def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: Pla
     if (other := affinity.other) is not None:
         why = f"the task's volumes are on two nodes, {copy.name} on {where} and {other.name} on {_node_of(draft, other)}"
         leaving, staying = (copy, other) if unavailable_reason(draft, affinity) else (other, copy)
-        choices = ways_to_leave(draft, leaving, _node_of(draft, staying))
+        destination = "NODE" if is_outside_cluster(draft, staying) else _node_of(draft, staying)
+        choices = ways_to_leave(draft, leaving, destination)
     elif away := unavailable_reason(draft, affinity):
         why = f"{describe_data(copy)} is on {where}, which {away}"
-        choices = [f"bring {where} back", *ways_to_leave(draft, copy), *_settings_that_unpin(draft, copy)]
+        choices = [*ways_to_leave(draft, copy), *_settings_that_unpin(draft, copy)]
+        if not is_outside_cluster(draft, copy):
+            choices.insert(0, f"bring {where} back")
     else:
         return replace(failure, message=f"{describe_data(copy)} is on {where}: {failure.message}")
     return PlacementFailure(VOLUME_ELSEWHERE, "; ".join(filter(None, (why, ", or ".join(choices)))), lacks_room=False)
@@ -126,17 +131,48 @@ def ways_to_leave(view: View, copy: Volume, to: str = "NODE") -> list[str]:
 
     Only those for a lost node give up any data: a node that is connected, or whose host answers, still has the latest.
     """
-    status, name = view.node_statuses.get(copy.node_id), copy_arguments(view, copy)
-    if status is not None and status.state is NodeState.READY:
-        if is_folder(copy.name):
-            return [f"stop the service, copy the folder to {to}, and run `stackd volume abandon {name} --to {to}`"]
-        return [f"move the data: `stackd volume move {name} --to {to}`"]
-    if status is not None and (status.state is not NodeState.DOWN or status.is_unhealthy or status.host_answers):
+    status = view.node_statuses.get(copy.node_id)
+    ways = []
+    if has_left(view, copy):
+        ways.append(way_to_rejoin(view, copy))
+    elif status is not None and status.state is NodeState.READY:
+        return [way_to_move(view, copy, to)]
+    elif status is not None and (status.state is not NodeState.DOWN or status.is_unhealthy or status.host_answers):
         return []
     is_record_outdated = copy.since <= data_history(view).restored_at and view.cluster and view.cluster.backup_targets
-    has_backup = is_record_outdated or (copy.backup is not None and copy.backup.at)
-    restore = [f"restore its backup: `stackd volume restore {name} --to {to}`"] if has_backup else []
-    return [*restore, f"start without the data: `stackd volume abandon {name}`"]
+    if is_record_outdated or (copy.backup is not None and copy.backup.at):
+        ways.append(way_to_restore(view, copy, to))
+    if not prefers_backup(view, copy):
+        ways.append(f"start without the data: `stackd volume abandon {copy_arguments(view, copy)}`")
+    return ways
+
+
+def way_to_move(view: View, copy: Volume, to: str) -> str:
+    name = copy_arguments(view, copy)
+    if is_folder(copy.name):
+        return f"stop the service, copy the folder to {to}, and run `stackd volume abandon {name} --to {to}`"
+    return f"move the data: `stackd volume move {name} --to {to}`"
+
+
+def way_to_restore(view: View, copy: Volume, to: str = "NODE") -> str:
+    return f"restore its backup: `stackd volume restore {copy_arguments(view, copy)} --to {to}`"
+
+
+def way_to_rejoin(view: View, copy: Volume) -> str:
+    """Return the instruction that brings back the data of a node that is no longer a member."""
+    # The returning host takes over a record without holders, so `--node` would no longer find that.
+    name = copy_arguments(view, copy) if copy.holders else shlex.quote(copy.name)
+    return f"join its host again as NODE, and use its data: `stackd volume abandon {name} --to NODE`"
+
+
+def prefers_backup(view: View, copy: Volume) -> bool:
+    """Return True if a copy has a backup, and a service that asks for it with `when_lost: restore`. No hint then offers an
+    empty volume.
+    """
+    if is_folder(copy.name) or copy.backup is None or not copy.backup.at:
+        return False
+    users = filter(None, (view.service_named(holder.service) for holder in users_of(view, copy)))
+    return any(service.settings.when_lost is WhenLost.RESTORE for service in users)
 
 
 def _settings_that_unpin(view: View, copy: Volume) -> list[str]:
@@ -157,4 +193,6 @@ def _settings_that_unpin(view: View, copy: Volume) -> list[str]:
 
 
 def _node_of(view: View, copy: Volume) -> str:
-    return node_argument(view, copy.node_id) if copy.node_id in view.nodes else copy.hostname or copy.node_id
+    if is_outside_cluster(view, copy):
+        return copy.hostname or copy.node_id
+    return node_argument(view, copy.node_id)

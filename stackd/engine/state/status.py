@@ -82,6 +82,7 @@ class NodeStatus(Record, tag="node-status"):
     - `tunnel_address`: its stable address inside the WireGuard tunnel, or "" while the cluster doesn't encrypt all traffic.
     - `is_named_by_tunnel`: other nodes know it by that address, because its real one belongs to a NAT router.
     - `blocked`: the nodes from which it receives nothing, as far as that is known (`blocked_paths`).
+    - `has_left`: it has run `stackd cluster leave --force`, and hasn't connected since (`volumes.departures`).
     """
 
     id: NodeId
@@ -103,6 +104,7 @@ class NodeStatus(Record, tag="node-status"):
     tunnel_address: Annotated[str, since(9)] = ""
     is_named_by_tunnel: Annotated[bool, since(9)] = False
     blocked: Annotated[tuple[BlockedSender, ...], since(BLOCKED_SENDERS_LEVEL)] = ()
+    has_left: Annotated[bool, since(12)] = False
 
     @property
     def key(self) -> str:
@@ -290,6 +292,15 @@ class VolumeBackup(Record):
     """The error output of a pre-backup command that has exited with 0."""
 
 
+class MissingWrites(Record):
+    """The period whose writes a copy lacks, because an automatic restore has put a backup in place of lost data."""
+
+    needs_level: ClassVar[int] = 12
+
+    backed_up_at: Instant
+    restored_at: Instant
+
+
 class Volume(Record, tag="volume"):
     """The copy of a volume or host folder on one node (`task_data`).
 
@@ -331,6 +342,10 @@ class Volume(Record, tag="volume"):
     """The tokens of the backups and moves that may pause or stop the member that uses it, which then counts as missing."""
     filesystem: Annotated[Filesystem | None, since(9)] = None
     """The filesystem on which a host folder's data was last seen."""
+    has_node_left: Annotated[bool, since(12)] = False
+    """Its node has run `stackd cluster leave`, so the data isn't lost (`volumes.departures`)."""
+    missing_writes: Annotated[MissingWrites | None, since(12)] = None
+    """Set from an automatic restore until a user resumes the volume's backups."""
 
     @property
     def lacks_disk(self) -> bool:

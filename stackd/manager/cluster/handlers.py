@@ -16,6 +16,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.transport.addresses import ManagerAddress
 from stackd.api.views import ClusterInfoView, NodeView
+from stackd.api.views.volumes import LeavePlan
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs
@@ -49,6 +50,7 @@ from stackd.manager.core.lookup import find_node, node_name
 from stackd.manager.core.peers import ManagerPeers
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
+from stackd.manager.views.volumes.leaving import plan_leave
 from stackd.raft.consensus import Cluster
 from stackd.security.authority import RootCertificate
 from stackd.security.identity import read_certificate
@@ -306,6 +308,19 @@ class ClusterHandlers:
             )
         await self._check_demotion(node_id)
         await self._execute(LeaveCluster(id=node_id, principal=caller.principal))
+        return Empty()
+
+    @handles(cluster.PLAN_LEAVE)
+    async def plan_leave(self, request: cluster.PlanLeaveRequest, caller: Caller) -> LeavePlan:
+        return plan_leave(self._view, _calling_node(caller), is_forced=request.force)
+
+    @handles(cluster.REPORT_FORCED_LEAVE)
+    async def report_forced_leave(self, request: Empty, caller: Caller) -> Empty:
+        """Record that the calling node is leaving without consent. A clone's report says nothing about the original."""
+        node_id = _calling_node(caller)
+        status = self._view.node_statuses.get(node_id)
+        if status is not None and not status.duplicates:
+            await self._execute(LeaveCluster(id=node_id, principal=caller.principal, is_forced=True))
         return Empty()
 
     async def _check_demotion(self, node_id: NodeId) -> None:

@@ -17,6 +17,7 @@ from stackd.engine.state.values import BackupTarget
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.backup_folders import backed_up_data, backup_folders_of
 from stackd.engine.state.volumes.copies import copy_arguments, identity_of
+from stackd.engine.state.volumes.departures import is_outside_cluster
 from stackd.engine.state.volumes.restore_history import target_name
 from stackd.engine.state.volumes.task_data import DataKind, kind_of, users_of
 from stackd.manager.volumes.choice import AMBIGUOUS
@@ -154,6 +155,8 @@ class DataForecast:
         return f"{first}{self._backup_command(copy, target)}{then}"
 
     def _backup_command(self, copy: Volume, target: str = "") -> str:
+        if is_outside_cluster(self._live, copy):
+            return "get its data back as `stackd status` shows, and back it up"
         to = f" --to {target}" if target and copy.backup is not None and copy.backup.target != target else ""
         return f"run `stackd volume backup {copy_arguments(self._live, copy)}{to}`"
 

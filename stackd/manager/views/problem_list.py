@@ -36,6 +36,7 @@ from stackd.manager.views.releases.restores import drill_problems, snapshots_bef
 from stackd.manager.views.routes.certificates import certificate_problems
 from stackd.manager.views.routes.dashboard_host import dashboard_problems
 from stackd.manager.views.routes.ingress import name_problems
+from stackd.manager.views.services.auto_restores import AUTO_RESTORE, auto_restore_problems
 from stackd.manager.views.services.failures import link_failures
 from stackd.manager.views.services.oom_kills import oom_kill_problems
 from stackd.manager.views.services.outages import lead_with_outages
@@ -59,7 +60,16 @@ from stackd.manager.views.volumes.layer_files import layer_problems
 from stackd.manager.views.volumes.shared_files import split_file_problems
 from stackd.manager.views.volumes.volume_options import volume_option_problems
 
-_CAUSES_FIRST = {"restore": -1, "volume": 0, "duplicate-node": 0, "node": 0, "disk": 0, "waiting": 1, "unavailable": 1}
+_CAUSES_FIRST = {
+    "restore": -1,
+    AUTO_RESTORE: -1,
+    "volume": 0,
+    "duplicate-node": 0,
+    "node": 0,
+    "disk": 0,
+    "waiting": 1,
+    "unavailable": 1,
+}
 """Rank of the kinds of problems that tend to cause others, and are therefore listed above them."""
 
 
@@ -89,6 +99,7 @@ FINDERS = (
     Finder("memory", oom_kill_problems),
     Finder("limits", lambda view, _now: limit_problems(view)),
     Finder("data", data_problems),
+    Finder("automatic restores", auto_restore_problems),
     Finder("members", lambda view, _now: member_problems(view)),
     Finder("volumes", lambda view, _now: volume_option_problems(view)),
     Finder("files outside volumes", lambda view, _now: layer_problems(view)),

@@ -1,7 +1,7 @@
 """Automatic restore of volumes whose node is lost, for services that opt in.
 
 The last backup is restored on another node and the services move there. If the lost node returns, its copy is kept but is not
-mounted.
+mounted. A node that has left the cluster isn't lost. `manager.views.services.auto_restores` announces each restore.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from stackd.engine.state.volumes.copies import (
     is_disputed,
     is_gone,
 )
+from stackd.engine.state.volumes.departures import has_left
 from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.engine.state.volumes.slot_volumes import own_anonymous_volumes
 from stackd.engine.state.volumes.stack_data import volumes_of
@@ -45,46 +46,71 @@ RETRY = 5 * MINUTE
 
 
 class LostVolumeGroup(NamedTuple):
-    """Volumes on one lost node that must be restored together, and the services that use them."""
+    """Volumes on one lost node that must be restored together, the services that use them, and the time of that restore."""
 
     copies: list[Volume]
     services: list[Service]
+    due_at: Instant
+
+    @property
+    def holders(self) -> set[Holder]:
+        return {holder for copy in self.copies for holder in copy.holders}
+
+
+def planned_restores(view: View) -> Iterator[LostVolumeGroup]:
+    """Yield the volumes that are going to be restored automatically unless they return, grouped by the services that use them.
+
+    A group qualifies only if all its services opt in and all its volumes have a backup.
+    """
+    due_times = {copy.key: due_at for copy in view.volumes.values() if (due_at := _due_at(view, copy)) is not None}
+    seen: set[str] = set()
+    for key in sorted(due_times, key=lambda key: (due_times[key], key)):
+        copy = view.volumes.get(key)
+        if copy is None or key in seen or not users_of(view, copy, pinned=True):
+            continue
+        together, services = volume_group(view, copy)
+        copies = [member for member in together if member.key in due_times]
+        seen.update(member.key for member in copies)
+        wants = services and all(service.settings.when_lost is WhenLost.RESTORE for service in services)
+        if wants and all(_is_restorable(view, member) for member in copies):
+            yield LostVolumeGroup(copies, services, max(due_times[member.key] for member in copies))
 
 
 def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
-    """Yield the volumes to restore automatically because their node was removed, or they or their node have been gone for
-    LOST_AFTER, grouped by the services that use them. A group qualifies only if all its services opt in and all its volumes
-    have a backup.
+    """Yield the planned restores that are due."""
+    return (group for group in planned_restores(view) if group.due_at <= now)
+
+
+def _due_at(view: View, copy: Volume) -> Instant | None:
+    """Return when an absent copy counts as lost: at once if its node was removed, and otherwise after LOST_AFTER. Return None
+    if the copy is there, or has left with its node.
     """
-    seen: set[str] = set()
-    for copy in sorted(view.volumes.values(), key=lambda one: one.key):
-        if not _is_lost(view, copy, now) or copy.key in seen or not users_of(view, copy, pinned=True):
-            continue
-        copies, services = volume_group(view, copy)
-        found = LostVolumeGroup([one for one in copies if _is_lost(view, one, now)], services)
-        seen.update(one.key for one in found.copies)
-        wants = found.services and all(service.settings.when_lost is WhenLost.RESTORE for service in found.services)
-        if wants and all(_is_restorable(view, one) for one in found.copies):
-            yield found
-
-
-def _is_lost(view: View, copy: Volume, now: Instant) -> bool:
-    if is_gone(copy) and after(copy.found_at, LOST_AFTER) <= now:  # a disk may only be mounted late
-        return True
+    if has_left(view, copy):
+        return None
     status = view.node_statuses.get(copy.node_id)
     if status is None:
-        return True
-    is_down = status.state is NodeState.DOWN and not is_only_silent(view, status.id)
-    return is_down and after(max(status.at, status.host_lost_at), LOST_AFTER) <= now
+        return Instant(0)
+    absent_since = []
+    if is_gone(copy):  # a disk may only be mounted late
+        absent_since.append(copy.found_at)
+    if status.state is NodeState.DOWN and not is_only_silent(view, status.id):
+        absent_since.append(max(status.at, status.host_lost_at))
+    if not absent_since:
+        return None
+    return after(min(absent_since), LOST_AFTER)
 
 
 def _restored_part(view: View, group: LostVolumeGroup, now: Instant) -> Volume | None:
     """Return a volume of the group's replicas that is already on another node, as after an interrupted restore, or None."""
-    holders = {holder for copy in group.copies for holder in copy.holders}
     names = {name for service in group.services for name in volumes_of(view, service) if not is_folder(name)}
     names |= {copy.name for service in group.services for copy in own_anonymous_volumes(view, service)}
     copies = (copy for name in sorted(names) for copy in view.copies_of(name))
-    return next((copy for copy in copies if holders.intersection(copy.holders) and not _is_lost(view, copy, now)), None)
+    return next((copy for copy in copies if group.holders.intersection(copy.holders) and not _is_lost(view, copy, now)), None)
+
+
+def _is_lost(view: View, copy: Volume, now: Instant) -> bool:
+    due_at = _due_at(view, copy)
+    return due_at is not None and due_at <= now
 
 
 def _is_restorable(view: View, copy: Volume) -> bool:
@@ -146,8 +172,7 @@ class AutoRestorer:
     async def _restore(self, one: LostVolumeGroup) -> None:
         view = self._writer.view
         restored = _restored_part(view, one, self._writer.deadline_time())  # a task needs all of its volumes on one node
-        holders = {holder for copy in one.copies for holder in copy.holders}
-        node_id = choose_restore_node(view, one.services, restored.node_id if restored is not None else None, holders)
+        node_id = choose_restore_node(view, one.services, restored.node_id if restored is not None else None, one.holders)
         if node_id is None and restored is not None:
             message = f"{restored.name} is already on {restored.hostname}, which cannot restore backups or run the services now"
             raise Refused("volume.unsuitable", message)
@@ -159,5 +184,5 @@ class AutoRestorer:
             latest = choose_snapshot(view, Need(copy.name, copy, is_unattended=True), found)
             if latest is None:
                 raise NotFound("backup.snapshot.unknown", f"{copy.name} has no snapshot in {target.name}")
-            async for _ in self._backups.restore(copy.name, latest, target, node_id, SYSTEM):
+            async for _ in self._backups.restore(copy.name, latest, target, node_id, SYSTEM, replaces_lost_data=True):
                 pass

@@ -32,6 +32,7 @@ from stackd.engine.state.values import BackupTarget, NodeState, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import copy_on, replaced_copies
+from stackd.engine.state.volumes.departures import is_outside_cluster
 from stackd.engine.state.volumes.missing_volumes import restoring_service
 from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.engine.state.volumes.restore_history import (
@@ -45,6 +46,7 @@ from stackd.manager.volumes.backup_policy import paused_schedules, settings_of, 
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
 from stackd.manager.volumes.checkpoints import checkpoint_snapshots
 from stackd.manager.volumes.choice import Need, choose_snapshot
+from stackd.manager.volumes.copy_lookup import only_copy
 from stackd.manager.volumes.dumps import dump_of
 from stackd.manager.volumes.histories import own_snapshots
 from stackd.manager.volumes.moves import VolumeMover, check_move, volume_group
@@ -297,8 +299,11 @@ class BackupHandlers:
         """Return the node to restore on: the requested node, the node that has the volume, or the only node."""
         if request.to:
             return find_node(self._view, request.to).id
-        nodes = {copy.node_id for copy in copies if copy.holders} or {NodeId(node.id) for node in self._view.nodes.values()}
-        if len(nodes) > 1:
+        held = [copy for copy in copies if copy.holders]
+        nodes = {copy.node_id for copy in held}
+        if all(is_outside_cluster(self._view, copy) for copy in held):
+            nodes = {node.id for node in self._view.nodes.values()} - nodes
+        if len(nodes) != 1:
             raise Refused(
                 "volume.ambiguous",
                 f"cannot choose among several nodes to restore {request.volume} on",
@@ -319,10 +324,7 @@ class BackupHandlers:
             raise NotFound("volume.unknown", f'no volume named "{name}"', hint="run `stackd volume ls` to list volumes")
         if (rehearsal := latest_rehearsal(self._view)) is not None and rehearsal.owns(name):
             raise Refused("rehearsal.isolated", f"{name} belongs to a rehearsal, which writes to no backup target")
-        if len(copies) > 1:
-            where = ", ".join(copy.hostname for copy in copies)
-            raise Refused("volume.ambiguous", f"{name} is on several nodes: {where}", hint="choose a node with --node")
-        return copies[0]
+        return only_copy(self._view, copies, node)
 
     def _copies(self, name: str, node: str, limit: StackLimit | None = None) -> list[Volume]:
         """Return the per-node records of the local volumes called `name`, optionally only on `node`. If services use any of

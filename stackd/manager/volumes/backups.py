@@ -101,6 +101,9 @@ class VolumeBackups:
         """Return the interface for running backups and restores on a node. Raises Refused if the node lacks restic, or
         Unavailable if it is not connected.
         """
+        if node_id not in self._view.nodes:
+            hint = "run `stackd status`, which shows how to get its data back"
+            raise NotFound("node.unknown", "the volume's node is no longer a member of this cluster", hint=hint)
         status = self._view.node_statuses.get(node_id)
         if status is None or BACKUP_FEATURE not in status.description.features:
             where = node_name(self._view, node_id)
@@ -295,7 +298,15 @@ class VolumeBackups:
                     await self.publish(volume)
 
     async def restore(
-        self, name: str, choice: Choice, target: BackupTarget, node_id: NodeId, principal: Principal, beside: str = ""
+        self,
+        name: str,
+        choice: Choice,
+        target: BackupTarget,
+        node_id: NodeId,
+        principal: Principal,
+        beside: str = "",
+        *,
+        replaces_lost_data: bool = False,
     ) -> AsyncGenerator[str]:
         """Restore a backup snapshot over the volume `name` on a node, and move the tasks that use the volume there. If `beside`
         is given, restore into a new volume of that name instead.
@@ -323,6 +334,7 @@ class VolumeBackups:
             lineage=lineage,
             generation=choice.generation,
             is_borrowed=choice.is_borrowed and not beside,
+            replaces_lost_data=replaces_lost_data,
         )
         kept = ""
         reports = self.run_restore(record, target, replaces=not beside)

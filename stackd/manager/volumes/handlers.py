@@ -15,13 +15,14 @@ from stackd.api.control.volumes import (
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import VolumeView
-from stackd.base.errors import NotFound, Refused
+from stackd.base.errors import NotFound
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
 from stackd.engine.admit.policy.effects import check_volume_change
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import find_node
+from stackd.manager.volumes.copy_lookup import only_copy
 
 Command = Callable[..., Awaitable[None]]
 
@@ -61,7 +62,4 @@ class VolumeHandlers:
             raise NotFound(
                 "volume.unknown", f'no matching copy of volume "{name}"', hint="run `stackd volume ls` to list volumes"
             )
-        if len(copies) > 1:
-            where = ", ".join(sorted(copy.hostname or copy.node_id for copy in copies))
-            raise Refused("volume.ambiguous", f"{name} is on several nodes: {where}", hint="choose a node with --node")
-        return copies[0]
+        return only_copy(self._view(), copies, node)

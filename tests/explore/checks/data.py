@@ -66,4 +66,4 @@ _NEED_NO_PERSON = {
     *("install", "add-target", "back-up", "export", "edit-cluster-file", "good", "correct", "new-leader"),
     *("rebuild-from-git", "rebuild-failing-over"),
 }
-_DISASTERS = ("lose-disk", "unmount", "reset-disk", "restore-cluster", "rebuild-on-disks")
+_DISASTERS = ("lose-disk", "unmount", "reset-disk", "restore-cluster", "rebuild-on-disks", "rejoin")

@@ -1,6 +1,7 @@
 """Guarantee 7 for advice: no hint drops data that it doesn't name, or data whose node is connected.
 
-Each `volume abandon` and `volume rm` that `status` or `why` prints is tried on a copy of the cluster's state.
+Each `volume abandon` and `volume rm` that `status` or `why` prints is tried on a copy of the cluster's state. No command may
+send data to a node that is no longer a member.
 """
 
 import random
@@ -18,6 +19,7 @@ from stackd.manager.views.services.placement import verdicts_on
 from tests.explore.checks.check import Check
 
 _COMMAND = re.compile(r"`stackd volume ((?:abandon|release|rm) [^`]*)`")
+_DESTINATION = re.compile(r"`stackd volume (?:abandon|restore|move) [^`]*--to ([^\s`]+)")
 
 
 class Hints(Check):
@@ -39,6 +41,9 @@ class Hints(Check):
     def check_text(self, text):
         cluster = self.world.cluster
         nodes = {node.id: node for node in cluster.nodes}
+        members = {"NODE"}.union(*((node.id, node.host.hostname) for node in cluster.nodes if node.id in cluster.view.nodes))
+        for destination in _DESTINATION.findall(text):
+            self.require(destination in members, "a hint names a removed node", destination, text)
         for line in _COMMAND.findall(text):
             for copy in (one for given in self._inputs(line) for one in _dropped_by(cluster.view, given)):
                 self.require(

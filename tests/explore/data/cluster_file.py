@@ -104,6 +104,7 @@ async def rebuild(run, phases=()):
     """Lose all hosts, and run the one command. The leader changes as soon as each of `phases` is stored."""
     world = run.world
     await _plan_rebuild(run)
+    declared = [node for node in NODES[1:] if world.cluster.nodes[node].id in world.cluster.view.nodes]
     for node in world.cluster.nodes:
         node.labels = ()
     await world.rebuild(keeps_disks=False)
@@ -119,7 +120,7 @@ async def rebuild(run, phases=()):
         *([_fail_over(run, phases)] if phases else []),
     )
     await _until(run, PHASES["file applied"])
-    for node in NODES[1:]:
+    for node in declared:
         await world.call(BIND_NODE, BindNodeRequest(node=world.cluster.nodes[node].id, entry=f"host-{node + 1}"))
 
 

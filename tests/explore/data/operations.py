@@ -23,6 +23,9 @@ from tests.support.simulator.host import CAPACITY, FakeVolume
 BACKUP_SECONDS = 85
 """The time within which a scheduled backup has been made."""
 
+RESTORE_SECONDS = 50
+"""The time within which an automatic restore that is due has started the database."""
+
 DATA_OPERATIONS = set()
 """The names of this module's operations."""
 
@@ -178,12 +181,13 @@ async def release(run):
 async def choose_newest_copy(run):
     """Run the command that `stackd status` offers for the copy with the latest row."""
     hints = " ".join(" ".join(one.remedies) for one in (await run.world.call(STATUS, Empty())).problems)
-    if not (
-        offered := [int(one) - 1 for one in re.findall(rf"`stackd volume abandon {run.world.volume} --to host-(\d)`", hints)]
-    ):
+    named = re.findall(rf"use the copy on host-(\d): `stackd volume abandon {run.world.volume} --to (\S+)`", hints)
+    confirmed = re.findall(rf"`stackd volume abandon {run.world.volume} --to (host-(\d))`", hints)
+    offered = {int(number) - 1: word for word, number in confirmed} | {int(number) - 1: word for number, word in named}
+    if not offered:
         raise NotApplicable("no copy is offered")
     node = max(offered, key=lambda one: run.world.rows_on(one)[-1:])
-    await _stackd(run, "volume", "abandon", run.world.volume, "--to", _name(node), permits=run.world.rows_on(node).__eq__)
+    await _stackd(run, "volume", "abandon", run.world.volume, "--to", offered[node], permits=run.world.rows_on(node).__eq__)
 
 
 async def _reboot_with(run, volumes):
@@ -216,6 +220,28 @@ async def stop_daemon(run):
     run.lost.add(node := _home(run))
     await run.world.cluster.kill_agent(run.world.cluster.nodes[node])
     run.expect_effects_within(25)
+
+
+def _can_leave(run):
+    return run.shape.when_lost and not run.away and run.running("web")
+
+
+async def leave(run, is_forced):
+    """Take the database's node out of the cluster. Nobody has asked for older rows, so a restore is a violation."""
+    run.retired.add(node := _home(run))
+    run.notify("node_left", node)
+    await run.world.leave(node, is_forced=is_forced)
+    run.expect_effects_within(RESTORE_SECONDS)
+
+
+data_operation("leave", _can_leave)(partial(leave, is_forced=False))
+data_operation("forced-leave", _can_leave)(partial(leave, is_forced=True))
+
+
+@data_operation("rejoin", lambda run: run.shape.when_lost and run.retired)
+async def rejoin(run):
+    await run.world.rejoin(run.retired.pop())
+    await run.wait(2)
 
 
 @data_operation("cut-target", lambda run: run.world.target.is_reachable)

@@ -11,7 +11,9 @@ from stackd.api.cluster import JOIN_TOKEN, JoinTokenResponse
 from stackd.api.node import LOCAL_NODE
 from stackd.base.ids import new_id
 from stackd.daemon.recovery import restore_entry
+from stackd.engine.admit.inputs import LeaveCluster
 from stackd.engine.state.store import Store
+from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backup_scheduler import VolumeBackupScheduler
 from stackd.manager.volumes.backups import VolumeBackups
@@ -44,6 +46,8 @@ class DataWorld(SimulatedWorld):
         self.saved_as_stopped = False
         self.volume = VOLUME
         self._log = {}
+        self._has_rejoined = False
+        """A host has joined as a new node since the database last started, so only a person can give it that host's rows."""
 
     @asynccontextmanager
     async def running(self):
@@ -79,6 +83,7 @@ class DataWorld(SimulatedWorld):
     def _on_start(self, host, container):
         if container.slot == f"{WEB}.1":
             self.volume = next((name for name in container.volumes if name != VOLUME), VOLUME)
+            self._has_rejoined = False
         super()._on_start(host, container)
 
     def disk(self, node):
@@ -95,7 +100,7 @@ class DataWorld(SimulatedWorld):
         if started[-1].exit_code is None:
             return self.target.era > 0 and sum(self.volume in host.volumes for host in self._hosts) > 1
         is_released = any(permits(()) for permits in self.permitted)
-        return self.target.era > 0 or is_released or self.rows_on(started[-1].node) != self.written
+        return self.target.era > 0 or is_released or self._has_rejoined or self.rows_on(started[-1].node) != self.written
 
     async def _write_rows(self):
         for number in count(1):
@@ -108,6 +113,21 @@ class DataWorld(SimulatedWorld):
             users = (one for one in host.containers.values() if self.volume in one.volumes)
             if any(one.running and (even_paused or not one.paused) and one.healthy_at <= self.now() for one in users):
                 yield host
+
+    async def leave(self, node, *, is_forced=False):
+        """Do what the daemon does for `cluster leave`. Its host is switched off afterwards, and keeps its volumes."""
+        node_id = self.cluster.nodes[node].id
+        principal = Principal(kind=PrincipalKind.NODE, name=node_id)
+        await self.set_powered(node, False)
+        await self._manager.writer.execute(LeaveCluster(id=node_id, principal=principal, is_forced=is_forced))
+
+    async def rejoin(self, node):
+        """Join a host that has left or was removed, as a new node."""
+        joining = self.cluster.nodes[node]
+        joining.id = new_id(self.cluster.make_rng(f"after {joining.id}"))
+        joining.host.states, joining.host.containers = MemoryTaskStates(), {}
+        self._has_rejoined = True
+        await self.set_powered(node, True)
 
     def save_state(self):
         self.saved_log = [data for data in self._log.values() if data]

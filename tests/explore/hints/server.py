@@ -24,6 +24,7 @@ from stackd.ingress.traffic import TrafficReport
 from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.rehearsal.runner import RehearsalRunner
+from stackd.manager.volumes.auto_restore import AutoRestorer
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from tests.age.world import AgeingWorld
@@ -82,8 +83,9 @@ class Server(AgeingWorld):
         cluster = ClusterHandlers(writer=writer, managers=SimpleNamespace(leader=self.cluster.nodes[0].id), **unused)
         self._handlers = {**self._handlers, UPDATE_NODE: cluster.update_node}
         backups = VolumeBackups(lambda: writer.view, writer.execute, self.cluster.key, self._manager.session)
+        restorer = AutoRestorer(writer, backups)
         sender = NotificationSender(writer, self.cluster.key, clock, deliver=self._deliver, send=self._post, off_loop=at_once)
-        return (*others, sender.controller, RehearsalRunner(writer, backups, self._planner).controller)
+        return (*others, sender.controller, RehearsalRunner(writer, backups, self._planner).controller, restorer.controller)
 
     def _deliver(self, *_):
         if self.is_chat_down:

@@ -76,7 +76,7 @@ from stackd.api.control.service import (
     VersionResponse,
 )
 from stackd.api.control.volumes import VOLUMES, Volumes
-from stackd.api.node import LocalNodeView
+from stackd.api.node import PLAN_LEAVE_CLUSTER, LocalNodeView
 from stackd.api.rpc import codec
 from stackd.api.rpc.method import A, AnyMethod, Empty, Q, Streaming, Unary
 from stackd.api.transport.mtls import TlsMaterial
@@ -104,6 +104,7 @@ from stackd.api.views import (
     UserView,
     VolumeView,
 )
+from stackd.api.views.volumes import LeavePlan
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.levels import FEATURE_LEVEL
 
@@ -531,6 +532,7 @@ class MemoryDaemon:
             UPDATE_NODE: lambda asked: next(node for node in self.node_list if node.id == asked.name),
             CHANGE_CERTIFICATES: lambda _: self.info,
             ROTATE_ROOT: lambda _: self.info,
+            PLAN_LEAVE_CLUSTER: lambda _: LeavePlan(),
             SET_AUTOLOCK: lambda asked: UnlockKeyResponse(key="stackd-unlock-1-new" if asked.on else ""),
             UNLOCK_KEY: lambda _: UnlockKeyResponse(key=self.key),
             ISSUE_USER: lambda _: self.issued,

@@ -41,7 +41,7 @@ _NO_CLUSTER_INFO_CODES = ("daemon.no_cluster", "daemon.not_a_manager", "daemon.l
         "init": "stackd.cli.commands.cluster.join:init",
         "join": "stackd.cli.commands.cluster.join:join",
         "join-token": "stackd.cli.commands.cluster.join:join_token",
-        "leave": "stackd.cli.commands.cluster.join:leave",
+        "leave": "stackd.cli.commands.cluster.leave:leave",
         "info": "stackd.cli.commands.cluster.cluster:info",
         "update": "stackd.cli.commands.cluster.cluster:update",
         "export": "stackd.cli.commands.cluster.export:export",

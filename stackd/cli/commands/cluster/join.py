@@ -1,4 +1,4 @@
-"""`stackd cluster init|join|join-token|leave`: create, join and leave a cluster."""
+"""`stackd cluster init|join|join-token`: create and join a cluster."""
 
 from __future__ import annotations
 
@@ -12,11 +12,9 @@ from stackd.api.control.sources import MAIN, SOURCES, PutSourceRequest
 from stackd.api.node import (
     INIT_CLUSTER,
     JOIN_CLUSTER,
-    LEAVE_CLUSTER,
     LOCAL_NODE,
     InitRequest,
     JoinClusterRequest,
-    LeaveClusterRequest,
     LocalNodeView,
 )
 from stackd.api.rpc.method import Empty
@@ -32,7 +30,6 @@ from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DEFAULT_WAIT, DURATION, example, host_option, local_host_option, output_option
 from stackd.cli.render.cluster import format_host_access_notice, format_join_instructions
 from stackd.cli.render.formats import document
-from stackd.cli.render.results import report, result_option
 from stackd.cli.servers.options import InstallOptions, install_options
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.host_policy import HOST
@@ -42,7 +39,7 @@ from stackd.util.threads import run_detached
 
 _IDLE, _ALONE = "idle", "alone"
 _ADDRESS_PROBLEMS = "daemon.advertise."
-_FOLLOW_UP_HINT = "the operation continues; run `stackd cluster info` to check its progress"
+FOLLOW_UP_HINT = "the operation continues; run `stackd cluster info` to check its progress"
 
 _LISTEN = click.option(
     "--listen-addr",
@@ -250,7 +247,7 @@ def join(
     with invocation.local_daemon() as daemon:
         click.echo(f"joining the cluster at {manager}", err=True)
         joined = run_detached(lambda: daemon.call(JOIN_CLUSTER, request), "join")
-        wait_with_progress(invocation, lambda: _poll_join(daemon, joined), timeout, _FOLLOW_UP_HINT)
+        wait_with_progress(invocation, lambda: _poll_join(daemon, joined), timeout, FOLLOW_UP_HINT)
         joined.result()
         local_node = daemon.call(LOCAL_NODE, Empty())
     for problem in local_node.problems:
@@ -312,32 +309,3 @@ def join_token(invocation: Invocation, role: str, rotate: bool, entry: str, quie
     else:
         done = f"Rotated the {role} join token.\n\n" if rotate else ""
         click.echo(f"{done}{format_join_instructions(role, response)}", nl=False)
-
-
-@click.command(epilog=example("stackd cluster leave", "stackd cluster leave --force"))
-@click.option(
-    "--force",
-    is_flag=True,
-    help="Leave even if no manager responds, or if this manager is needed for quorum. Its copy of the cluster state is lost.",
-)
-@result_option
-@local_host_option
-@pass_invocation
-def leave(invocation: Invocation, force: bool) -> None:
-    """Leave the cluster.
-
-    The node's tasks are stopped and rescheduled on other nodes. A manager can leave only if the others keep a quorum.
-    """
-    with invocation.local_daemon() as daemon:
-        left = run_detached(lambda: daemon.call(LEAVE_CLUSTER, LeaveClusterRequest(force=force)), "leave")
-        wait_with_progress(invocation, lambda: _poll_leave(daemon, left), Duration(0), _FOLLOW_UP_HINT)
-        left.result()
-    report("self", "Node left the cluster.")
-
-
-def _poll_leave(daemon: Daemon, left: Future[LocalNodeView]) -> PollResult:
-    """Poll the progress of leaving the cluster. The node isn't queried once it has left."""
-    if left.done():
-        return PollResult({}, True)
-    local_node = daemon.call(LOCAL_NODE, Empty())
-    return PollResult({"node": f"{local_node.state}: {local_node.doing}"} if local_node.doing else {}, False)

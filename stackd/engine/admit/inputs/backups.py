@@ -36,6 +36,7 @@ class RecordRestore(Record):
     `created` names the volumes that the restore creates, some only temporarily. They are recorded when it has started.
     `is_move` means that the data is the volume's latest, so the snapshot needs no protection and backups go on.
     `lineage` and `generation` are those of the snapshot, if it has any. `is_borrowed` means that another cluster made it.
+    `replaces_lost_data` marks the automatic restore of `when_lost: restore`.
     """
 
     name: str
@@ -49,6 +50,7 @@ class RecordRestore(Record):
     lineage: str = ""
     generation: int = 0
     is_borrowed: bool = False
+    replaces_lost_data: bool = False
 
 
 class ResumeBackups(Record):

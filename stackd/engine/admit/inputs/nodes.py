@@ -45,10 +45,14 @@ class UpdateNode(Record):
 
 
 class LeaveCluster(Record):
-    """Command by which a node leaves the cluster. Its tasks are rescheduled, and it is deleted once it is not a manager."""
+    """Command by which a node leaves the cluster. Its tasks are rescheduled, and it is deleted once it is not a manager.
+
+    With `is_forced`, the node only says that it is going. It stays a member until a user removes it.
+    """
 
     id: NodeId
     principal: Principal
+    is_forced: bool = False
 
 
 class RemoveNode(Record):

@@ -42,6 +42,7 @@ from stackd.engine.state.volumes.copies import (
     new_lineage,
     unclaimed_copies,
 )
+from stackd.engine.state.volumes.departures import has_left
 from stackd.engine.state.volumes.disposable import disposable_data
 from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.engine.state.volumes.restore_history import (
@@ -152,6 +153,8 @@ def nodes_with_stale_copies(view: View, volumes: tuple[str, ...]) -> frozenset[N
 def unavailable_reason(view: View, affinity: VolumeAffinity) -> str:
     """Describe why the node with a task's volume is unavailable, or return "" if it accepts tasks."""
     node, status = view.nodes.get(affinity.copy.node_id), view.node_statuses.get(affinity.copy.node_id)
+    if has_left(view, affinity.copy):
+        return "has left the cluster"
     if node is None or status is None:
         return "was removed from the cluster"
     if node.availability is not Availability.ACTIVE:

@@ -119,7 +119,9 @@ def _reasons(view: View, comparison: FilterReport, info: NodeInfo, codes: Iterab
 
 def _availability(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
     status, name = info.status, info.status.description.hostname or info.id
-    if status.state is not NodeState.READY:
+    if status.has_left and status.state is not NodeState.READY:
+        yield Reason("the node has left the cluster")
+    elif status.state is not NodeState.READY:
         text = status.trouble or status.message
         yield Reason(f"the node is {status.state}{f': {text}' if text else ''}", 2, change=f"bring {name} back")
     if info.node.availability is not Availability.ACTIVE:

@@ -22,6 +22,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.views.releases.canaries import canary_progress
 from stackd.manager.views.releases.revisions import change_position, revision_label
 from stackd.manager.views.replica_counts import describe_task_counts
+from stackd.manager.views.services.auto_restores import auto_restore_problems
 from stackd.manager.views.services.health import reported_health
 from stackd.manager.views.services.oom_kills import oom_kill_problems
 from stackd.manager.views.services.placement import easiest_fix, verdict_view, verdicts_on
@@ -70,6 +71,7 @@ def why_view(
         warnings=(
             *port_problems(view, [service], now or view.now),
             *(one for one in oom_kill_problems(view, now or view.now) if one.subject == service.name),
+            *(one for one in auto_restore_problems(view, now or view.now) if one.subject == service.name),
         ),
         waiting=tuple(_waiting(view, service, [one for slot in slots for one in slot.live], is_whole=task is None)),
         steps=tuple(reversed(steps[-STEPS_SHOWN:])),

@@ -14,6 +14,7 @@ from stackd.engine.state.values import SYSTEM, BackupPause, PauseReason
 from stackd.engine.state.values.data_identity import Upkeep, UpkeepFailure
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import copy_arguments
+from stackd.engine.state.volumes.departures import is_outside_cluster
 from stackd.engine.state.volumes.restore_history import data_history
 from stackd.engine.state.volumes.task_data import describe_data, users_of
 from stackd.manager.volumes.backup_policy import ScheduledBackup, next_due, pause_of, paused_schedules, scheduled_backups
@@ -66,6 +67,8 @@ def backup_problems(view: View, now: Instant) -> Iterator[ProblemView]:
         yield from _unclean_problem(scheduled)
         yield from _output_problem(scheduled)
     for copy in view.volumes.values():
+        if is_outside_cluster(view, copy):  # no retry can work, and its waiting service has the commands
+            continue
         if copy.key in schedules and copy.found is not None and copy.found.real_path:
             yield _link_problem(schedules[copy.key], copy.found.real_path)
         elif copy.key in schedules or _has_failure_to_retry(view, copy):
@@ -200,6 +203,9 @@ def _pause_problem(pause: BackupPause, service: Service) -> ProblemView:
         if pause.reason is PauseReason.FOREIGN
         else ""
     )
+    risk = "replace a good snapshot"
+    if service.settings.backup is not None and service.settings.backup.before:
+        risk = f"overwrite the dump or {risk}"
     return ProblemView(
         level="act",
         kind="backup-paused",
@@ -207,7 +213,7 @@ def _pause_problem(pause: BackupPause, service: Service) -> ProblemView:
         stack=service.stack,
         since=rfc3339(pause.at),
         what=f"the scheduled backups of {pause.volume} are paused",
-        why=f"{_PAUSE_REASONS[pause.reason]}, and a backup could overwrite the dump or replace a good snapshot",
+        why=f"{_PAUSE_REASONS[pause.reason]}, and a backup could {risk}",
         effect=f"no volume of {service.name} is backed up",
         next=f"{first}check the data, then run `stackd backup resume {shlex.quote(pause.volume)}`",
         remind_daily=True,

@@ -8,17 +8,21 @@ from collections.abc import Iterator
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import SECOND, Instant
+from stackd.engine.schedule.volume_affinity import prefers_backup, way_to_rejoin
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import Role
 from stackd.engine.state.values.filesystems import is_unmounted
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import (
+    copy_arguments,
     describe_dispute,
     is_disputed,
     is_gone,
+    is_stale,
     node_argument,
 )
+from stackd.engine.state.volumes.departures import describe_host, is_outside_cluster
 from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.engine.state.volumes.restore_history import (
     data_history,
@@ -31,7 +35,10 @@ from stackd.manager.volumes.views import volume_view
 
 def data_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     """Yield disputed and endangered data, the nodes that run on two hosts, and what is left to do after a cluster restore."""
-    disputed = sorted(filter(is_disputed, view.volumes.values()), key=lambda copy: (bool(copy.holders), copy.key))
+    disputed = sorted(
+        filter(is_disputed, view.volumes.values()),
+        key=lambda copy: (bool(copy.holders), not is_outside_cluster(view, copy), copy.key),
+    )
     yield from (_dispute(view, copy, now) for copy in {copy.name: copy for copy in disputed}.values())
     yield from data_warnings(view)
     yield from _duplicates(view)
@@ -46,22 +53,6 @@ def _dispute(view: View, disputed: Volume, now: Instant) -> ProblemView:
     users = [view.service_named(copy.holders[0].service) for copy in held if volume_view(view, copy).used_by]
     if len(held) > 1 and disputed.holders:  # the other replicas' copies are no alternative
         copies = [copy for copy in copies if copy is disputed or not copy.holders]
-    node = node_argument(view, disputed.node_id)
-    argument = shlex.quote(name)
-    choices = [
-        f"use the copy on {copy.hostname}: `stackd volume abandon {argument} --to {node_argument(view, copy.node_id)}`"
-        for copy in copies
-        if not is_gone(copy) and copy.node_id in view.nodes and (copy.node_id not in data_history(view).awaited)
-    ]
-    if disputed.filesystem is not None and disputed.filesystem.mount_point != "/":
-        choices.insert(0, f"check that its disk is mounted at {disputed.filesystem.mount_point}")
-    may_have_backup = disputed.backup is not None or not is_folder(name)
-    if may_have_backup and view.cluster is not None and view.cluster.backup_targets:
-        choices.append(f"restore a backup: `stackd volume restore {argument} --to {node}`")
-    if is_gone(disputed):
-        choices.append(f"start empty: `stackd volume rm {argument} --node {node}`")
-    if _may_be_blank_disk(disputed):
-        choices.append("if the service can always start empty, set `x-stackd: {volumes: {when_lost: empty}}`")
     return ProblemView(
         level=ACT if users else KNOW,
         kind="volume",
@@ -70,11 +61,40 @@ def _dispute(view: View, disputed: Volume, now: Instant) -> ProblemView:
         stack=next((one.stack for one in users if one is not None), ""),
         since=rfc3339(disputed.found_at),
         what=describe_dispute(disputed),
-        why="; ".join(_describe_copy(copy, now) for copy in copies),
+        why="; ".join(_describe_copy(view, copy, now) for copy in copies),
         effect="no task starts with this volume, and it isn't backed up",
-        next=", or ".join(choices),
+        next=", or ".join(_choices(view, disputed, copies)),
         remind_daily=True,
     )
+
+
+def _choices(view: View, disputed: Volume, copies: list[Volume]) -> Iterator[str]:
+    """Yield the ways to end a dispute between `copies`. No command names a node that is no longer a member."""
+    argument = shlex.quote(disputed.name)
+    is_outside = is_outside_cluster(view, disputed)
+    node = "NODE" if is_outside else node_argument(view, disputed.node_id)
+    if disputed.filesystem is not None and disputed.filesystem.mount_point != "/" and not is_outside:
+        yield f"check that its disk is mounted at {disputed.filesystem.mount_point}"
+    for copy in copies:
+        if is_gone(copy) or is_outside_cluster(view, copy) or copy.node_id in data_history(view).awaited:
+            continue
+        yield f"use the copy on {copy.hostname}: `stackd volume abandon {argument} --to {node_argument(view, copy.node_id)}`"
+    if is_outside and not is_gone(disputed):
+        yield way_to_rejoin(view, disputed)
+    may_have_backup = disputed.backup is not None or not is_folder(disputed.name)
+    if may_have_backup and view.cluster is not None and view.cluster.backup_targets:
+        yield f"restore a backup: `stackd volume restore {argument} --to {node}`"
+    if any(prefers_backup(view, copy) for copy in copies):
+        return
+    if is_outside:
+        if all(is_outside_cluster(view, copy) for copy in view.copies_of(disputed.name) if not is_stale(copy)):
+            yield f"start empty: `stackd volume abandon {argument}`"
+        elif disputed.holders:  # other replicas keep their data
+            yield f"start empty: `stackd volume abandon {copy_arguments(view, disputed)}`"
+    elif is_gone(disputed):
+        yield f"start empty: `stackd volume rm {argument} --node {node}`"
+    if _may_be_blank_disk(disputed):
+        yield "if the service can always start empty, set `x-stackd: {volumes: {when_lost: empty}}`"
 
 
 def _may_be_blank_disk(copy: Volume) -> bool:
@@ -83,7 +103,7 @@ def _may_be_blank_disk(copy: Volume) -> bool:
     return is_gone(copy) and not is_unmounted(copy.filesystem, copy.found.filesystem)
 
 
-def _describe_copy(copy: Volume, now: Instant) -> str:
+def _describe_copy(view: View, copy: Volume, now: Instant) -> str:
     def ago(at: Instant) -> str:
         return f"{format_short_duration(max(0, now - at) / SECOND)} ago"
 
@@ -97,7 +117,7 @@ def _describe_copy(copy: Volume, now: Instant) -> str:
         state += f", written {ago(found.written_at)}" if found.written_at else ""
         state += " and still in use" if found.is_in_use else ""
     backup = f" (last backup {ago(copy.backup.at)})" if copy.backup is not None and copy.backup.at else ""
-    return f"{copy.hostname or copy.node_id} {state}{backup}"
+    return f"{describe_host(view, copy)} {state}{backup}"
 
 
 def _duplicates(view: View) -> Iterator[ProblemView]:

@@ -9,6 +9,7 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import copy_arguments, is_gone, node_argument
+from stackd.engine.state.volumes.departures import is_outside_cluster
 from stackd.engine.state.volumes.disposable import is_disposable
 from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_mounts
 from stackd.engine.state.volumes.task_data import describe_data, users_of
@@ -22,8 +23,9 @@ def data_warnings(view: View) -> Iterator[ProblemView]:
     yield from shared_directory_problems(view)
     for copy in view.volumes.values():
         yield from _abandoned(view, copy)
-        yield from _empty_external(view, copy)
-        yield from _unrestorable(view, copy)
+        if not is_outside_cluster(view, copy):  # their commands need the node
+            yield from _empty_external(view, copy)
+            yield from _unrestorable(view, copy)
 
 
 def planned_data_warnings(before: View, after: View, stacks: Collection[str]) -> Iterator[WarningView]:
@@ -50,6 +52,8 @@ def _abandoned(view: View, copy: Volume) -> Iterator[ProblemView]:
     service, node = view.service_named(holder.service), view.node_statuses.get(copy.node_id)
     present = next((one for one in view.copies_of(copy.name) if one.since and holder in users_of(view, one)), None)
     if service is None or present is None or service.settings.when_lost is WhenLost.EMPTY or is_disposable(view, present):
+        return
+    if is_outside_cluster(view, present):  # there is nothing to confirm, and the waiting service has the commands
         return
     then = f"copy what you need from {copy.hostname}, then confirm the present data: {_confirmation(view, present)}"
     if holder in users_of(view, present, pinned=True):

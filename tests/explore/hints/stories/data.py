@@ -1,10 +1,12 @@
 """Stories about the problems of data."""
 
+import asyncio
 from types import SimpleNamespace
 from unittest import mock
 
 from stackd.backup.restic_errors import failure
 from tests.explore.hints.runtime import LINK, REAL_PATH
+from tests.explore.hints.server import PATIENCE_SECONDS
 from tests.explore.hints.stories.story import (
     BACKED_UP,
     CHECKED,
@@ -16,15 +18,15 @@ from tests.explore.hints.stories.story import (
 from tests.support.simulator.executor import FakeController
 
 
-async def _back_up(server, extension=None):
+async def _back_up(server, extension=None, web=BACKED_UP | CHECKED):
     await server.add_backup_target()
-    await server.deploy(extension=extension, web=BACKED_UP | CHECKED)
+    await server.deploy(extension=extension, web=web)
     server.host.volumes["shop_data"].rows = (1,)
     await server.type("volume backup shop_data")
 
 
-async def _lose_volume(server):
-    await _back_up(server)
+async def _lose_volume(server, web=BACKED_UP | CHECKED):
+    await _back_up(server, web=web)
     await server.set_powered(0, False)
     server.host.volumes.clear()
     await server.set_powered(0, True)
@@ -61,6 +63,39 @@ async def restore_a_lost_volume(server, _kind):
 async def start_empty_and_resume_backups(server, kind):
     await server.follow(await _lose_volume(server), "rm")
     await server.follow(await server.meet(kind), "resume")
+
+
+def _when_lost(value):
+    return BACKED_UP | CHECKED | {"x-stackd": {"backup": NIGHTLY, "volumes": {"when_lost": value}}}
+
+
+async def _await_automatic_restore(server):
+    await _lose_volume(server, _when_lost("restore"))
+    problem = await server.meet("auto-restore")
+    assert "empty" not in " ".join(step for other in await server.problems() for step in other.remedies)
+    return problem
+
+
+@story("auto-restore")
+async def accept_an_automatic_restore(server, kind):
+    await _await_automatic_restore(server)
+    await asyncio.sleep(PATIENCE_SECONDS)
+    problem = await server.meet(kind)
+    assert "lacks the writes" in problem.what
+    assert server.host.volumes["shop_data"].rows == (1,)
+    await server.follow(problem, "resume")
+
+
+@story("auto-restore")
+async def restore_before_stackd_does(server, _kind):
+    await server.follow(await _await_automatic_restore(server), "restore")
+
+
+@story("auto-restore")
+async def call_off_an_automatic_restore(server, _kind):
+    await server.edit(await _await_automatic_restore(server), "when_lost: wait", web=_when_lost("wait"))
+    await asyncio.sleep(PATIENCE_SECONDS)
+    assert "shop_data" not in server.host.volumes
 
 
 def _with_folder(path):

@@ -96,7 +96,7 @@ ADMIN = f"""{DEPLOYER}
     Cluster: RemoveUser Backup IssueRestrictedUser
 """
 A_WORKER = """
-    Cluster: Renew Leave FindNetwork AttachContainer DetachContainer
+    Cluster: Renew Leave PlanLeave ReportForcedLeave FindNetwork AttachContainer DetachContainer
     Control: ReportPush
     Content: Fetch
 """
@@ -152,6 +152,8 @@ def test_nodes_may_call_only_the_rpcs_for_their_role() -> None:
     assert allowed == {
         ("worker", "Renew"),
         ("worker", "Leave"),
+        ("worker", "PlanLeave"),
+        ("worker", "ReportForcedLeave"),
         ("worker", "FindNetwork"),
         ("worker", "AttachContainer"),
         ("worker", "DetachContainer"),
@@ -160,6 +162,8 @@ def test_nodes_may_call_only_the_rpcs_for_their_role() -> None:
         ("manager", "ReportPush"),
         ("manager", "Renew"),
         ("manager", "Leave"),
+        ("manager", "PlanLeave"),
+        ("manager", "ReportForcedLeave"),
         ("manager", "FindNetwork"),
         ("manager", "AttachContainer"),
         ("manager", "DetachContainer"),

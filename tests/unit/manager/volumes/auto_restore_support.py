@@ -51,7 +51,8 @@ class FlakyBackups:
     async def snapshots(self, _target, _label, _node_id):
         return [Snapshot(id="other", at=2, tags=("cluster:other",)), Snapshot(id="a", at=1)]
 
-    async def restore(self, name, choice, _target, node_id, principal):
+    async def restore(self, name, choice, _target, node_id, principal, *, replaces_lost_data):
+        assert replaces_lost_data
         assert choice.snapshot.id == "a"
         if name in self.errors:
             raise self.errors[name]

@@ -57,12 +57,20 @@ def update_node(draft: Draft, dirty: Dirty, given: UpdateNode) -> Applied:
 
 
 def leave_cluster(draft: Draft, dirty: Dirty, given: LeaveCluster) -> Applied:
+    """Take a node out of the cluster, and record that its data has left with it, and isn't lost."""
     node = _node(draft, given.id)
     status = draft.node_statuses.get(node.id)
+    if given.is_forced:
+        if status is not None:
+            draft.put(msgspec.structs.replace(status, has_left=True))
+            dirty.mark_node(draft, node.id)
+        return Applied(changed=status is not None)
     if node.role is Role.MANAGER:
         _check_not_last(draft, node)
     name = _name(draft, node.id)
     draft.event("node.left", name, "node is leaving the cluster", principal=given.principal)
+    for copy in list(draft.volumes_on(node.id)):
+        draft.put(msgspec.structs.replace(copy, has_node_left=True))
     if status is None or status.manager is None:
         delete_node(draft, dirty, node)
     else:

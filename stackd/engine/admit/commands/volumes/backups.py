@@ -27,7 +27,7 @@ from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.model import Service
-from stackd.engine.state.status import Volume, VolumeBackup
+from stackd.engine.state.status import MissingWrites, Volume, VolumeBackup
 from stackd.engine.state.values import PauseReason, Principal
 from stackd.engine.state.values.data_identity import (
     Candidacy,
@@ -128,6 +128,7 @@ def record_restore(draft: Draft, dirty: Dirty, given: RecordRestore) -> Applied:
     if given.stage != "done":
         return Applied(changed=True, version=draft.next_version)
     _record_restored_data(draft, given)
+    _record_missing_writes(draft, given)
     dirty.capacity_changed = True
     before = f"; the previous data is in {given.kept}" if given.kept else ""
     text = f"restored from snapshot {given.backup.snapshot} on {hostname}{before}"
@@ -159,6 +160,12 @@ def _record_restored_data(draft: Draft, given: RecordRestore) -> None:
             candidacy=None if copy.holders or given.is_move else Candidacy.RESTORED,
         )
     )
+
+
+def _record_missing_writes(draft: Draft, given: RecordRestore) -> None:
+    """Store which writes an automatic restore has given up. Any other restore ends that notice, because a user chose it."""
+    missing = MissingWrites(backed_up_at=given.backup.at, restored_at=draft.now) if given.replaces_lost_data else None
+    draft.put(msgspec.structs.replace(copy_on(draft, given.name, given.node), missing_writes=missing))
 
 
 def _protect_restore(draft: Draft, given: RecordRestore) -> None:
@@ -194,6 +201,8 @@ def resume_backups(draft: Draft, given: ResumeBackups) -> Applied:
     if not is_new(draft, given.name):
         record_decision(draft, given.name)
     end_pause(draft, given.name)
+    for copy in list(draft.copies_of(given.name)):
+        draft.put(msgspec.structs.replace(copy, missing_writes=None))
     draft.event("volume.backups_resumed", given.name, "scheduled backups resumed", principal=given.principal)
     return Applied(changed=True, version=draft.next_version)
 
@@ -218,6 +227,7 @@ def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
             )
         target_copy = as_next_generation(draft, copy_on(draft, name, given.to), identity_of(copy).lineage)
         since = target_copy.since or draft.now
+        target_copy = msgspec.structs.replace(target_copy, missing_writes=copy.missing_writes)
         draft.put(msgspec.structs.replace(target_copy, holders=copy.holders, since=since, backup=copy.backup))
         draft.put(msgspec.structs.replace(copy, holders=()))
         draft.event("volume.moved", name, f"volume moved from {copy.hostname} to {hostname}", principal=given.principal)

@@ -39,6 +39,7 @@ from stackd.engine.state.volumes.copies import (
     new_lineage,
     tracks_identity,
 )
+from stackd.engine.state.volumes.departures import is_outside_cluster
 from stackd.engine.state.volumes.disposable import is_disposable
 from stackd.engine.state.volumes.restore_history import (
     data_history,
@@ -88,6 +89,8 @@ def _record_copies(draft: Draft, dirty: Dirty, given: ReportCopies) -> None:
         if before.removing or not (before.since or (found.mark and not before.holders)):
             continue
         copy = _with_report(draft, before, found)
+        if not copy.holders and found.mark is not None:
+            copy = _take_over_former_records(draft, copy, found.mark)
         if is_gone(copy) and is_mounted(copy.filesystem, found.filesystem) and accepts_blank_disk(draft, copy):
             copy = _on_blank_disk(draft, copy, found)
         draft.put(copy)
@@ -108,6 +111,27 @@ def _record_copies(draft: Draft, dirty: Dirty, given: ReportCopies) -> None:
             draft.event("volume.disputed", copy.name, describe_dispute(copy))
     awaited = data_history(draft).awaited
     update_data_history(draft, awaited=tuple(one for one in awaited if one != given.node_id and one in draft.nodes))
+
+
+def _take_over_former_records(draft: Draft, copy: Volume, mark: DataIdentity) -> Volume:
+    """Recognize the disk of a host that has joined again as a new node, and return its copy with what the cluster knew of it.
+
+    The former node's record is deleted. One that a replica still holds is kept, until a user chooses the replica's data.
+    """
+    for former in list(draft.copies_of(copy.name)):
+        if former.holders or former.key == copy.key or not is_outside_cluster(draft, former):
+            continue
+        identity = identity_of(former)
+        if (identity.lineage, identity.generation) != (mark.lineage, mark.generation):
+            continue
+        copy = replace(
+            copy,
+            abandoned_by=copy.abandoned_by or former.abandoned_by,
+            left_by=copy.left_by or former.left_by,
+            target=copy.target or former.target,
+        )
+        draft.delete(Volume, former.key)
+    return copy
 
 
 def _is_dispensable(view: View, copy: Volume) -> bool:

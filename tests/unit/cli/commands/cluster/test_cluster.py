@@ -24,6 +24,7 @@ from stackd.api.control.cluster_settings import ClusterRequest
 from stackd.api.control.service import EventsRequest
 from stackd.api.node import (
     JOIN_CLUSTER,
+    LEAVE_CLUSTER,
     LOCAL_NODE,
     InitRequest,
     JoinClusterRequest,
@@ -139,7 +140,8 @@ def test_join_token_prints_the_join_command_or_only_the_token(stackd: CliRunner)
 def test_cluster_leave_passes_the_force_flag(stackd: CliRunner) -> None:
     assert stackd("cluster", "leave").out == "Node left the cluster.\n"
     stackd("cluster", "leave", "--force")
-    assert stackd.control.requests == [LeaveClusterRequest(), LeaveClusterRequest(force=True)]
+    sent = [request for method, request in stackd.control.calls if method is LEAVE_CLUSTER]
+    assert sent == [LeaveClusterRequest(), LeaveClusterRequest(force=True)]
 
 
 def test_cluster_info_shows_the_local_node_and_the_cluster(stackd: CliRunner) -> None:
