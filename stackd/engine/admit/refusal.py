@@ -6,8 +6,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from stackd.base.errors import Refused
+from stackd.base.refs import follows_tags
 from stackd.engine.admit.inputs import Rejected, Violation
 from stackd.engine.state.model import Service, Stack
+from stackd.engine.state.values import SourceKind
 from stackd.engine.state.view import View
 
 _SUGGESTED = 3
@@ -71,5 +73,26 @@ def check_not_owned(view: View, stack_name: str, *, override: bool) -> None:
         raise Refusal(
             "deploy.owned",
             f'stack "{stack_name}" is owned by source "{stack.owner.source}"',
-            f"edit {stack.owner.file or 'its file'} in the source, or use --override to change the stack until the next sync",
+            f"{hint_for_owned_stack(view, stack)}, or use --override to change the stack until the next sync",
         )
+
+
+def hint_for_owned_stack(view: View, stack: Stack) -> str:
+    """Return how to change a stack through the source that owns it."""
+    file = stack.owner.file or "its file"
+    source = view.sources.get(stack.owner.source)
+    if source is None:
+        return f"edit {file} in the source"
+    if source.kind is SourceKind.DIRECTORY:
+        return f"edit {file} in {source.location} and save it"
+    if follows_tags(source.ref):
+        return f"edit {file}, commit, and push a release tag"
+    return f"edit {file}, commit, and run `git push`"
+
+
+def hint_against_adopting(view: View, stack: Stack) -> str:
+    """Return the hint for a manual deployment over a source's stack. `--adopt` ends its deployments, so it comes last."""
+    return (
+        f"{hint_for_owned_stack(view, stack)}; for a separate stack, use another name; "
+        "only to stop deploying it from the source, use --adopt"
+    )

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from stackd.engine.admit.inputs import DeployRevision, Violation
-from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.refusal import Refusal, hint_against_adopting
 from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import Stack
 from stackd.engine.state.model.manifest import StackManifest
@@ -83,6 +83,9 @@ def _check_not_taken(view: View, given: DeployRevision, stack: StackManifest, en
     present = view.stacks.get(stack.name)
     if present is None or not present.environment or present.environment == environment or given.adopt:
         return
+    message = f'stack "{stack.name}" belongs to the environment {present.environment}'
+    if present.owner.source and not given.source and not environment:  # with --environment, it would be refused next
+        raise Refusal("environment.conflict", message, hint_against_adopting(view, present))
     if not (given.source and given.source == present.owner.source):
         how = f"`stackd sync {given.source} --adopt`" if given.source else "--adopt"
         fix = (
@@ -90,7 +93,6 @@ def _check_not_taken(view: View, given: DeployRevision, stack: StackManifest, en
             if environment
             else f"use --environment {present.environment}"
         )
-        message = f'stack "{stack.name}" belongs to the environment {present.environment}'
         raise Refusal("environment.conflict", message, f"{fix}, or take it over with {how}")
 
 

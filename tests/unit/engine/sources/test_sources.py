@@ -4,9 +4,20 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from stackd.base.time import SECOND, Duration, after
 from stackd.engine.admit.commands.releases.deploy import apply_stacks
-from stackd.engine.admit.inputs import Applied, ApplyStacks, PutSource, Rejected, RemoveSource, StageContent, SuspendSource
+from stackd.engine.admit.inputs import (
+    Applied,
+    ApplyStacks,
+    DeployEnvironment,
+    PutSource,
+    Rejected,
+    RemoveSource,
+    StageContent,
+    SuspendSource,
+)
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import drafting
 from stackd.engine.state.model import Source, SpecRow
@@ -102,3 +113,18 @@ def test_deploy_marks_only_changed_services_for_reconciliation() -> None:
         dirty = Dirty()
         apply_stacks(draft, dirty, ApplyStacks(label="next", stacks=(stack,), principal=TEST_USER))
         assert [draft.services[service].name for service in dirty.services] == ["shop_web"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "first"),
+    [({}, "`git push`"), ({"ref": "tags:v*"}, "push a release tag"), ({"kind": SourceKind.DIRECTORY}, "save it")],
+)
+@pytest.mark.parametrize("environment", ["", "production"])
+def test_manual_deployment_over_a_sources_stack_is_first_pointed_at_the_source(fields, first, environment) -> None:
+    cluster = ToyCluster()
+    source = Source(**{"name": "infra", "kind": SourceKind.GIT, "location": "/srv/one", "environment": environment} | fields)
+    cluster.submit(PutSource(source=source, principal=TEST_USER))
+    cluster.deploy(WEB, source="infra", principal=INFRA, environment=DeployEnvironment(name=environment))
+    refused = cluster.deploy(("web", a_spec("v2"), settings(1)), environment=DeployEnvironment(name=""))
+    assert refused.code == ("environment.conflict" if environment else "deploy.owner")
+    assert refused.hint.index(first) < refused.hint.index("--adopt")

@@ -42,7 +42,7 @@ from stackd.engine.admit.policy.environments import check_environment
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.network_moves import check_network_moves
 from stackd.engine.admit.policy.ports import check_ports
-from stackd.engine.admit.refusal import Refusal
+from stackd.engine.admit.refusal import Refusal, hint_against_adopting
 from stackd.engine.outcome.revisions import keep_manifests
 from stackd.engine.slots.reaper import STAGED_CONTENT_TTL
 from stackd.engine.state.dirty import CONTENT, Dirty
@@ -220,12 +220,10 @@ def _check_owner(view: View, given: DeployRevision, stack: StackManifest) -> Non
     if given.adopt:
         return
     owner = f'source "{present.owner.source}"' if present.owner.source else "a manual deployment"
-    how = f"`stackd sync {given.source} --adopt`" if given.source else "--adopt"
-    raise Refusal(
-        "deploy.owner",
-        f'stack "{stack.name}" belongs to {owner} ({present.owner.file or "no file"})',
-        f"rename the stack, or take it over with {how}",
-    )
+    hint = hint_against_adopting(view, present)
+    if given.source:
+        hint = f"rename the stack, or take it over with `stackd sync {given.source} --adopt`"
+    raise Refusal("deploy.owner", f'stack "{stack.name}" belongs to {owner} ({present.owner.file or "no file"})', hint)
 
 
 def _check_blobs(view: View, stack: StackManifest, service: ServiceManifest) -> None:
