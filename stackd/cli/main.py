@@ -104,7 +104,7 @@ SECTIONS = {
 """Top-level commands by help heading. A test checks that each summary is the first sentence of the command's own help."""
 
 EVERYDAY = {
-    "Deploy": ("launch", "new", "plan", "apply", "source", "history", "rollback"),
+    "Deploy": ("launch", "sync", "plan", "apply", "source", "history", "rollback"),
     "Monitor and debug": ("status", "ps", "logs", "why", "exec", "ui"),
     "Operate": ("up", "doctor", "cluster", "node", "secret", "volume"),
 }
@@ -124,11 +124,11 @@ EVERYDAY = {
         "swarm": "stackd.cli.commands.cluster.cluster:cluster",
     },
     context_settings={"help_option_names": ["-h", "--help"]},
-    epilog=example("stackd up ./stacks", "stackd status", "stackd logs hello_web"),
+    epilog=example("stackd cluster init --server root@HOST --git URL", "stackd launch --server root@HOST", "stackd status"),
 )
 def cli() -> None:
-    """stackd keeps a cluster in sync with the stack files in a git repository or directory. Start a node with `stackd up DIR`,
-    then run the other commands from a second terminal.
+    """stackd keeps servers in sync with git. Set up a server with `cluster init` for stack files in git, or with `launch` for
+    an application. Then deploy with `git push`.
     """
 
 

@@ -19,6 +19,8 @@ from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted import is_encrypted
 from stackd.spec.yaml.decoding import decoded
 
+_FOR_ALL_STACKS = "; to deploy a repository of several stacks, run `stackd cluster init --server USER@HOST --git URL`"
+
 
 def configured_stacks(repository: Repository, name: str) -> list[StackFile]:
     """Return the stacks that a source would find today in the repository `name`. Raises SpecErrors."""
@@ -44,6 +46,8 @@ def propose_stack(
             hint = "commit a Dockerfile, or a compose.yaml with services"
             raise Refused("cli.files.none", "cannot launch: the commit has no Compose file", hint=hint)
         hint = "name them in the order in which they are merged, as in `stackd launch -f compose.yaml -f compose.prod.yaml`"
+        if len(stacks) > 1:
+            hint += _FOR_ALL_STACKS
         raise Refused("launch.files.unclear", f"cannot tell which files are for production: {', '.join(paths)}", hint=hint)
     file = without_laptop_override(repository, stacks[0])
     if file.is_renamed:
@@ -74,6 +78,8 @@ def only_stack(stacks: list[StackFile], name: str) -> StackFile:
         return chosen[0]
     names = ", ".join(stack.name for stack in stacks) or "none"
     hint = f"select one with --name, or change {SETTINGS_FILE}"
+    if len(stacks) > 1:
+        hint += _FOR_ALL_STACKS
     raise Refused("launch.files.unclear", f"cannot choose the stack to launch: the repository already has {names}", hint=hint)
 
 

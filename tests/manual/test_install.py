@@ -20,6 +20,24 @@ def with_package_index(script, folder, **variables):
     subprocess.run(["bash", "-ec", script], cwd=folder, env=os.environ | variables, check=True)
 
 
+def simulate_apt(command, folder):
+    """Return what an apt command would do on this machine. The test hosts have no package lists."""
+    return subprocess.check_output(["bash", "-c", f"{command} --simulate"], cwd=folder, text=True)
+
+
+@pytest.mark.long
+def test_the_package_is_built_and_accepted_by_apt_and_the_service_starts(tmp_path):
+    """apt only simulates the installation here. tests/vm runs the same commands under systemd."""
+    build = PAGE["Get the package"].command(1)
+    subprocess.run([*build.split(), f"DEB_ARGS=--out {tmp_path}"], cwd=ROOT, check=True)
+    simulate_apt(PAGE["Get the package"].command(0), tmp_path)
+    assert "Inst stackd " in simulate_apt(PAGE["Install the package"].command(), tmp_path)
+    with operator_of(tmp_path, managers=0) as user:
+        user.manager.stop()
+        user.follow(PAGE["Run it as a service"])
+        assert user.manager.is_running
+
+
 @PAGE.followed("Install with pip", "Install the package", "Set daemon options")
 @UPGRADE.followed()
 def test_a_pip_installation_is_upgraded_with_its_tasks_and_options(tmp_path):

@@ -1,42 +1,19 @@
-"""The README's way from a clone to a cluster that follows git, with the stack file of its first screen.
+"""The README's way to a cluster that follows git. These hosts have no ssh, so the test joins them with a token.
 
 tests/unit/project/test_documentation.py names the tests that run `make demo`, `make test` and `stackd launch`.
 """
 
 import re
-import subprocess
 
 import pytest
 
-from tests.manual.machines import operator_of, type_until
-from tests.manual.pages import ROOT, Page
+from tests.manual.machines import type_until
+from tests.manual.pages import Page
 from tests.manual.reader import reader_of, serving
 from tests.manual.surroundings import clone, push, running
 
 README = Page("../README.md")
-INSTALL = Page("getting-started/install.md")
 CLUSTER = "Run a cluster that follows git"
-
-
-def simulate_apt(command, folder):
-    """Return what an apt command would do on this machine. The test hosts have no package lists."""
-    return subprocess.check_output(["bash", "-c", f"{command} --simulate"], cwd=folder, text=True)
-
-
-@pytest.mark.timeout(900)
-@README.followed("Install")
-def test_the_package_is_built_and_accepted_by_apt_and_the_service_starts(tmp_path):
-    """apt only simulates the installation here. tests/vm runs the same commands of the install guide under systemd."""
-    build = README["Install"].command()
-    assert build == INSTALL["Get the package"].command(1)
-    assert README["Install", 1].source == INSTALL["Install the package"].source + INSTALL["Run it as a service"].source
-    subprocess.run([*build.split(), f"DEB_ARGS=--out {tmp_path}"], cwd=ROOT, check=True)
-    simulate_apt(INSTALL["Get the package"].command(0), tmp_path)
-    assert "Inst stackd " in simulate_apt(README["Install", 1].command(0), tmp_path)
-    with operator_of(tmp_path, managers=0) as user:
-        user.manager.stop()
-        user.follow(README["Install", 1], 1)
-        assert user.manager.is_running
 
 
 @pytest.mark.needs("git")
@@ -49,8 +26,9 @@ def test_two_hosts_follow_git_and_a_push_replaces_the_replicas_without_a_failed_
         user.write("ops/hello.yaml", README["stackd"])
         push(user)
 
-        token = re.search(r"STKN-1-\S+", user.follow(README[CLUSTER], 0))[0]
-        user.follow(README[CLUSTER], 1, words={"STKN-1-...": token, "203.0.113.7": first.host_of.address}, on=second)
+        init = README[CLUSTER].command(0).replace("--server root@203.0.113.7 ", "")
+        token = re.search(r"STKN-1-\S+", user.type(user.reworded(init)))[0]
+        user.type(f"stackd cluster join --token {token} {first.host_of.address}", on=second)
         new_image = README.quoted("nginx:")
         user.image("nginx:1.27", serving("old", 80))
         user.image(new_image, serving("new", 80))

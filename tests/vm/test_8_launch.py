@@ -75,7 +75,7 @@ def test_launch_takes_a_freshly_installed_package_to_https(laptop, new_server):
     launch = f"stackd launch --server ann@{new_server.address} {OPTIONS}"
     assert "cannot use sudo" in laptop(f"! {launch}")
     new_server.run("echo 'ann ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/ann")
-    assert "_amd64.deb" in laptop(f"! {launch}")
+    assert "with --install" in laptop(f"! {launch}")
     new_server.run(commands_in("getting-started/install.md", "Install the package"))
     assert new_server.run("systemctl is-active stackd", check=False) == "inactive"
 

@@ -30,6 +30,12 @@ if TYPE_CHECKING:
     from stackd.api.transport.ssh_tunnel import SshRoute
     from stackd.api.views import WarningView
 
+_FIRST_STEPS = (
+    "set up a server with `stackd cluster init --server USER@HOST --git URL` for stack files in git, or with "
+    "`stackd launch --server USER@HOST` for an application; `stackd context add NAME FILE` connects to an existing cluster, "
+    "and `stackd up DIR` starts a daemon on this computer"
+)
+
 
 class Daemon(Protocol):
     """The daemon client interface used by commands. Implemented by `stackd.api.transport.client.Client`."""
@@ -240,10 +246,12 @@ class Invocation:
             )
 
     def _hint_without_daemon(self) -> str:
-        """Suggest the daemons that the user may have meant in place of the default one, or return ""."""
+        """Suggest the daemons that the user may have meant in place of the default one, or how to get one, or return ""."""
         hints = [f"run `stackd context use {name}`" for name in context_names(self.environment)[:3]]
         if os.path.isdir(SYSTEM_DATA_DIR) and default_data_dir(self.environment) != SYSTEM_DATA_DIR:
             hints.insert(0, "repeat the command with sudo to reach this host's node")
+        if not hints and not os.path.isdir(default_data_dir(self.environment)):  # no node has ever run here
+            return _FIRST_STEPS
         return ", or ".join(hints)
 
     @property

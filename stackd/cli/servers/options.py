@@ -15,9 +15,7 @@ package_option = click.option(
     metavar="FILE",
     help="Install this file from `make deb`, for a server that can't reach PyPI (default: build the package there).",
 )
-_INSTALL = click.option(
-    "--install", is_flag=True, help="Install what the server lacks without asking. --yes alone installs nothing."
-)
+_INSTALL = click.option("--install", is_flag=True, help="Install what the server lacks without asking. Scripts need this.")
 
 
 class InstallOptions(NamedTuple):

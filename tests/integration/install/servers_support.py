@@ -8,11 +8,13 @@ from pathlib import Path
 
 from stackd.cli.servers.payload import Payload, source_archive
 from tests.integration.install.conftest import ROOT, package_in
+from tests.manual.pages import Page
 from tests.support.builders.sources import write
 from tests.support.hosts.booted_debian import CACHE, booted_debian, server_tree
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.servers.gitea import gitea_server
 
+README = Page("../README.md")
 SITE = {
     "Dockerfile": 'FROM scratch\nCOPY busybox /\nCOPY www /www\nCMD ["/busybox", "httpd", "-f", "-p", "8000", "-h", "/www"]\n',
     "www/index.html": "one",
@@ -54,6 +56,12 @@ class Laptop:
         assert (process.returncode, list(left)) == (code, []), output
         return output
 
+    def reworded(self, command):
+        """Put these servers and this repository in place of the manual's examples."""
+        for number, server in enumerate(self.servers, 7):
+            command = command.replace(f"203.0.113.{number}", server.host.address)
+        return command.replace("https://git.example.org/ops.git", f"{self.url} {self.git_options}")
+
     def push(self, files):
         write(self.home / "shop", files)
         self.system.run("chown -R ann: /home/ann/shop")
@@ -81,7 +89,9 @@ def laptop_and_servers(folder, repository, trees):
         laptop = Laptop(system, exits.enter_context(gitea_server(own.enter, f"https://{own.address}:3000")), servers)
         _set_up_home(laptop, repository)
         laptop.run(f"git init -qb main && git remote add origin {laptop.url}")
-        laptop.run("pipx install --pip-args=--prefer-binary git+file://localhost/home/ann/stackd")
+        laptop.run(
+            README["Install"].command().replace("https://git.example.org/stackd.git", "file://localhost/home/ann/stackd")
+        )
         yield laptop
 
 

@@ -1,4 +1,4 @@
-"""A new user goes from servers with only sshd to a running cluster, as getting-started/install.md says."""
+"""A new user goes from servers with only sshd to a running cluster, as README.md says."""
 
 import json
 import subprocess
@@ -6,7 +6,8 @@ import subprocess
 import pytest
 
 from stackd import __version__
-from tests.integration.install.servers_support import SITE, current_package, laptop_and_servers
+from tests.integration.install.servers_support import README, SITE, current_package, laptop_and_servers
+from tests.manual.pages import Page
 from tests.support.hosts.booted_debian import server_tree
 
 pytestmark = [
@@ -62,18 +63,21 @@ def test_launch_prepares_a_bare_server_despite_a_held_lock_and_a_dropped_connect
 
 def test_three_nodes_are_formed_from_bare_servers_and_deploy_a_push(tmp_path, repository):
     with laptop_and_servers(tmp_path, repository, [server_tree("trixie")] * 3) as laptop:
-        first, second, third = laptop.servers
+        first, _, third = laptop.servers
         install = f"--install --package {laptop.copy(current_package())}"
         laptop.push({"README": "no stack yet"})
 
-        init = f"stackd cluster init --server {first.login} --git {laptop.url} {laptop.git_options}"
+        commands = README["Run a cluster that follows git"]
+        assert Page("getting-started/install.md").blocks[0].commands() == README["Install"].commands() + commands.commands(0)
+        init = laptop.reworded(commands.command(0))
+        add_second = laptop.reworded(commands.command(1))
         laptop.run(f"{init} {install}")
         assert "apt will install" not in laptop.run(init)
         assert laptop.run("stackd context ls -o name").split() == [first.host.address]
 
-        assert "with --install" in laptop.run(f"stackd node add {second.login}", code=3)
-        assert "not stackd's Debian package" in laptop.run(f"stackd node add {second.login} --package ~/token", code=3)
-        laptop.run(f"stackd node add {second.login} --manager {install}")
+        assert "with --install" in laptop.run(add_second, code=3)
+        assert "not stackd's Debian package" in laptop.run(f"{add_second} --package ~/token", code=3)
+        laptop.run(f"{add_second} --manager {install}")
 
         def kill_dpkg():
             third.run(f"{AWAIT_UNPACKING % 'stackd'}; kill -KILL $(pidof dpkg)")

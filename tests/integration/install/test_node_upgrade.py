@@ -11,6 +11,7 @@ import pytest
 from stackd import __version__
 from tests.integration.install.conftest import package_in
 from tests.integration.install.servers_support import current_package, laptop_and_servers
+from tests.manual.pages import Page
 from tests.released.releases import Release
 from tests.support.hosts.booted_debian import CACHE, server_tree
 from tests.support.hosts.debian_tree import package_relations
@@ -77,7 +78,7 @@ def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_re
     with laptop_and_servers(tmp_path, repository, [released_tree()] * 3) as laptop:
         first = laptop.servers[0]
         form_cluster(laptop)
-        upgrade_all = f"stackd node upgrade {' '.join(server.login for server in laptop.servers)}"
+        upgrade_all = laptop.reworded(Page("operations/upgrade.md").blocks[0].command())
         assert "shop_lock.1" in laptop.run(f"{upgrade_all} --dry-run")
         assert versions(laptop) == {"1.5.0"}
 

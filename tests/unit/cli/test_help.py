@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from pathlib import Path
+from unittest import mock
 
 import click
 import pytest
 
+from stackd.base.errors import Unavailable
 from stackd.cli.core.groups import find_command
 from stackd.cli.main import SECTIONS, cli
 from tests.support.fakes.cli_runner import CliRunner
@@ -16,7 +19,7 @@ from tests.support.fakes.cli_runner import CliRunner
 def test_help_fits_40_lines_and_says_how_to_list_the_other_commands(stackd: CliRunner) -> None:
     lines = stackd("--help").out.splitlines()
     assert len(lines) <= 40
-    assert {"--help-all", "apply", "rollback", "status"} <= {line.split()[0] for line in lines if line}
+    assert {"--help-all", "apply", "rollback", "status", "sync"} <= {line.split()[0] for line in lines if line}
 
 
 def test_help_all_lists_every_command_under_exactly_one_heading(stackd: CliRunner) -> None:
@@ -38,6 +41,7 @@ def test_help_summary_of_each_command_matches_its_docstring() -> None:
 def test_help_imports_no_command_modules() -> None:
     script = """
 import sys
+from stackd.base.errors import Unavailable
 from stackd.cli.core.groups import find_command
 from stackd.cli.main import cli
 cli.main(["--help"], standalone_mode=False)
@@ -52,3 +56,13 @@ def test_former_name_release_works_but_is_not_listed(stackd: CliRunner, group: t
     assert find_command(cli, (*group, "release"))[0] is find_command(cli, new)[0]
     assert f"\n  {new[1]} " in stackd(new[0], "--help").out
     assert "\n  release " not in stackd("--help-all").out + stackd("volume", "--help").out
+
+
+def test_help_and_status_without_a_cluster_name_the_first_steps_in_the_order_of_the_readme(stackd: CliRunner, tmp_path) -> None:
+    stackd.environment = {"HOME": str(tmp_path), "XDG_DATA_HOME": str(tmp_path)}
+    stackd.control.failure = Unavailable("api.no_daemon", "no daemon answers")
+    pages = [(Path(__file__).parents[3] / name).read_text() for name in ("README.md", "docs/README.md")]
+    with mock.patch("os.path.isdir", return_value=False):  # this machine may have a node
+        said = stackd("status").err
+    for text in (*pages, stackd("--help").out, " ".join(said.split())):
+        assert text.index("cluster init --server") < text.index("launch --server")

@@ -157,7 +157,7 @@ def test_every_module_named_in_the_architecture_and_the_design_pages_exists() ->
 
 
 def test_readme_has_only_commands_that_a_test_runs():
-    """tests/manual/test_readme.py follows three sections. Other tests run the commands of the remaining two."""
+    """tests/manual/test_readme.py and tests/integration/install follow three sections. Other tests run the remaining two."""
     sections = {step.section: step.commands for step in steps(ROOT / "README.md")}
     launch, *_ = steps(ROOT / "docs/getting-started/quickstart.md")
     assert sections.pop("Deploy your application") == launch.commands

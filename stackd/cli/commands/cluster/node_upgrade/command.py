@@ -32,7 +32,7 @@ from stackd.cli.render.results import report, result_option
 from stackd.cli.servers.installation import Installation
 from stackd.cli.servers.options import package_option
 from stackd.cli.servers.payload import Payload, payload_for
-from stackd.cli.servers.server import Purpose, Server
+from stackd.cli.servers.server import MANAGER, Purpose, Server
 from stackd.cli.servers.system import System, survey
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.values import Role
@@ -227,7 +227,7 @@ def _show_plan(hosts: Sequence[_Host], health: Health, fenced: Sequence[TaskView
 def _unlock(host: _Host, key: str) -> PollResult:
     """Unlock the restarted manager once its daemon answers."""
     node = host.server.local_node()
-    if node is None:
+    if node is None or node["state"] not in ("locked", MANAGER):
         return PollResult({"daemon": f"waiting: the daemon of {host.node.hostname} is starting"}, False)
     if node["state"] == "locked":
         click.echo(f"==> {host.server.destination}: unlock the manager", err=True)
