@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from stackd.base.time import SECOND, Duration, Instant, after
-from stackd.engine.slots.releases.failed_preparation import was_refused
 from stackd.engine.slots.releases.old_version import old_task_to_restart
 from stackd.engine.slots.restart_attempts import attempts_after, delay_after, failure_count, short_runs_after
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, accepts_tasks, is_unplaceable, node_matches, spec_of, still_stopping
+from stackd.engine.slots.started_tasks import was_refused
 from stackd.engine.state.indexes.ledger import is_schedulable
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import SELF_TERMINATED

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.slots.started_tasks import has_run
 from stackd.engine.slots.volumes.locations import VolumeAffinity, unavailable_reason, volume_affinity_of
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Node, Service, Task
@@ -51,7 +52,7 @@ def _awaited_home(view: View, service: Service, task: Task) -> VolumeAffinity | 
 
 def _has_started(view: View, service: Service) -> bool:
     statuses = (view.status_of(task.id) for task in view.tasks_of_service(service.id) if task.spec == service.spec)
-    return any(status.started_at or status.running_at for status in statuses)
+    return any(map(has_run, statuses))
 
 
 def _returns(draft: Draft, node_id: NodeId) -> bool:

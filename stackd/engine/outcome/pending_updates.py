@@ -19,6 +19,7 @@ from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.releases.port_waits import find_port_wait
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live, is_lost, slots_of
+from stackd.engine.slots.started_tasks import has_run
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import CauseKind, OutcomeState
@@ -172,9 +173,7 @@ def _has_started_everywhere(view: View, service: Service) -> bool:
         status = view.status_of(task.id)
         if task.spec != service.spec or task.iteration != service.iteration:
             return False
-        if status.state is TaskState.STARTING:  # a node reports this state before it starts the program
-            return bool(status.pid or status.checked_since)
-        return bool(status.started_at or status.running_at) or status.state is TaskState.FAILED
+        return has_run(status) or status.state is TaskState.FAILED
 
     # One replica that has never started is the usual answer, and spares sorting thousands of pending tasks into slots.
     pending = next((task for task in view.each_task_of_service(service.id) if is_live(task) and not has_started(task)), None)

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Set
 from msgspec.structs import replace
 
 from stackd.engine.outcome.write_evidence import is_untouched
-from stackd.engine.slots.releases.started_tasks import last_started
 from stackd.engine.slots.routes.public_services import is_public_definition
 from stackd.engine.slots.slots import slots_of, spec_of
+from stackd.engine.slots.started_tasks import last_started
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, mix_stacks

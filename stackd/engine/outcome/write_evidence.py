@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from stackd.base.time import Instant
 from stackd.engine.slots.readiness import was_stable
-from stackd.engine.slots.releases.started_tasks import last_started, may_have_started
 from stackd.engine.slots.slots import Slot, slots_of, spec_of
+from stackd.engine.slots.started_tasks import last_started, may_have_run
 from stackd.engine.slots.volumes.watched_data import protected_names
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.host_policy import is_within
@@ -82,7 +82,7 @@ def baseline_tasks(view: View, back: Return) -> list[Task]:
     Return none if such a replica lacks one, or while a later version runs: no task is stopped for a check.
     """
     unfinished = (task for task in later_tasks(view, back) if not is_terminal(view.status_of(task.id).state))
-    if any(may_have_started(view, task) for task in unfinished):
+    if any(may_have_run(view, task) for task in unfinished):
         return []
     found = []
     known_replicas = 0
@@ -106,7 +106,7 @@ def _baseline_task(view: View, back: Return, slot: Slot) -> Task | None:
     found = None
     has_worked = False
     for task in slot.tasks:
-        if not may_have_started(view, task):
+        if not may_have_run(view, task):
             continue
         if not _is_old(view, back, task):
             has_worked = False
@@ -193,7 +193,7 @@ def _has_migrated(view: View, back: Return) -> bool:
         stacks.update(revision.changed or ())
     jobs = (service for stack in stacks for service in view.services_of_stack(stack) if service.is_deployed_job)
     attempts = (task for job in jobs for task in view.each_task_of_service(job.id))
-    return any(task.created_at >= back.began_at and may_have_started(view, task) for task in attempts)
+    return any(task.created_at >= back.began_at and may_have_run(view, task) for task in attempts)
 
 
 def _has_changed_neighbour(view: View, back: Return, data: Set[str]) -> bool:

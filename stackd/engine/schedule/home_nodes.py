@@ -21,8 +21,8 @@ from stackd.engine.schedule.node_set import NodeSet
 from stackd.engine.schedule.placement import TaskGroup
 from stackd.engine.schedule.replica_balance import ReplicaBalance
 from stackd.engine.slots.nodes.task_moves import is_move_replacement
-from stackd.engine.slots.releases.old_version import has_started_program
 from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.started_tasks import has_run
 from stackd.engine.slots.volumes.locations import node_with_disposable_data, nodes_with_stale_copies
 from stackd.engine.slots.volumes.shared_files import files_to_stay_with, nodes_with_files
 from stackd.engine.state.dirty import slot_key
@@ -142,7 +142,7 @@ class _HomeChooser:
     def _last_started(self, earlier: Sequence[Task]) -> Task | None:
         """Return the newest task that has started. One that still serves comes before a failed successor on another node."""
         for task in sorted(earlier, key=lambda task: not is_live(task)):
-            if has_started_program(self._view, task):
+            if has_run(self._view.status_of(task.id)):
                 return task
         return None
 

@@ -14,6 +14,7 @@ from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.schedule.filters import FILTERS
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
+from stackd.engine.slots.started_tasks import has_run
 from stackd.engine.state.dirty import Scope, SlotKey
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import TaskStatus
@@ -101,5 +102,4 @@ def _is_rejected(status: TaskStatus) -> bool:
 
     A program that ran and exited, or never became healthy, has an exit code and does not count.
     """
-    never_ran = not status.running_at and status.exit_code is None
-    return status.state is TaskState.REJECTED or (status.has_failed and never_ran)
+    return status.state is TaskState.REJECTED or (status.has_failed and not has_run(status))

@@ -15,11 +15,10 @@ from stackd.base.time import MINUTE, Duration, Instant, after
 from stackd.engine.slots.fence import fence_end
 from stackd.engine.slots.ordering.stop_order import is_ready_to_stop, waits_for_dependents
 from stackd.engine.slots.releases.manifest_retention import entry_has_space, retain_manifests
-from stackd.engine.slots.releases.old_version import has_started_program
-from stackd.engine.slots.releases.started_tasks import may_have_started
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live
+from stackd.engine.slots.started_tasks import has_run, may_have_run
 from stackd.engine.state.dirty import CONTENT, DEADLINE, Scope, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Blob, Cluster, Service, SpecRow, Task
@@ -130,8 +129,8 @@ def _needed_baseline(view: View, service: Service, tasks: list[Task]) -> list[Ta
 def _last_to_open_data(view: View, tasks: list[Task]) -> list[TaskId]:
     """Return the last ended task that has run its program, and the last one that may have. Usually they are the same."""
     ended = [task for task in tasks if is_terminal(view.status_of(task.id).state)]
-    certain = [task.id for task in ended if has_started_program(view, task)]
-    possible = [task.id for task in ended if may_have_started(view, task)]
+    certain = [task.id for task in ended if has_run(view.status_of(task.id))]
+    possible = [task.id for task in ended if may_have_run(view, task)]
     return certain[-1:] + possible[-1:]
 
 

@@ -12,11 +12,11 @@ from __future__ import annotations
 from stackd.base.time import Instant
 from stackd.engine.slots.nodes.task_moves import drains_start_first
 from stackd.engine.slots.readiness import was_stable
-from stackd.engine.slots.releases.old_version import has_started_newest, has_started_program
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost, node_matches
+from stackd.engine.slots.started_tasks import has_run
 from stackd.engine.slots.volumes.data_at_stop import data_before_release
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
@@ -178,7 +178,7 @@ def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
     stop_record = data_before_release(service)  # `stackd stop` deletes the tasks, and leaves this record instead
     if stop_record is not None and slot.key in stop_record.opened:
         return True
-    if not has_started_newest(view, service, slot):
+    if not any(has_run(view.status_of(task.id)) for task in slot.tasks if task.spec == service.spec):
         return False
     number, _ = slot.key
     return bool(pinning_data(view, service, slots.wanted.spec, number))
@@ -196,7 +196,7 @@ def _has_other_version_taken_data(old_slots: SlotSet, slot: Slot) -> bool:
         status = view.status_of(task.id)
         return not is_terminal(status.state), status.at
 
-    started = [task for task in slot.tasks if has_started_program(view, task)]
+    started = [task for task in slot.tasks if has_run(view.status_of(task.id))]
     if not started:
         return False
     if old_slots.wanted.is_up_to_date(max(started, key=ran_until)):

@@ -6,10 +6,10 @@ See design/releases.
 from __future__ import annotations
 
 from stackd.engine.slots.readiness import is_proven
-from stackd.engine.slots.releases.failed_preparation import was_refused
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_unplaceable
+from stackd.engine.slots.started_tasks import may_have_run, was_refused
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.networks.fixed_addresses import needs_address_of
 from stackd.engine.state.services.task_waits import EXCUSED
@@ -30,7 +30,8 @@ def old_task_to_restart(view: View, service: Service, slot: Slot) -> Task | None
     if old is None or not (is_refused or _lacks_image(view, new) or _lacks_node_after_crash(view, old, new)):
         return None
     wanted = DesiredSpec(view, service)
-    if has_started_newest(view, service, slot) or wanted.is_up_to_date(old):
+    has_tried_newest = any(may_have_run(view, task) for task in slot.tasks if task.spec == service.spec)
+    if has_tried_newest or wanted.is_up_to_date(old):
         return None
     if not is_proven(view, service, old):
         return None
@@ -69,12 +70,3 @@ def _lacks_node_after_crash(view: View, old: Task, new: Task) -> bool:
         return False
     status = view.status_of(old.id)
     return status.state in SELF_TERMINATED or bool(old.failures and old.node_id and not status.running_at)
-
-
-def has_started_newest(view: View, service: Service, slot: Slot) -> bool:
-    return any(has_started_program(view, task) for task in slot.tasks if task.spec == service.spec)
-
-
-def has_started_program(view: View, task: Task) -> bool:
-    status = view.status_of(task.id)
-    return bool(status.running_at) or status.exit_code is not None or status.state is TaskState.STARTING

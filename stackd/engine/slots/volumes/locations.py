@@ -17,6 +17,7 @@ from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, is_only_silent, node_matches, spec_of
+from stackd.engine.slots.started_tasks import may_have_run
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
@@ -274,14 +275,8 @@ def _release_old_copies(draft: Draft, service: Service, task: Task, volumes: lis
 
 
 def _may_have_written(view: View, task: Task) -> bool:
-    """Return True if the task has ended and may have written to its volumes.
-
-    A stopped task has an exit code only if it was started. Its intermediate states may never have reached a manager.
-    """
-    status = view.status_of(task.id)
-    if status.state in (TaskState.SHUTDOWN, TaskState.REJECTED):
-        return status.exit_code is not None
-    return is_terminal(status.state)
+    """Return True if the task has ended and may have written to its volumes."""
+    return is_terminal(view.status_of(task.id).state) and may_have_run(view, task)
 
 
 def _reconcile_ended(draft: Draft, service: Service, task: Task, volume: str, *, has_data: bool) -> None:

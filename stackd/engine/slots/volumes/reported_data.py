@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.slots.started_tasks import has_run
 from stackd.engine.slots.volumes.locations import hold_volumes, release_copy
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
@@ -29,7 +30,7 @@ def record_reported_data(draft: Draft, task: Task, before: TaskStatus) -> None:
     status, service = draft.status_of(task.id), draft.services.get(task.service_id)
     if service is not None and status.new_volumes != before.new_volumes:
         _mark_empty_externals(draft, service, task)
-    if not _has_started(status) or (_has_started(before) and before.data == status.data):
+    if not has_run(status) or (has_run(before) and before.data == status.data):
         return
     if service is None or service.one_off is not None or task.is_canary or (row := draft.specs.get(task.spec)) is None:
         return
@@ -52,16 +53,10 @@ def _mark_empty_externals(draft: Draft, service: Service, task: Task) -> None:
             draft.event("volume.created", name, f"the external volume was missing on {copy.hostname}", stack=stack.name)
 
 
-def _has_started(status: TaskStatus) -> bool:
-    return TaskState.STARTING <= status.state <= TaskState.COMPLETE or status.exit_code is not None
-
-
 def _has_moved_on(view: View, task: Task) -> bool:
     """Return True if a later task of the replica has started on another node."""
     others = (one for one in view.tasks_in_slots(task.service_id, {slot_key(task)}) if one.node_id != task.node_id)
-    return any(
-        one.created_at > task.created_at and not one.is_canary and _has_started(view.status_of(one.id)) for one in others
-    )
+    return any(one.created_at > task.created_at and not one.is_canary and has_run(view.status_of(one.id)) for one in others)
 
 
 def _hold(draft: Draft, service: Service, task: Task, mount: DataMount) -> None:

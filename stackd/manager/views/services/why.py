@@ -13,6 +13,7 @@ from stackd.base.time import Instant
 from stackd.engine.slots.canary_state import describe_verdict
 from stackd.engine.slots.health import PROGRESSING, explain_task, service_condition
 from stackd.engine.slots.slots import is_live, slots_of
+from stackd.engine.slots.started_tasks import has_run
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState, is_terminal
@@ -182,9 +183,9 @@ def _step(view: View, task: Task, before: Task | None) -> str:
     if task.is_canary:
         return "started as a canary"
     if before is None:
-        status = view.status_of(task.id)
-        has_run = status.running_at or status.exit_code is not None or status.state in (TaskState.RUNNING, TaskState.COMPLETE)
-        return "restarted" if task.failures else "started" if has_run else "created"
+        if task.failures:
+            return "restarted"
+        return "started" if has_run(view.status_of(task.id)) else "created"
     if before.spec != task.spec:
         return "replaced"
     return "moved" if task.node_id and before.node_id and task.node_id != before.node_id else "restarted"
