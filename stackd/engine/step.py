@@ -52,6 +52,7 @@ from stackd.engine.schedule.scheduler import schedule_tasks
 from stackd.engine.slots import reaper
 from stackd.engine.slots.nodes.silent_peers import requeue_for_disconnected_nodes
 from stackd.engine.slots.nodes.stranded import review_tasks_on_down_nodes
+from stackd.engine.slots.volumes.data_writers import record_data_writers, trim_data_writers
 from stackd.engine.stages import StageRunner, unfreeze_services
 from stackd.engine.state.dirty import CONTENT, PREVIEWS, REVERTING, Dirty
 from stackd.engine.state.draft import Draft, drafting
@@ -106,6 +107,9 @@ def _admit_inputs(draft: Draft, dirty: Dirty, run: StageRunner, inputs: Sequence
     if any(isinstance(given, FullPass) for given in inputs):  # a new leader has none of the old leader's timers
         unfreeze_services(draft)
         dirty.mark([REVERTING, PREVIEWS])
+
+    # Before any return to an older version: the reports show which tasks have run on their data, and which haven't.
+    run(record_data_writers, draft)
 
     # These stages redefine services as a command does, so they must precede phase 3.
     if PREVIEWS in dirty.services:
@@ -197,6 +201,8 @@ def _record_results(draft: Draft, dirty: Dirty, run: StageRunner, services: Sequ
     run(redeploy_recovered_stacks, draft)
     run(track_promotion_health, draft, dirty)
     run(track_promotion_candidates, draft, dirty)
+    # Last: a task must be on record as a writer in the same log entry that lets it start.
+    run(record_data_writers, draft)
 
 
 def _collect_garbage(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
@@ -204,6 +210,7 @@ def _collect_garbage(draft: Draft, dirty: Dirty, run: StageRunner) -> None:
     if dirty.garbage or CONTENT in dirty.services:  # these stages scan whole tables
         run(collect_unused_objects, draft)
         run(delete_discarded_volumes, draft)
+        run(trim_data_writers, draft)
         _expire_history(draft, dirty, run)
     run(delete_replaced_networks, draft)
     # After networks are deleted: another network may be waiting for one of their subnets.

@@ -38,6 +38,7 @@ from stackd.engine.state.model import (
     User,
 )
 from stackd.engine.state.model.builds import Build
+from stackd.engine.state.model.data_writers import DataWriters
 from stackd.engine.state.model.manifest import Manifest
 from stackd.engine.state.model.outcomes import OutcomeState, ServiceOutcome
 from stackd.engine.state.model.promotion_candidates import Candidate
@@ -83,6 +84,7 @@ TABLE_OF: dict[type[Row], str] = {
     Release: "releases",
     Candidate: "candidates",
     Build: "builds",
+    DataWriters: "data_writers",
 }
 """Table name for each record type. It is both an attribute of `View` and the name stored in a transaction's deletes."""
 
@@ -156,6 +158,8 @@ def buckets_of(row: Row) -> tuple[str, ...]:
             service, slot, _ = row.name.rsplit(".", 2) if row.target else ("", "", "")
             anonymous = (f"anonymous:{service}", f"anonymous:{service}:{slot}") if service else ()
             return f"copies:{row.name}", f"volumes-on:{row.node_id}", *anonymous
+        case DataWriters():
+            return tuple({f"writers-of:{copy.name}": None for writer in row.writers for copy in writer.copies})
         case AttachedContainer():
             return (f"guests-on:{row.node_id}",)
         case Secret():
@@ -211,6 +215,7 @@ class View:
     releases: Rows[Release]
     candidates: Rows[Candidate]
     builds: Rows[Build]
+    data_writers: Rows[DataWriters]
     index: int
     version: int
     now: Instant
@@ -270,6 +275,10 @@ class View:
     def copies_of(self, volume: str) -> list[Volume]:
         """Return the copies of a named volume on all nodes, in no particular order."""
         return self._rows(Volume, f"copies:{volume}")
+
+    def writers_of_data(self, name: str) -> list[DataWriters]:
+        """Return the records of the services that have opened a volume or host folder for writing."""
+        return self._rows(DataWriters, f"writers-of:{name}")
 
     def anonymous_volumes(self, service: str, slot: int | None = None) -> list[Volume]:
         """Return the kept anonymous volumes of all services that have had this name, or those of one slot."""

@@ -23,6 +23,7 @@ from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.volumes.data_users import DataUser, find_data_users
+from stackd.engine.slots.volumes.data_writers import record_restored_copy
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.limited_access import limit_of
@@ -129,6 +130,7 @@ def record_restore(draft: Draft, dirty: Dirty, given: RecordRestore) -> Applied:
         return Applied(changed=True, version=draft.next_version)
     _record_restored_data(draft, given)
     _record_missing_writes(draft, given)
+    record_restored_copy(draft, given.name, given.node, draft.now if given.is_move else given.backup.at)
     dirty.capacity_changed = True
     before = f"; the previous data is in {given.kept}" if given.kept else ""
     text = f"restored from snapshot {given.backup.snapshot} on {hostname}{before}"
