@@ -36,7 +36,7 @@ def fill_slot(slots: SlotSet, key: SlotKey) -> None:
     the previous task had an outdated spec, the new one counts as part of the rolling update in progress.
     """
     if waits_for_first_batch(slots, key):
-        if (earlier := for_needed_member(slots)) is None:
+        if (earlier := for_needed_member(slots, key)) is None:
             slots.awaits_proof = True
             return
         slots = earlier

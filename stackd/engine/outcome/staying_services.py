@@ -1,6 +1,6 @@
 """Decides which services stay on a failed release when the others return (`on_failure: revert-unless-data`, design/releases).
 
-Old code never starts on data that a newer version has opened, unless a write check has found it untouched. No I/O.
+A service stays if `data_guard` finds a later write, unless a write check has found the data untouched. No I/O.
 """
 
 from __future__ import annotations
@@ -9,17 +9,17 @@ from collections.abc import Iterator, Set
 
 from msgspec.structs import replace
 
-from stackd.engine.outcome.write_evidence import is_untouched
+from stackd.engine.outcome.write_evidence import has_written_nothing
 from stackd.engine.slots.routes.public_services import is_public_definition
-from stackd.engine.slots.slots import slots_of, spec_of
-from stackd.engine.slots.started_tasks import last_started
+from stackd.engine.slots.slots import spec_of
+from stackd.engine.slots.started_tasks import may_have_run
+from stackd.engine.slots.volumes.data_guard import later_writes, returning_service
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, mix_stacks
 from stackd.engine.state.releases.definitions import has_definition, has_program
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.exclusive_data import exclusive_data, exclusive_sources
-from stackd.engine.state.volumes.persistent_volumes import normalize_name
+from stackd.engine.state.volumes.exclusive_data import exclusive_data
 
 
 def find_staying(view: View, failed: StackManifest, target: StackManifest) -> set[str]:
@@ -27,20 +27,26 @@ def find_staying(view: View, failed: StackManifest, target: StackManifest) -> se
 
     One that the release has removed stays away if its data has gone to a successor.
     """
-    staying: set[str] = set()
-    opened: set[str] = set()
-    for wanted, service, old in _changed_services(view, failed, target):
-        if has_opened_data(view, service, old):
-            staying.add(wanted.name)
-            opened |= exclusive_sources(view, service, spec_of(view, service.spec))
-        elif not wanted.settings.returns_with_release:
-            staying.add(wanted.name)
-    staying.update(old.name for old in target.services if _would_start_on(view, target.name, old, opened))
+    staying = find_staying_for_data(view, failed, target)
+    changed = _changed_services(view, failed, target)
+    staying.update(wanted.name for wanted, _, _ in changed if not wanted.settings.returns_with_release)
+    staying.update(find_superseded(view, target))
     return staying | missing_dependencies(failed, staying, target)
 
 
+def find_superseded(view: View, target: StackManifest) -> set[str]:
+    """Return the keys of the removed services that `target` would start again on data that has been written since."""
+    superseded = set()
+    for old in target.services:
+        service = returning_service(view, target.name, old)
+        is_deployed_job = old.settings.mode in JOB_MODES and old.settings.run is None  # a rollback doesn't run it
+        if service.removing and not is_deployed_job and later_writes(view, service, spec_of(view, old.spec)):
+            superseded.add(old.name)
+    return superseded
+
+
 def find_staying_for_data(view: View, failed: StackManifest, target: StackManifest) -> set[str]:
-    """Return those of `find_staying` whose new version has opened their data."""
+    """Return the keys of the changed services whose data a later version has opened."""
     changed = _changed_services(view, failed, target)
     return {wanted.name for wanted, service, old in changed if has_opened_data(view, service, old)}
 
@@ -91,30 +97,14 @@ def with_manual_changes(view: View, service: Service, defined: ServiceManifest) 
 
 
 def has_opened_data(view: View, service: Service, old: ServiceManifest | None) -> bool:
-    """Return True if a service has data that two versions can't share, and another program than `old` has had it last.
-
-    Programs that are known to have written nothing don't count.
-    """
-    if not exclusive_data(view, service, spec_of(view, service.spec)):
-        return False
-    started = [task for slot in slots_of(view, service).values() if (task := last_started(view, slot)) is not None]
+    """Return True if the guard keeps a service from returning to `old`, or if it is new and has begun to keep data."""
     if old is None:
-        return bool(started)
-    if is_untouched(view, service, old):
-        return False
-    if not started:  # the records that would tell have been deleted
-        return not has_program(view, service, service.spec, old)
-    return not all(has_program(view, service, task.spec, old) for task in started)
-
-
-def _would_start_on(view: View, stack: str, old: ServiceManifest, opened: Set[str]) -> bool:
-    """Return True if the return to `old` would start a program that mounts any of the `opened` data."""
-    if not any(normalize_name(mount.source) in opened for mount in spec_of(view, old.spec).container.mounts):
-        return False
-    service = view.service_named(f"{stack}_{old.name}")
-    if service is None:
-        return old.settings.mode not in JOB_MODES or old.settings.run is not None
-    return not (service.is_deployed_job or has_program(view, service, service.spec, old))
+        has_data = bool(exclusive_data(view, service, spec_of(view, service.spec)))
+        return has_data and any(may_have_run(view, task) for task in view.each_task_of_service(service.id))
+    if has_program(view, service, service.spec, old) and not service.is_deployed_job:
+        return False  # only its settings return, so nothing starts that doesn't run already
+    writers = {write.service for write in later_writes(view, service, spec_of(view, old.spec))}
+    return not all(has_written_nothing(view, name) for name in writers)
 
 
 def missing_dependencies(stack: StackManifest, keys: Set[str], other: StackManifest) -> set[str]:

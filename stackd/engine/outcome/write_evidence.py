@@ -60,13 +60,14 @@ def find_return(view: View, service: Service) -> Return | None:
     return Return(service, old, target, history[first:])
 
 
-def is_untouched(view: View, service: Service, old: ServiceManifest) -> bool:
-    """Return True if a write check has shown that `old` would find its data as it has left it, and that still holds."""
-    check = service.write_check
-    if check is None or not check.allows_return or check.old_spec != old.spec:
+def has_written_nothing(view: View, name: str) -> bool:
+    """Return True if a write check has found a service's data untouched by its failed versions, and that still holds."""
+    service = view.service_named(name)
+    if service is None or service.write_check is None or not service.write_check.allows_return:
         return False
+    check = service.write_check
     back = find_return(view, service)
-    if back is None or not (baselines := baseline_tasks(view, back)):
+    if back is None or back.old.spec != check.old_spec or not (baselines := baseline_tasks(view, back)):
         return False
     return judge_writes(view, back, baselines, check.asked_at) is WriteVerdict.UNTOUCHED
 

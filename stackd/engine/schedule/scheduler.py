@@ -37,6 +37,7 @@ from stackd.engine.schedule.volume_affinity import (
 from stackd.engine.schedule.writer_gate import hold_second_databases
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.slots.volumes.data_guard import nodes_with_later_data
 from stackd.engine.slots.volumes.locations import hold_volumes, leave_disposable_volumes, nodes_with_stale_copies
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
@@ -124,12 +125,15 @@ def _assign_group(
         pinned = [pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked]
         narrowed, pinned = beside_network_users(draft, service, spec, pinned)
         shared = find_network_owners(draft, service, spec, pinned)
+        avoids = nodes_with_stale_copies(draft, tuple(name for name in volumes if name not in missing))
+        if volumes and batch[0].spec != service.spec:  # replicas of an earlier version, during a failed update
+            avoids |= nodes_with_later_data(draft, service, spec) - {task.node_id for task in pinned}
         group = TaskGroup(
             service=service,
             spec=narrowed,
             tasks=shared.tasks,
             network_drivers=network_drivers(draft, spec),
-            avoids=nodes_with_stale_copies(draft, tuple(name for name in volumes if name not in missing)),
+            avoids=avoids,
             beside={
                 task.id: old.node_id
                 for task in batch

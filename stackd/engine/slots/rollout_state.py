@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.exclusive_data import keeps_exclusive_volume
 from stackd.spec.stack import UpdateConfig
-from stackd.spec.stack.service import UnlessData
 
 
 def update_config_of(service: Service, rollout: Rollout | None) -> UpdateConfig:
@@ -17,13 +14,6 @@ def update_config_of(service: Service, rollout: Rollout | None) -> UpdateConfig:
     if rollout is not None and rollout.state is RolloutState.ROLLBACK_STARTED:
         return service.settings.rollback
     return service.settings.update
-
-
-def failure_action_yields(view: View, service: Service) -> bool:
-    """Return True if `unless_data` makes a failed update pause, because the new version may have migrated a volume."""
-    if UnlessData.FAILURE_ACTION not in service.settings.unless_data:
-        return False
-    return keeps_exclusive_volume(view, service, spec_of(view, service.spec))
 
 
 def current_rollout(view: View, service: Service) -> Rollout | None:

@@ -9,21 +9,18 @@ rules for restarts and moves need no second implementation. Returning `slots` it
 
 from __future__ import annotations
 
-from stackd.base.time import Instant
 from stackd.engine.slots.nodes.task_moves import drains_start_first
 from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost, node_matches
-from stackd.engine.slots.started_tasks import has_run
-from stackd.engine.slots.volumes.data_at_stop import data_before_release
+from stackd.engine.slots.volumes.data_guard import may_replica_return
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Task
 from stackd.engine.state.status import Rollout
-from stackd.engine.state.task_state import SELF_TERMINATED, TaskState, is_terminal
+from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.values import PAUSED, PreviousSpec, RolloutState
-from stackd.engine.state.volumes.task_data import pinning_data
 from stackd.engine.update.versions import earlier_version, has_worked
 from stackd.spec.stack import FailureAction
 
@@ -97,30 +94,27 @@ def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
 
     During an update from v1 to v2, the first rule that applies decides:
 
-    1. v2, or a failed release between v1 and v2, has run on the replica's data: v2.
-    2. stackd has stopped a working task in the slot, as for a drain: the version that `for_successor` chooses for a move.
-    3. The update is paused, and v1 has worked while v2 hasn't: v1. An example is a slot that scaling adds during the pause.
-    4. Otherwise: v2.
+    1. stackd has stopped a working task in the slot, as for a drain: the version that `for_successor` chooses for a move.
+    2. The update is paused, and v1 has worked while v2 hasn't: v1. An example is a slot that scaling adds during the pause.
+    3. Otherwise: v2.
 
-    Rules 2 and 3 give v2 instead of v1 in these cases:
+    Rules 1 and 2 give v2 instead of v1 in these cases:
 
+    - A later version may have written to the replica's data (`data_guard`).
     - The restart policy forbids replacing the slot's stopped v1 task.
     - The service is global, and v1's constraints exclude the slot's node.
-    - In rule 3, the service has data, and nothing shows that v1 was the last version to use it (`_at_working_version`).
     """
     rollout = current_rollout(slots.draft, slots.service)
     if rollout is None:
         return slots
-    if _may_have_migrated(slots, slot):
+    chosen = _last_working_version(slots, slot, rollout)
+    if chosen is not slots and not may_replica_return(slots.draft, slots.service, chosen.wanted.spec, slot.key):
         return slots  # only a rollback may start an older version on this data
-    chosen_slots = _last_working_version(slots, slot, rollout)
-    if chosen_slots is not slots and _has_other_version_taken_data(chosen_slots, slot):
-        return slots
-    return chosen_slots
+    return chosen
 
 
 def _last_working_version(slots: SlotSet, slot: Slot, rollout: Rollout) -> SlotSet:
-    """Apply rules 2 to 4 of `for_empty_slot`."""
+    """Apply the three rules of `for_empty_slot`."""
     view = slots.draft
     service = slots.service
     stopped = [task for task in slot.tasks if task.desired is TaskState.SHUTDOWN and not task.is_canary]
@@ -136,7 +130,7 @@ def _last_working_version(slots: SlotSet, slot: Slot, rollout: Rollout) -> SlotS
         if has_served and status.state not in SELF_TERMINATED:
             return for_successor(slots, task, is_moving=True)
 
-    if rollout.state is not RolloutState.PAUSED:  # rule 3 covers only a paused update, and not a paused rollback
+    if rollout.state is not RolloutState.PAUSED:  # rule 2 covers only a paused update, and not a paused rollback
         return slots
     if slots.fallback is None:  # cached, because the answer reads all tasks and is the same for every slot
         slots.fallback = _at_working_version(slots, service.previous)
@@ -162,44 +156,4 @@ def _at_working_version(slots: SlotSet, previous: PreviousSpec | None) -> SlotSe
     for task in view.tasks_of_service(service.id):
         if task.spec == previous.spec and is_live(task):
             return slots.at_version(previous, task.revision)
-    # No task of the old version is left, so the newest version may have converted all the data. Only the record of a `stackd
-    # stop` can rule that out: it lists the slots on whose data another version may have run, and `_may_have_migrated` has
-    # already excluded those slots. The answer is cached for all slots, so slot 1 stands for any replica.
-    has_data = bool(pinning_data(view, service, slots.wanted.spec, slot=1))
-    if has_data and not data_before_release(service):
-        return slots
     return slots.at_version(previous, service.revision)
-
-
-def _may_have_migrated(slots: SlotSet, slot: Slot) -> bool:
-    """Return True if the newest version has run on the replica's data."""
-    view = slots.draft
-    service = slots.service
-    stop_record = data_before_release(service)  # `stackd stop` deletes the tasks, and leaves this record instead
-    if stop_record is not None and slot.key in stop_record.opened:
-        return True
-    if not any(has_run(view.status_of(task.id)) for task in slot.tasks if task.spec == service.spec):
-        return False
-    number, _ = slot.key
-    return bool(pinning_data(view, service, slots.wanted.spec, number))
-
-
-def _has_other_version_taken_data(old_slots: SlotSet, slot: Slot) -> bool:
-    """Return True if the last program that had the replica's data open was not the version of `old_slots`.
-
-    For example, a release has converted the data and crashed, and the next release finds no node. A start-first task that
-    failed beside the old task doesn't count, because the old task has gone on with that data.
-    """
-    view = old_slots.draft
-
-    def ran_until(task: Task) -> tuple[bool, Instant]:
-        status = view.status_of(task.id)
-        return not is_terminal(status.state), status.at
-
-    started = [task for task in slot.tasks if has_run(view.status_of(task.id))]
-    if not started:
-        return False
-    if old_slots.wanted.is_up_to_date(max(started, key=ran_until)):
-        return False
-    number, _ = slot.key
-    return bool(pinning_data(view, old_slots.service, old_slots.wanted.spec, number))

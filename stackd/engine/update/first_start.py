@@ -26,6 +26,7 @@ from stackd.engine.slots.rollout_state import active_rollout, current_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import accepts_tasks, is_live, is_unplaceable
 from stackd.engine.slots.volumes.data_at_stop import data_before_release
+from stackd.engine.slots.volumes.data_guard import may_replica_return
 from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Service
 from stackd.engine.state.services.member_groups import has_members
@@ -90,8 +91,8 @@ def waits_for_first_batch(slots: SlotSet, key: SlotKey) -> bool:
     return sum(can_run.values()) >= config.parallelism
 
 
-def for_needed_member(slots: SlotSet) -> SlotSet | None:
-    """Return the slots at the previous version if the waiting replicas must start after all, and otherwise None.
+def for_needed_member(slots: SlotSet, key: SlotKey) -> SlotSet | None:
+    """Return the slots at the previous version if the waiting replica `key` must start after all, and otherwise None.
 
     The members of a replicated database may need a quorum to become ready. So if a task of the first batch isn't ready after
     `monitor`, the other members start with the version that worked.
@@ -109,7 +110,8 @@ def for_needed_member(slots: SlotSet) -> SlotSet | None:
     if due > draft.now:
         draft.wake(due, service.id)
         return None
-    return slots.at_version(service.previous, service.revision)
+    earlier = slots.at_version(service.previous, service.revision)
+    return earlier if may_replica_return(draft, service, earlier.wanted.spec, key) else None
 
 
 def _is_on_trial(view: View, service: Service) -> bool:

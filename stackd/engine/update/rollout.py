@@ -22,9 +22,10 @@ from stackd.base.ids import SpecDigest
 from stackd.engine.slots.health import explain_task
 from stackd.engine.slots.readiness import has_failed, is_running_and_healthy
 from stackd.engine.slots.releases.failed_preparation import has_failed_before_start
-from stackd.engine.slots.rollout_state import active_rollout, current_rollout, failure_action_yields, update_config_of
+from stackd.engine.slots.rollout_state import active_rollout, current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet, task_name
-from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of
+from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of, spec_of
+from stackd.engine.slots.volumes.data_guard import data_names, later_writes
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.images.local_builds import before_rollback
@@ -35,8 +36,10 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.values.canary import Canary
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.exclusive_data import keeps_exclusive_volume
 from stackd.engine.update.versions import present_version, with_history
 from stackd.spec.stack import FailureAction, ServiceSettings
+from stackd.spec.stack.service import UnlessData
 
 
 def put_rollout(draft: Draft, rollout: Rollout, **fields: Any) -> Rollout:
@@ -182,10 +185,25 @@ def after_failed_update(rollback: Rollout | None, cause: str) -> str:
     return f"{rollback.cause}; the previous version fails too: {cause}"
 
 
+def failure_action_yields(view: View, service: Service) -> bool:
+    """Return True if a failed update pauses for the sake of data, whatever its failure action is.
+
+    A service without data rolls back by default. But its image may have a volume (`unless_data`), and the version that it
+    would return to may have one.
+    """
+    spec = spec_of(view, service.spec)
+    if UnlessData.FAILURE_ACTION in service.settings.unless_data and keeps_exclusive_volume(view, service, spec):
+        return True
+    if service.previous is None or service.settings.update.failure_action is not FailureAction.ROLLBACK:
+        return False
+    previous = spec_of(view, service.previous.spec)
+    # A rollback on data that the failed version mounts too is no default, so the file has asked for it.
+    dropped = data_names(view, service, previous) - data_names(view, service, spec)
+    return bool(dropped) and any(write.copy.name in dropped for write in later_writes(view, service, previous))
+
+
 def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: FailureAction, cause: str) -> None:
     """Pause or roll back a rollout that has failed, as `action` says."""
-    # If `x-stackd.update.unless_data` lists the failure action, that action gives way ("yields") to a pause for a service with
-    # a volume that the new version may have migrated.
     action = FailureAction.PAUSE if failure_action_yields(draft, service) else action
     if action is FailureAction.CONTINUE:
         return

@@ -17,7 +17,6 @@ from stackd.engine.outcome.write_checks import release_with_limited_revert
 from stackd.engine.outcome.write_evidence import doubt_in_releases, find_return
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.readiness import has_health_check
-from stackd.engine.slots.rollout_state import failure_action_yields
 from stackd.engine.slots.slots import is_live, is_unplaceable
 from stackd.engine.slots.volumes.watched_data import has_known_database, may_check_writes
 from stackd.engine.state.dirty import slot_key
@@ -31,6 +30,7 @@ from stackd.engine.state.volumes.disposable import is_disposable
 from stackd.engine.state.volumes.exclusive_data import exclusive_data
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.volumes.task_data import is_pinned, kept_volumes
+from stackd.engine.update.rollout import failure_action_yields
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.loss_costs import NO_OTHER_ENTRY, loss_costs, quorum_loss
 from stackd.manager.views.nodes.members import drain_warnings

@@ -8,8 +8,9 @@ from __future__ import annotations
 from stackd.engine.slots.readiness import is_proven
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
-from stackd.engine.slots.slots import DesiredSpec, Slot, is_unplaceable
+from stackd.engine.slots.slots import DesiredSpec, Slot, is_unplaceable, spec_of
 from stackd.engine.slots.started_tasks import may_have_run, was_refused
+from stackd.engine.slots.volumes.data_guard import may_replica_return
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.networks.fixed_addresses import needs_address_of
 from stackd.engine.state.services.task_waits import EXCUSED
@@ -34,6 +35,8 @@ def old_task_to_restart(view: View, service: Service, slot: Slot) -> Task | None
     if has_tried_newest or wanted.is_up_to_date(old):
         return None
     if not is_proven(view, service, old):
+        return None
+    if not may_replica_return(view, service, spec_of(view, old.spec), slot.key):
         return None
     if not may_restart(view, old) and not (is_refused and _was_stopped_by(view, old, rollout)):
         return None

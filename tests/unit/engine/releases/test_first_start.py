@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import Mount, MountType
@@ -13,8 +14,9 @@ pytestmark = pytest.mark.slow
 VOLUME = {"mounts": (Mount(type=MountType.VOLUME, source="data", target="/data"),)}
 
 
-def play(steps, **update):
-    site = Site(container=VOLUME, level=8, **update)
+def play(steps, level=8, nodes=3, **update):
+    """Play the steps on three replicas. With three nodes, each has its own copy of the volume."""
+    site = Site(container=VOLUME, level=level, nodes=nodes, **update)
     for step in steps.split():
         if step in ("stop", "start"):
             site.set_stopped(step == "stop")
@@ -43,13 +45,24 @@ def on_v1(site):
         "stop 2 hung start 5 crash-2",
     ],
 )
-def test_failed_release_keeps_only_the_first_batch(steps, parallelism, spared):
-    site = play(f"{steps} 20", parallelism=parallelism)
+@pytest.mark.parametrize("level", [8, FEATURE_LEVEL])
+def test_failed_release_keeps_only_the_first_batch(steps, parallelism, spared, level):
+    site = play(f"{steps} 20", level, parallelism=parallelism)
     assert (on_v1(site), site.progress) == (spared, RolloutState.PAUSED)
 
 
+def test_a_replica_that_shares_the_opened_copy_does_not_return():
+    site = play("stop 2 crash-2 start 20", FEATURE_LEVEL, nodes=2)
+    first, second, third = sorted(site.live(), key=lambda task: task.slot)
+    assert third.node_id in ("", first.node_id)
+    assert [site.view.specs[task.spec].spec.container.image for task in (first, second, third)] == ["crash-2", "v1", "crash-2"]
+
+
 def test_change_of_settings_does_not_end_the_trial():
-    assert on_v1(play("stop 2 crash-4 start 1 scale crash-4 20")) == 3
+    site = play("stop 2 crash-4 start 1 scale crash-4 20")
+    assert on_v1(site) == 3
+    first, *others = sorted(site.live(), key=lambda task: task.slot)
+    assert first.node_id not in {task.node_id for task in others}, "the new replica stays off the copy that is opened"
 
 
 def test_good_release_reaches_the_other_replicas_after_its_proof():

@@ -26,7 +26,12 @@ from msgspec.structs import replace
 from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.base.time import MILLISECOND, after
 from stackd.engine.admit.commands.releases.deploy import restore_stacks
-from stackd.engine.admit.commands.releases.revert_plan import UNRELATED, RevertPlan, limit_to_returning
+from stackd.engine.admit.commands.releases.revert_plan import (
+    UNRELATED,
+    RevertPlan,
+    leave_data_to_new_owners,
+    limit_to_returning,
+)
 from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.blame import blamed_services
@@ -220,6 +225,7 @@ def _build_revert(view: View, failed: Revision, choose: _Choice) -> RestoreStack
     blamed = _require_blamed_services(view, failed, plan.targets.values())
     if not failed.reverts:  # only single services ask for the revert, with `revert-unless-data`
         plan = limit_to_returning(view, failed, plan, blamed)
+    plan = leave_data_to_new_owners(view, plan)
     failed_stacks = {service.stack for service in blamed}.intersection(failed.changed or ())
     failed_stacks.update(_stacks_rolling_back(view, failed))
     return replace(_command_for_plan(view, failed, plan), failed=tuple(sorted(failed_stacks)), mixtures=plan.mixtures)

@@ -1,9 +1,9 @@
-"""Limits an automatic revert for `on_failure: revert-unless-data`. `revert` calls `limit_to_returning` with its full plan.
+"""Limits an automatic revert for the sake of data. `revert` calls these functions with its full plan.
 
-Old code must not start on data that newer code may have changed, so a service whose new version has opened its data *stays*
-on the failed release. The other services *return*. The result is a mixture of versions that has never run. So if only a
-background worker has failed while the new release serves visitors, the new release is the safer choice, and only the broken
-services return (`outcome.revert_extent`).
+With `on_failure: revert-unless-data`, old code must not start on data that newer code may have changed, so a service whose new
+version has opened its data *stays* on the failed release. The other services *return*. The result is a mixture of versions
+that has never run. So if only a background worker has failed while the new release serves visitors, the new release is the
+safer choice, and only the broken services return (`outcome.revert_extent`).
 """
 
 from __future__ import annotations
@@ -15,11 +15,22 @@ from stackd.engine.admit.inputs import Mixture
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.revert_extent import Extent, revert_extent
 from stackd.engine.outcome.revision_results import failures_of
-from stackd.engine.outcome.staying_services import find_bystanders, find_staying, has_opened_data, keep_staying
+from stackd.engine.outcome.staying_services import (
+    find_bystanders,
+    find_staying,
+    find_superseded,
+    has_opened_data,
+    keep_staying,
+    missing_dependencies,
+)
+from stackd.engine.slots.slots import spec_of
+from stackd.engine.slots.volumes.data_guard import find_new_owners, returning_service
+from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.model import Revision, Service
-from stackd.engine.state.model.manifest import StackManifest, mix_stacks
+from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, mix_stacks
 from stackd.engine.state.model.outcomes import CauseKind
 from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.definitions import has_program
 from stackd.engine.state.releases.history import current_manifest
 from stackd.engine.state.view import View
 
@@ -64,7 +75,7 @@ def limit_to_returning(view: View, failed: Revision, plan: RevertPlan, blamed: S
     for release, target in plan.targets.items():
         present = current_manifest(view, target.name)
         if present is None:  # the failed commit has removed the stack
-            if restores_removed_stacks and target.returns_on_failure:
+            if restores_removed_stacks and target.returns_on_failure and not find_superseded(view, target):
                 targets[release] = target
             continue
         if not present.returns_on_failure:  # none of its services has `revert-unless-data`
@@ -91,6 +102,51 @@ def limit_to_returning(view: View, failed: Revision, plan: RevertPlan, blamed: S
     if not targets or not any(_is_repaired(failed, service, reverted) for service in blamed):
         raise Refusal(UNRELATED, "the service that has failed stays on its new version, for its data or its settings")
     return RevertPlan(targets, prune=(), mixtures=tuple(mixtures))
+
+
+def leave_data_to_new_owners(view: View, plan: RevertPlan) -> RevertPlan:
+    """Leave out of any revert the services that would join the new owner of their data.
+
+    Suppose that a commit moves `db` to a stack of its own, and that this stack stays. Then the old `db` stays away.
+    Raises Refusal if nothing is left to revert.
+    """
+    targets: dict[Release, StackManifest] = {}
+    mixtures = {mixture.origin.name: mixture for mixture in plan.mixtures}
+    for release, target in plan.targets.items():
+        staying = {old.name for old in target.services if _would_join_new_owner(view, plan, target.name, old)}
+        if not staying:
+            targets[release] = target
+            continue
+        earlier = mixtures.pop(target.name, Mixture(origin=target, stayed=()))
+        present = current_manifest(view, target.name)
+        if present is None:  # the failed commit has removed the stack
+            continue
+        staying |= missing_dependencies(present, staying, target)
+        mixed = keep_staying(view, present, target, staying)
+        if set(mixed.services) != set(present.services):
+            targets[release] = mixed
+            mixtures[target.name] = Mixture(origin=earlier.origin, stayed=tuple(sorted({*earlier.stayed, *staying})))
+    if not targets and not plan.prune:
+        raise Refusal(UNRELATED, "the earlier services would share their data with the services that have taken it over")
+    return RevertPlan(targets, plan.prune, tuple(mixtures.values()))
+
+
+def _would_join_new_owner(view: View, plan: RevertPlan, stack: str, old: ServiceManifest) -> bool:
+    if old.settings.mode in JOB_MODES:
+        return False
+    owners = find_new_owners(view, returning_service(view, stack, old), spec_of(view, old.spec))
+    return any(_keeps_its_version(view, plan, owner) for owner in owners)
+
+
+def _keeps_its_version(view: View, plan: RevertPlan, service: Service) -> bool:
+    """Return True if a revert neither removes a service nor gives it another program."""
+    if service.stack in plan.prune:
+        return False
+    target = next((target for target in plan.targets.values() if target.name == service.stack), None)
+    if target is None:
+        return True
+    own = (wanted for wanted in target.services if view.full_service_name(target.name, wanted.name) == service.name)
+    return any(has_program(view, service, service.submitted.spec, wanted) for wanted in own)
 
 
 def _cannot_return(view: View, service: Service, present: StackManifest, target: StackManifest, staying: Set[str]) -> bool:

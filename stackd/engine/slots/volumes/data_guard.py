@@ -1,0 +1,229 @@
+"""Decides whether an earlier version may return to its data without being asked to (design/releases). No I/O.
+
+Every automatic return asks `later_writes`: a revert, a default `failure_action`, and a replica that falls back during a failed
+update. The answer comes from the records of `data_writers`, so it outlasts the service, its mounts and its tasks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Set
+from typing import NamedTuple
+
+from stackd.base.ids import NodeId, ServiceId
+from stackd.base.time import Instant
+from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.slots.started_tasks import has_run, may_have_run
+from stackd.engine.slots.volumes.data_at_stop import data_before_release
+from stackd.engine.slots.volumes.data_writers import program_of, writers_of
+from stackd.engine.state.dirty import GLOBAL_MODES, SlotKey
+from stackd.engine.state.model import Service
+from stackd.engine.state.model.data_writers import DataWriters, OpenedCopy, Program, Writer
+from stackd.engine.state.model.manifest import ServiceManifest
+from stackd.engine.state.status import Holder
+from stackd.engine.state.view import View
+from stackd.engine.state.volumes.disposable import disposable_data
+from stackd.engine.state.volumes.exclusive_data import exclusive_copies
+from stackd.engine.state.volumes.mounted_data import data_of
+from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.task_data import pinning_data
+from stackd.spec.stack import TaskSpec
+
+
+class LaterWrite(NamedTuple):
+    """A copy of data that `service` has opened since the returning version was replaced.
+
+    `program` is None if the records that would tell have been deleted.
+    """
+
+    service: str
+    copy: OpenedCopy
+    program: Program | None
+
+
+def later_writes(view: View, service: Service, old: TaskSpec) -> list[LaterWrite]:
+    """Return what keeps a service from returning to the spec `old`. A removed one comes from `returning_service`.
+
+    That is a later version of the service itself, on the data of `old` or of the present version, or another service that
+    has taken over the data of `old`.
+    """
+    record = writers_of(view, service)
+    position = _position_of(record, program_of(old))
+    if position is not None and not record.writers[position].replaced:
+        return []  # it is the version that was last asked for
+    old_data = data_names(view, service, old)
+    present_data = data_names(view, service, spec_of(view, service.spec))
+    if present_data and _is_forgotten(view, service):
+        return [_unknown_write(service, name) for name in sorted(present_data)]
+
+    later = record.writers if position is None else record.writers[position + 1 :]
+    writes = [write for writer in later for write in _writes_of(service, writer, old_data | present_data)]
+    return [*writes, *_writes_of_others(view, service, old, record)]
+
+
+def find_new_owners(view: View, service: Service, old: TaskSpec) -> list[Service]:
+    """Return the services that have got data which `service` has given up since the spec `old`, even if they haven't started.
+
+    A return would leave two services on data that only one of them had before.
+    """
+    given_up = data_names(view, service, old)
+    if not service.removing:
+        given_up -= data_names(view, service, spec_of(view, service.submitted.spec))
+    if not given_up:
+        return []
+    replaced = _replaced_since(view, service, old)
+    owners = []
+    for other in view.services.values():
+        if other.name == service.name or other.removing or other.iteration:
+            continue
+        if other.submitted.spec_version < replaced or _had_data_before(writers_of(view, other), given_up, replaced):
+            continue
+        if given_up & data_names(view, other, spec_of(view, other.submitted.spec)):
+            owners.append(other)
+    return owners
+
+
+def may_replica_return(view: View, service: Service, old: TaskSpec, key: SlotKey) -> bool:
+    """Return True if none of the `later_writes` concerns the data on which one replica would start."""
+    number, node_id = key
+    stop_record = data_before_release(service)  # a stop by stackd 1.5 has left only this record
+    if stop_record is not None and key in stop_record.opened:
+        return False
+    names = exclusive_copies(view, service, old, number).keys() - disposable_data(view, service, old, number)
+    if not names:
+        return True
+    writes = [write for write in later_writes(view, service, old) if write.copy.name in names]
+    if node_id:  # the replica of a global service
+        return not any(write.copy.node_id in ("", node_id) for write in writes)
+    if any(write.service == service.name and write.copy.slot == number for write in writes):
+        return False
+    return not any(_would_newly_reach(view, service, old, number, write.copy) for write in writes)
+
+
+def nodes_with_later_data(view: View, service: Service, old: TaskSpec) -> set[NodeId]:
+    """Return the nodes on which a new replica of an earlier version would be the first to use what a later one has written."""
+    opened = {write.copy.node_id for write in later_writes(view, service, old) if write.copy.node_id}
+    return opened - _nodes_running(view, service, old, except_slot=0)
+
+
+def returning_service(view: View, stack: str, old: ServiceManifest) -> Service:
+    """Return the service that has the key of the definition `old`, or a stand-in if it was removed."""
+    if (service := view.service_named(f"{stack}_{old.name}")) is not None:
+        return service
+    row = view.stacks.get(stack)
+    return Service(
+        id=ServiceId(""),
+        stack=stack,
+        name=f"{stack}_{old.name}",
+        spec=old.spec,
+        settings=old.settings,
+        created_at=view.now,
+        updated_at=view.now,
+        spec_version=row.version if row is not None else view.version,  # the latest at which it can have been removed
+        removing=True,
+    )
+
+
+def data_names(view: View, service: Service, spec: TaskSpec) -> set[str]:
+    """Return the names of the data that the replicas of a service open with `spec`, and that two versions can't share."""
+    if not exclusive_copies(view, service, spec, slot=1):
+        return set()
+    slots = {0} if service.settings.mode in GLOBAL_MODES else {1, *range(1, service.settings.replicas + 1)}
+    slots.update(copy.slot for writer in writers_of(view, service).writers for copy in writer.copies)
+    return {name for slot in slots for name in exclusive_copies(view, service, spec, slot)}
+
+
+def _replaced_since(view: View, service: Service, old: TaskSpec) -> int:
+    """Return the state version from which the spec `old` was no longer wanted, or else that of the service's last change."""
+    record = writers_of(view, service)
+    position = _position_of(record, program_of(old))
+    if position is not None and record.writers[position].replaced:
+        return record.writers[position].replaced
+    return service.submitted.spec_version
+
+
+def _had_data_before(record: DataWriters, names: Set[str], version: int) -> bool:
+    """Return True if a service has opened any of the data with a definition from before the state version `version`."""
+    earlier = (writer for writer in record.writers if writer.submitted < version)
+    return any(copy.name in names for writer in earlier for copy in writer.copies)
+
+
+def _position_of(record: DataWriters, program: Program) -> int | None:
+    positions = (index for index, writer in enumerate(record.writers) if writer.program.is_same(program))
+    return max(positions, default=None)
+
+
+def _is_forgotten(view: View, service: Service) -> bool:
+    """Return True if neither a record nor a task shows which version a service has run last, as after an upgrade."""
+    if service.removing or service.name in view.data_writers or data_before_release(service) is not None:
+        return False
+    return not any(may_have_run(view, task) for task in view.each_task_of_service(service.id))
+
+
+def _unknown_write(service: Service, name: str, program: Program | None = None) -> LaterWrite:
+    """Return a write that may have reached any copy of the data."""
+    return LaterWrite(service.name, OpenedCopy(name=name, node_id=NodeId(""), slot=0, at=Instant(0)), program)
+
+
+def _writes_of(service: Service, writer: Writer, names: Set[str]) -> Iterator[LaterWrite]:
+    yield from (LaterWrite(service.name, copy, writer.program) for copy in writer.copies if copy.name in names)
+    if writer.has_more:
+        yield from (_unknown_write(service, name, writer.program) for name in sorted(names))
+
+
+def _writes_of_others(view: View, service: Service, old: TaskSpec, record: DataWriters) -> Iterator[LaterWrite]:
+    """Yield the writes of the services that were deployed with or after the change from which `service` returns."""
+    written = data_names(view, service, old)
+    mounted = written | {data.name for mount in old.container.mounts for data in data_of(mount, service.name)}
+    if not mounted:
+        return
+    others = {other.service: other for name in written for other in view.writers_of_data(name)}
+    others |= {other.name: writers_of(view, other) for other in view.services_of_stack(service.stack)}
+    others.pop(service.name, None)
+    replaced = _replaced_since(view, service, old)
+    own_copies = {(copy.name, copy.node_id) for writer in record.writers for copy in writer.copies}
+    for _, other in sorted(others.items()):
+        if other.stack == service.stack:
+            names = mounted  # the services of one application are released together, so even a reader needs the same files
+        elif _had_data_before(other, written, replaced):
+            continue  # applications that already shared a folder are released independently
+        else:
+            names = written
+        for writer in other.writers:
+            if writer.submitted < replaced or writer.is_completed_job:
+                continue
+            shared = (copy for copy in writer.copies if copy.name in names and _is_same_copy(view, copy, own_copies))
+            yield from (LaterWrite(other.service, copy, writer.program) for copy in shared)
+
+
+def _is_same_copy(view: View, copy: OpenedCopy, own_copies: Set[tuple[str, NodeId]]) -> bool:
+    """Return False if another service's copy only has the name of the service's own data, on another node's disk."""
+    nodes = {node_id for name, node_id in own_copies if name == copy.name}
+    if not nodes or copy.node_id in nodes:
+        return True
+    return is_folder(copy.name) and not view.copies_of(copy.name)  # no node has found the folder on its own disk
+
+
+def _would_newly_reach(view: View, service: Service, old: TaskSpec, slot: int, opened: OpenedCopy) -> bool:
+    """Return True if a replica may start on a copy that another one has `opened`, and on which `old` doesn't run anyway.
+
+    To join replicas that run `old` there is no return, and the failing version would spread otherwise.
+    """
+    running_on = _nodes_running(view, service, old, except_slot=slot)
+    if not opened.node_id or opened.name not in pinning_data(view, service, old, slot):
+        return not running_on  # the replicas use the data from whichever node they are on
+    if opened.node_id in running_on:
+        return False
+    copies = [copy for copy in view.copies_of(opened.name) if copy.holders]
+    homes = {copy.node_id for copy in copies if Holder(service=service.name, slot=slot) in copy.holders}
+    if homes:
+        return opened.node_id in homes
+    # A new replica can have another copy, because the scheduler keeps it off `nodes_with_later_data`.
+    return all(copy.node_id == opened.node_id for copy in copies)
+
+
+def _nodes_running(view: View, service: Service, spec: TaskSpec, *, except_slot: int) -> set[NodeId]:
+    others = (task for task in view.each_task_of_service(service.id) if task.slot != except_slot)
+    running = [task for task in others if is_live(task) and has_run(view.status_of(task.id))]
+    program = program_of(spec)
+    same = {digest for digest in {task.spec for task in running} if program_of(spec_of(view, digest)).is_same(program)}
+    return {task.node_id for task in running if task.spec in same}

@@ -1,0 +1,110 @@
+"""The record of who has opened data follows tasks, restores and deletions, and stays small."""
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.records import encode
+from stackd.engine.admit.inputs import RaiseLevel, RecordRestore, RemoveStack
+from stackd.engine.slots.volumes import data_writers
+from stackd.engine.slots.volumes.data_guard import later_writes
+from stackd.engine.slots.volumes.data_writers import WRITERS_KEPT, program_of
+from stackd.engine.state.status import VolumeBackup
+from stackd.spec.stack import FileRef, Mount, MountType
+from tests.support.builders.engine import TEST_USER, a_spec
+from tests.unit.engine.update.update_rule_support import Site
+
+
+def a_site(source="data", replicas=1, level=FEATURE_LEVEL, **update):
+    mounts = (Mount(type=MountType.VOLUME, source=source, target="/data"),)
+    return Site(replicas, container={"mounts": mounts}, level=level, **update)
+
+
+def first_spec(site):
+    spec = a_spec("v1")
+    return replace(spec, container=replace(spec.container, **site.container))
+
+
+def blocks_first_version(site):
+    return bool(later_writes(site.view, site.service(), first_spec(site)))
+
+
+def test_a_task_is_on_record_before_its_node_reports_and_stays_so_if_the_node_is_lost():
+    site = a_site()
+    site.release("v2")
+    site.until(lambda: blocks_first_version(site))
+    (task,) = site.live()
+    assert not site.view.status_of(task.id).started_at
+    site.crash(int(task.node_id[-1]))
+    site.release("v3")
+    site.wait(60)
+    assert blocks_first_version(site)
+
+
+def test_a_restore_gives_the_copy_the_writers_of_its_snapshot():
+    def is_blocked_after_restore(of_later_data):
+        site = a_site()
+        before = site.now
+        site.wait(5)
+        site.release("crash-2")
+        site.wait(10)
+        (node,) = (copy.node_id for copy in site.view.copies_of("data"))
+        site.set_stopped(True)
+        site.wait(5)
+        backup = VolumeBackup(target="main", at=site.now if of_later_data else before, snapshot="1234")
+        site.submit(RecordRestore(name="data", node=node, backup=backup, principal=TEST_USER))
+        return blocks_first_version(site)
+
+    assert is_blocked_after_restore(of_later_data=True)
+    assert not is_blocked_after_restore(of_later_data=False)
+
+
+@pytest.mark.parametrize(("image", "is_blocked"), [("crash-2", True), ("v1", False)])
+def test_the_tasks_answer_until_an_upgraded_cluster_has_a_record(image, is_blocked):
+    site = a_site(level=11)
+    site.release(image)
+    site.wait(10)
+    assert not site.view.data_writers
+    assert blocks_first_version(site) is is_blocked
+    site.submit(RaiseLevel(level=FEATURE_LEVEL))
+    assert blocks_first_version(site) is is_blocked
+    site.set_stopped(True)
+    site.wait(5)
+    assert not site.view.tasks
+    assert blocks_first_version(site) is is_blocked
+
+
+def test_the_record_is_bounded_and_still_refuses(monkeypatch):
+    monkeypatch.setattr(data_writers, "COPIES_LISTED", 2)
+    site = a_site("data-{{.Task.Slot}}", replicas=4, parallelism=0)
+    sizes = []
+    for version in range(2, 2 * WRITERS_KEPT):
+        site.release(f"v{version}")
+        site.settle()
+        sizes.append(len(encode(site.view.data_writers["shop_web"])))
+    assert sizes[-1] < 1.1 * sizes[WRITERS_KEPT]
+    assert {write.copy.name for write in later_writes(site.view, site.service(), first_spec(site))} == {
+        f"data-{slot}" for slot in range(1, 5)
+    }
+
+
+@pytest.mark.parametrize(("limit", "is_kept"), [(1, True), (0, False)])
+def test_the_record_outlives_its_stack_up_to_a_limit(monkeypatch, limit, is_kept):
+    monkeypatch.setattr(data_writers, "REMOVED_SERVICES_KEPT", limit)
+    site = a_site()
+    site.submit(RemoveStack(name="shop", principal=TEST_USER))
+    site.wait(5)
+    assert not site.view.services
+    assert bool(site.view.writers_of_data("data")) is is_kept
+
+
+def test_a_program_is_its_code_and_configuration():
+    def with_secret(digest):
+        spec = a_spec("v1")
+        secrets = (FileRef(source="key", target="key", digest=digest),)
+        return program_of(replace(spec, container=replace(spec.container, secrets=secrets)))
+
+    assert program_of(a_spec("v1")).is_same(program_of(replace(a_spec("v1"), force=3)))
+    assert not program_of(a_spec("v1")).is_same(program_of(a_spec("v2")))
+    assert with_secret("aa").is_same(with_secret("")), "a definition leaves an external secret open"
+    assert not with_secret("aa").is_same(with_secret("bb"))
