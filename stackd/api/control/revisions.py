@@ -246,6 +246,8 @@ class RollbackPreview(View, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     release: int = 0
     """For the rollback of one stack, the number of the target. `latest` then identifies the stack's latest release."""
+    is_reverted: bool = False
+    """True if an automatic revert has already returned to the target, so that the rollback does nothing."""
 
 
 PREVIEW_ROLLBACK = Unary("Control.PreviewRollback", RollbackRevisionRequest, RollbackPreview, needs=UserRole.VIEWER)

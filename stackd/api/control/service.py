@@ -235,6 +235,8 @@ class ServiceDetail(Message, frozen=True, kw_only=True):
     service: ServiceView
     spec: Any
     previous_spec: Any = None
+    rollback_warning: str = ""
+    """What a user should know before `service rollback` starts `previous_spec`."""
 
 
 class ScaleRequest(Message, frozen=True, kw_only=True):

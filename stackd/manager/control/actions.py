@@ -107,9 +107,9 @@ class ActionHandlers:
                 return await self._plan_resumption(request.source, caller)
             case Action.ROLLBACK_REVISION:
                 whole = RollbackRevisionRequest(revision=request.revision, source=request.source)
-                return self._plan_rollback(
-                    self._revisions.preview(whole), rollback_command(view, plan_rollback(view, whole)), caller
-                )
+                preview = self._revisions.preview(whole)
+                rollback_to = plan_rollback(view, replace(whole, revision=preview.target.id))
+                return self._plan_rollback(preview, rollback_command(view, rollback_to), caller)
             case Action.ROLLBACK_STACK:
                 rollback = plan_stack_rollback(view, RollbackStackRequest(stack=request.stack, to=request.revision))
                 return self._plan_rollback(self._releases.preview(rollback), rollback.command, caller)

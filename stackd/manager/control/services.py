@@ -38,6 +38,7 @@ from stackd.manager.core.lookup import find_node, find_service, known_service
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.deploy.later_data import service_rollback_warning
 from stackd.manager.views.releases.ending import deployments_of_commit, ending_of_deployments
 from stackd.manager.views.releases.results import deployment_result
 from stackd.manager.views.releases.service_results import results_beside_failures, results_of_revision
@@ -189,6 +190,7 @@ class ServiceHandlers:
             service=self._show.service(service),
             spec=views.spec_json(self._view, service.spec, values=sees_values),
             previous_spec=views.spec_json(self._view, previous.spec, values=sees_values) if previous else None,
+            rollback_warning=service_rollback_warning(self._view, service),
         )
 
     @handles(control.SCALE)

@@ -6,6 +6,7 @@ See design/releases.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -20,23 +21,35 @@ from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.outcome.served import is_changed_since_release
 from stackd.engine.state.model.releases import RELEASES_LEVEL, Release
-from stackd.engine.state.releases.history import definition_of, releases_of, restorable_manifest, rollback_targets
+from stackd.engine.state.releases.history import (
+    definition_of,
+    is_complete_revert,
+    releases_of,
+    restorable_manifest,
+    rollback_targets,
+)
 from stackd.engine.state.releases.holds import hold_of
 from stackd.engine.state.releases.records import content_of
 from stackd.engine.state.sources.release_tags import tag_of
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.revisions import RevisionHandlers
+from stackd.manager.deploy.later_data import later_data_warnings
+from stackd.manager.deploy.revisions import RevisionHandlers, unchanged_by_rollback
+from stackd.manager.deploy.rollback_snapshots import volumes_of_release
 from stackd.manager.views.releases.history import release_view, release_views
 
 
 class StackRollback(NamedTuple):
-    """The releases of a stack, the one to return to, and the command that does it."""
+    """The releases of a stack, the one to return to, and the command that does it.
+
+    `is_reverted` means that an automatic revert has already returned there.
+    """
 
     history: list[Release]
     target: Release
     command: RestoreStacks
+    is_reverted: bool = False
 
 
 class ReleaseHandlers:
@@ -57,8 +70,15 @@ class ReleaseHandlers:
 
     def preview(self, rollback: StackRollback, *, with_data: bool = False) -> RollbackPreview:
         """Return what a rollback would change. Raises its refusals."""
-        view, (history, target, command) = self._writer.view, rollback
+        view = self._writer.view
+        history, target, command, is_reverted = rollback
+        if is_reverted:
+            shown = release_view(view, history, target)
+            return RollbackPreview(target=shown, latest=target.key, changes=(), release=target.number, is_reverted=True)
         changes, warnings = self._revisions.try_out(command, (target.stack,) if with_data else ())
+        if not with_data:
+            find_snapshots = partial(volumes_of_release, view, history, *command.stacks)
+            warnings += tuple(later_data_warnings(view, command.stacks, find_snapshots))
         later = (one for one in reversed(history) if one.number > target.number and not one.restores)
         return RollbackPreview(
             target=release_view(view, history, target),
@@ -72,7 +92,9 @@ class ReleaseHandlers:
     @handles(api.ROLLBACK_STACK)
     async def roll_back(self, request: api.RollbackStackRequest, caller: Caller) -> RollbackRevisionResponse:
         await self._revisions.fetch_contents(plan_stack_rollback(self._writer.view, request).command.stacks)
-        history, target, command = plan_stack_rollback(self._writer.view, request)  # the source may have moved on meanwhile
+        history, target, command, is_reverted = plan_stack_rollback(self._writer.view, request)  # the source may have moved on
+        if is_reverted:
+            return unchanged_by_rollback(release_view(self._writer.view, history, target))
         done = await self._revisions.submit(command, release_view(self._writer.view, history, target), caller)
         history = releases_of(self._writer.view, request.stack)
         shown = replace(release_view(self._writer.view, history, history[-1]), id=done.revision.id)
@@ -85,12 +107,16 @@ def plan_stack_rollback(view: View, request: api.RollbackStackRequest, *, with_d
     if not view.supports(RELEASES_LEVEL):
         message = f"cannot roll back {stack} alone: not every manager has a version of stackd that can"
         raise Refused("cluster.upgrading", message, hint="upgrade all managers, or name a revision from `stackd history`")
+    is_reverted = False
     if request.to:
         target = _find_release(view, stack, history, request.to)
     elif with_data and history and history[-1].restores and not history[-1].stayed:
         target = history[-1]  # only the data is left to restore
     elif stack in view.stacks and not with_data and is_changed_since_release(view, history):
         target = history[-1]
+    elif stack in view.stacks and history and is_complete_revert(history[-1]):
+        target = history[-1]
+        is_reverted = True
     elif stack in view.stacks and (found := next(rollback_targets(view, history), None)) is not None:
         target = found
     else:
@@ -99,7 +125,7 @@ def plan_stack_rollback(view: View, request: api.RollbackStackRequest, *, with_d
     if request.latest not in ("", history[-1].key):
         message = f"cannot roll back {stack}: it has got another release since the preview"
         raise Refused("revision.stale", message, hint=f"run `stackd rollback {stack}` again")
-    return StackRollback(history, target, _command(view, history[-1], target))
+    return StackRollback(history, target, _command(view, history[-1], target), is_reverted)
 
 
 def _content_to_restore(view: View, target: Release) -> ManifestDigest:
@@ -113,7 +139,7 @@ def _content_to_restore(view: View, target: Release) -> ManifestDigest:
 
 def _target_warnings(view: View, rollback: StackRollback) -> Iterator[str]:
     """Yield what is wrong with a rollback's target, how it differs from its files, and the crash loops that it passes over."""
-    history, target, command = rollback
+    history, target, command, _ = rollback
     name = f"release {target.number} of {target.stack}"
     defined = content_of(view, target.manifest)
     if defined is not None and (others := sorted({row.name for row in {*defined.services} ^ {*command.stacks[0].services}})):

@@ -5,6 +5,7 @@ its stacks at once, from their stored definitions.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -37,21 +38,25 @@ from stackd.engine.outcome.revisions import (
     latest_revision,
     rejected_releases,
 )
+from stackd.engine.outcome.served import is_changed_since_release
 from stackd.engine.slots.jobs.attempts import is_finishing
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.manifest import FileManifest, ServiceManifest, StackManifest
 from stackd.engine.state.releases.definitions import as_defined, has_definition
+from stackd.engine.state.releases.history import is_complete_revert, release_histories
 from stackd.engine.state.sources.cluster_file_entries import managing_source
 from stackd.engine.state.sources.previews import is_selected
 from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.sources.release_tags import tag_of
-from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values import SYSTEM, RevisionState
 from stackd.engine.state.view import View
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.later_data import later_data_warnings
 from stackd.manager.deploy.orphaned_volumes import orphaned_volumes
 from stackd.manager.deploy.removals import reason_to_hold
+from stackd.manager.deploy.rollback_snapshots import returning_volumes
 from stackd.manager.deploy.source_diff import source_differences, without_suffix
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.views.releases.revisions import revision_view
@@ -108,8 +113,12 @@ class RevisionHandlers:
         `with_data` also get their data back.
         """
         view = self._view
+        if not with_data and (revert := _standing_revert(view, request)) is not None:
+            return RollbackPreview(target=revision_view(view, revert), latest=revert.id, changes=(), is_reverted=True)
         target, manifests, _ = rollback = plan_rollback(view, request)
         changes, warnings = self.try_out(rollback_command(view, rollback), with_data)
+        without_data = (stack for stack in manifests.values() if stack.name not in with_data)
+        warnings += tuple(later_data_warnings(view, without_data, partial(returning_volumes, view, target)))
         later = [row for row in view.revisions.values() if row.source == target.source and row.created_at > target.created_at]
         later = [row for row in later if not row.kind.is_rollback and not manifests.keys().isdisjoint(row.stacks)]
         later.sort(key=lambda row: (row.created_at, row.id), reverse=True)
@@ -140,6 +149,8 @@ class RevisionHandlers:
         Raises NotFound("revision.unknown"), Refused if its stack definitions are no longer stored or most stacks would be
         removed, or Unavailable if the repository files that it mounts are gone.
         """
+        if (revert := _standing_revert(self._view, request)) is not None:
+            return unchanged_by_rollback(revision_view(self._view, revert))
         rollback = plan_rollback(self._view, request)
         await self.fetch_contents(rollback.manifests.values())
         return await self.submit(rollback_command(self._view, rollback), revision_view(self._view, rollback.target), caller)
@@ -217,6 +228,32 @@ def plan_rollback(view: View, request: RollbackRevisionRequest) -> Rollback:
         )
         raise Refused("revision.prune", message, hint="pass --approve-prune to remove them (volumes are kept)")
     return Rollback(target, manifests, gone)
+
+
+def _standing_revert(view: View, request: RollbackRevisionRequest) -> Revision | None:
+    """Return the source's latest revision if a plain rollback stops there, because it is a complete automatic revert."""
+    if request.revision:
+        return None
+    latest = latest_revision(view, _only_source(view, request.source))
+    if latest is None or not latest.kind.is_rollback or latest.principal != SYSTEM:
+        return None
+    if latest.state not in (RevisionState.ROLLING, RevisionState.CONVERGED):
+        return None
+    histories = release_histories(view, (stack for stack in latest.stacks if stack in view.stacks)).values()
+    for history in filter(None, histories):
+        release = history[-1]
+        if release.revision == latest.id and not is_complete_revert(release):
+            return None
+        if release.revision != latest.id and latest.undoes(release.label) and not release.restores:
+            return None  # the stack has stayed on the failed commit
+        if is_changed_since_release(view, history):
+            return None
+    return latest
+
+
+def unchanged_by_rollback(revert: RevisionView) -> RollbackRevisionResponse:
+    """Return the response to a plain rollback that an automatic revert has made needless."""
+    return RollbackRevisionResponse(revision=revert, left=revert.commit, changed=False, services=())
 
 
 def _latest_id(view: View, source: str) -> str:
@@ -359,6 +396,16 @@ def _last_good(view: View, source: str) -> Revision:
     """Return the default rollback target: the last deployment before the current one whose services converged. Repeated
     rollbacks go further back.
     """
+    source = _only_source(view, source)
+    good = last_good_revision(view, source)
+    if good is None:
+        message = f"source {source} has no earlier converged revision to roll back to"
+        raise NotFound("revision.unknown", message, hint=f"specify a revision: {_LIST_HINT}")
+    return good
+
+
+def _only_source(view: View, source: str) -> str:
+    """Return `source` or, if that is "", the one source that has deployed stacks. Raises Refused otherwise."""
     sources = {row.source for row in view.revisions.values() if row.source} if not source else {source}
     sources = {name for name in sources if name in view.sources and is_selected(view, name, source)} or sources
     if len(sources) > 1 and (own := managing_source(view)) and not any(row.stacks for row in revisions_of(view, own.name)):
@@ -368,12 +415,7 @@ def _last_good(view: View, source: str) -> Revision:
     if len(sources) > 1:
         message = f"there are revisions of several sources: {', '.join(sorted(sources))}"
         raise Refused("revision.whose", message, hint="name a stack or a revision, or choose a source with --source")
-    (source,) = sources
-    good = last_good_revision(view, source)
-    if good is None:
-        message = f"source {source} has no earlier converged revision to roll back to"
-        raise NotFound("revision.unknown", message, hint=f"specify a revision: {_LIST_HINT}")
-    return good
+    return sources.pop()
 
 
 def _manifests(view: View, revision: Revision) -> dict[str, StackManifest]:

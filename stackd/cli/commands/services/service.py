@@ -169,10 +169,13 @@ def _scale_target(text: str) -> tuple[str, int]:
 @pass_invocation
 def rollback(invocation: Invocation, name: str, override: bool, detach: bool, timeout: Duration) -> None:
     """Revert a service to its previous spec."""
-    request = NameRequest(name=name, override=override)
-    change_services(
-        invocation, (name,), lambda daemon: [daemon.call(ROLLBACK, request)], detach=detach, timeout=timeout, is_rollback=True
-    )
+
+    def roll_back(daemon: Daemon) -> list[ServiceView]:
+        if warning := daemon.call(INSPECT, NameRequest(name=name)).rollback_warning:
+            click.echo(f"warning: {warning}", err=True)
+        return [daemon.call(ROLLBACK, NameRequest(name=name, override=override))]
+
+    change_services(invocation, (name,), roll_back, detach=detach, timeout=timeout, is_rollback=True)
 
 
 @service.command(epilog=example("stackd service pause hello_web", "stackd service resume hello_web"))

@@ -131,6 +131,7 @@ def rollback(
 
     A STACK returns to its last release that worked, or to the one that --to names. Otherwise all stacks of a source return to
     REVISION, a commit hash or prefix from `stackd history`; the default is the last one that converged before the current one.
+    Directly after an automatic revert, nothing changes unless you name a target.
 
     The changes are shown first, and on a terminal you are asked to confirm them. A stack stays rolled back until its definition
     changes in its source, or until you return to the rejected release with --to. Only --with-data changes volumes.
@@ -152,10 +153,14 @@ def rollback(
                 roll_back_with_data(daemon, invocation, request, None if detach else timeout)
             return
         if dry_run:
-            preview = _preview(daemon, request)
-            click.echo(document("RollbackPreview", preview) if invocation.as_json else _format_preview(invocation, preview))
+            planned = _preview(daemon, request)
+            click.echo(document("RollbackPreview", planned) if invocation.as_json else _format_preview(invocation, planned))
             return
-        request = _confirmed(daemon, invocation, request, yes=yes)
+        preview = _preview_if_supported(daemon, request)
+        if preview is not None and preview.is_reverted:
+            _report_standing_revert(invocation, preview)
+            return
+        request = _confirmed(invocation, request, preview, yes=yes)
         started = time.monotonic()
         earlier = daemon.call(SERVICES, ListRequest()).items
         done = _roll_back(daemon, request)
@@ -207,13 +212,36 @@ def _as_previewed(request: _Request, preview: RollbackPreview, latest: str) -> _
     return msgspec.structs.replace(request, revision=preview.target.id, latest=latest)
 
 
-def _confirmed(daemon: Daemon, invocation: Invocation, request: _Request, *, yes: bool) -> _Request:
-    """Show what a rollback will change, and ask for confirmation on a terminal. Return the request for that rollback."""
+def _preview_if_supported(daemon: Daemon, request: _Request) -> RollbackPreview | None:
     try:
-        preview = _preview(daemon, request)
+        return _preview(daemon, request)
     except StackdError as error:
         if error.code != "api.method.unknown" or isinstance(request, RollbackStackRequest):
             raise
+        return None
+
+
+def _describe_standing_revert(preview: RollbackPreview) -> str:
+    """Say that an automatic revert has left nothing to roll back, and how to go further."""
+    target = preview.target
+    if preview.release:
+        subject = target.stacks[0]
+        further = f"choose a release from `stackd history {subject}`, and run `stackd rollback {subject} --to RELEASE`"
+    else:
+        subject = f"source {target.source}"
+        further = "run `stackd rollback STACK --to RELEASE`, or name a revision from `stackd history`"
+    return f"Nothing to roll back: {subject} was already reverted automatically.\nTo go further back, {further}."
+
+
+def _report_standing_revert(invocation: Invocation, preview: RollbackPreview) -> None:
+    click.echo(_describe_standing_revert(preview), err=invocation.as_json)
+    if invocation.as_json:
+        click.echo(document("RollbackResult", {"changed": False, "left": preview.target.commit, "revision": preview.target}))
+
+
+def _confirmed(invocation: Invocation, request: _Request, preview: RollbackPreview | None, *, yes: bool) -> _Request:
+    """Show what a rollback will change, and ask for confirmation on a terminal. Return the request for that rollback."""
+    if preview is None:
         click.echo("warning: the manager runs an older stackd, which cannot show the changes in advance", err=True)
         confirm(invocation, "Roll back?", yes=yes)
         return request
@@ -249,6 +277,8 @@ def _roll_back(daemon: Daemon, request: _Request) -> RollbackRevisionResponse:
 
 def _format_preview(invocation: Invocation, preview: RollbackPreview) -> str:
     """Format the target of a rollback, the commits that it undoes, its changes and its warnings."""
+    if preview.is_reverted:
+        return _describe_standing_revert(preview)
     what = f"of {preview.target.stacks[0]} to release {preview.release}:" if preview.release else "to"
     lines = [f"Rollback {what} {_describe(preview.target)}"]
     lines += [f"     undoes {_describe(one)}" for one in preview.skipped[:_COMMITS_SHOWN]]

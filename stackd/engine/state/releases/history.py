@@ -81,6 +81,16 @@ def is_reverted_by_settings(view: View, history: Sequence[Release]) -> bool:
     return failed is not None and not failed.reverts
 
 
+def is_complete_revert(release: Release) -> bool:
+    """Return True if a release is an automatic revert of all changed services, and hasn't failed itself.
+
+    A plain rollback stops there: its user wants to leave the release that has failed, and not the one before it.
+    """
+    if not release.restores or release.principal != SYSTEM:
+        return False
+    return not release.stayed and release.state in (RevisionState.ROLLING, RevisionState.CONVERGED)
+
+
 def served_before(history: Sequence[Release]) -> Iterator[tuple[Release, Served]]:
     """Yield what has served before a stack's last release, newest first. What a rollback has passed over stays rejected."""
     if not history:
