@@ -162,12 +162,15 @@ def _has_settled_web(run):
 
 
 async def release(run, kind, port_change=0):
-    """Commit a new build. A good one also repairs the worker."""
+    """Commit a new build. A good one also repairs the worker and the database."""
     build = Build(run.next_number(), kind, run.release.build.port + port_change)
     worker = Build() if run.release.worker and kind == "good" else run.release.worker
     if run.shape.shares_build and kind == "good":
         worker = build
-    await commit(run, run.release._replace(build=build, worker=worker))
+    changed = run.release._replace(build=build, worker=worker)
+    if run.shape.releases_database and kind == "good":
+        changed = changed._replace(database=build, database_layout="own")
+    await commit(run, changed)
 
 
 for _kind in ("good", "crash", "unpullable"):
@@ -239,6 +242,12 @@ async def git_revert(run):
 # Commands
 
 
+async def roll_back_in_vain(run, *arguments):
+    """Run a plain `rollback` after a complete revert. The checks hear of no rollback, so any effect violates them."""
+    command = await run.stackd("rollback", *arguments, "--yes", *NO_TIMEOUT)
+    assert command.exit_code == 0, command.output
+
+
 @operation("rollback", lambda run: len(run.commits) > 1 and not run.shape.is_applied)
 async def rollback(run):
     try:
@@ -246,6 +255,9 @@ async def rollback(run):
     except (NotFound, Refused) as error:
         run.notify("refused", error.message)
         raise NotApplicable(error.message) from error
+    if preview.is_reverted:
+        await roll_back_in_vain(run, "--source", SOURCE)
+        return
     run.notify("rolling_back", run.commits[preview.target.commit])
     run.notify("previewed", {change.service for change in preview.changes})
     await accepted(run, "rollback", "--source", SOURCE, "--yes", *NO_TIMEOUT, deploys_to=SOURCE)

@@ -3,10 +3,22 @@
 import json
 from functools import partial
 
+from stackd.api.control.releases import PREVIEW_STACK_ROLLBACK, RollbackStackRequest
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
-from tests.explore.operations import NO_TIMEOUT, accepted, commit, deploy, is_window_open, operation, push, release
-from tests.explore.shapes import NEIGHBOUR, SOURCE, STACK, STAGING, WEB, Build
+from stackd.base.errors import NotFound, Refused
+from tests.explore.operations import (
+    NO_TIMEOUT,
+    accepted,
+    commit,
+    deploy,
+    is_window_open,
+    operation,
+    push,
+    release,
+    roll_back_in_vain,
+)
+from tests.explore.shapes import DATABASE_LAYOUTS, NEIGHBOUR, SOURCE, STACK, STAGING, WEB, Build
 
 FAULT_SECONDS = 10
 RECOVERY_SECONDS = 30
@@ -84,8 +96,18 @@ async def commit_staging_overlay(run):
 # Changes by hand
 
 
+async def _is_reverted(run, stack):
+    try:
+        return (await run.world.call(PREVIEW_STACK_ROLLBACK, RollbackStackRequest(stack=stack))).is_reverted
+    except (NotFound, Refused):
+        return False
+
+
 @operation("stack-rollback", _has_history)
 async def roll_back_stack(run):
+    if await _is_reverted(run, STACK):
+        await roll_back_in_vain(run, STACK)
+        return
     run.notify("rolling_back", None)
     await accepted(run, "rollback", STACK, "--yes", *NO_TIMEOUT, deploys_to=SOURCE)
     run.rejected[STACK] = run.release
@@ -170,6 +192,26 @@ listed_operation("unlucky")(partial(release_during_fault, role="web"))
 listed_operation("unlucky-migration")(partial(release_during_fault, role="migrate"))
 
 
+# A database beside `web`
+
+
+@listed_operation("database-crash", lambda run: run.release.database_layout == "own")
+async def release_database_that_converts_its_files_and_crashes(run):
+    await commit(run, run.release._replace(database=Build(run.next_number(), "crash")))
+
+
+async def rearrange_database(run, layout):
+    """Commit a crashing `web` together with another place for the database, whose own version works."""
+    number = run.next_number()
+    await commit(run, run.release._replace(build=Build(number, "crash"), database=Build(number), database_layout=layout))
+
+
+for _layout in DATABASE_LAYOUTS:
+    listed_operation(f"database-{_layout}", lambda run: run.release.database_layout == "own")(
+        partial(rearrange_database, layout=_layout)
+    )
+
+
 # Two stacks
 
 
@@ -191,5 +233,8 @@ listed_operation("only-partner-crash")(partial(release_both, kind="good", partne
 
 @listed_operation("partner-rollback", _has_history)
 async def roll_back_partner(run):
+    if await _is_reverted(run, NEIGHBOUR):
+        await roll_back_in_vain(run, NEIGHBOUR)
+        return
     await accepted(run, "rollback", NEIGHBOUR, "--yes", *NO_TIMEOUT, deploys_to=SOURCE)
     run.rejected[NEIGHBOUR] = run.release

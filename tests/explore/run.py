@@ -95,6 +95,8 @@ class Run:
         self._dashboard = None
         self._busy_until = 0
         self._quiet = (None, 0)
+        if shape.releases_database:
+            checks = [check for check in checks if check.knows_database_releases]
         self._checks = [check(self) for check in checks if check.applies_to(shape)]
 
     # What is true now

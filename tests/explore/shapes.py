@@ -18,6 +18,11 @@ NAMED, FOLDER, ANONYMOUS = "data:/srv", "/srv/db:/srv", "/srv"
 DATABASE = "data:/var/lib/postgresql/data"
 """A mount that is known to hold a database."""
 
+FILE_SERVER_OPTIONS = {"driver_opts": {"type": "nfs", "o": "addr=192.0.2.5,rw", "device": ":/export/db"}}
+
+DATABASE_LAYOUTS = ("removed", "renamed", "unmounted", "moved")
+"""What a commit can do to the service `db`, which begins as the stack's "own". It is moved to the stack `store`."""
+
 DEFAULT_MONITOR_SECONDS = 5
 DEADLINE_SECONDS = 25
 
@@ -64,6 +69,8 @@ class Release(NamedTuple):
     has_wrong_port: bool = False
     partner: Build | None = None
     database_setting: int = 0
+    database: Build = Build()
+    database_layout: str = "own"
 
     def build_of(self, stack):
         return self.partner if stack == NEIGHBOUR else self.build
@@ -135,6 +142,10 @@ class Shape:
     task_history: int = 0
     """If set, the number of task records that the cluster keeps for each replica."""
     data_mount: str = NAMED
+    on_file_server: bool = False
+    """The volume `data` is an NFS export."""
+    releases_database: bool = False
+    """The service `db` has `data_mount`, and commits change or rearrange it."""
     migrates_rows: bool = False
     is_declared: bool = False
     when_lost: str = ""
@@ -188,7 +199,8 @@ class Shape:
         """Return the files of a commit. `program(role, build)` returns the keys that make a service run that program."""
         stack = {"services": self.services(release, program)}
         if self.has_database or self.has_data or self.shares_files:
-            stack["volumes"] = {"data": {}}
+            stack["volumes"] = {"data": FILE_SERVER_OPTIONS if self.on_file_server else {}}
+        store = self._add_database(stack, release, program) if self.releases_database else {}
         if self.members:
             stack = _as_members(stack["services"]["web"], self.members)
         if self.dialect != "swarm":
@@ -207,11 +219,26 @@ class Shape:
             stack["services"]["web"]["secrets"] = ["token"]
         files = _as_built(stack["services"]) if self.is_built else {}
         files |= {f"{STACK}/stack.yaml": json.dumps(stack), ".stackd.yaml": json.dumps(self.settings())}
+        files |= store
         if release.secret:
             files[f"{STACK}/token"] = release.secret
         if release.partner:
             files |= neighbour_files(program, release.partner)
         return files
+
+    def _add_database(self, stack, release, program):
+        """Put the database where the release wants it, and return the files of a second stack if that has it."""
+        update = {"progress_deadline": f"{DEADLINE_SECONDS}s"}
+        placement = {"constraints": ["node.labels.disk == true"]}
+        database = program("db", release.database) | {"deploy": {"placement": placement}, "x-stackd": {"update": update}}
+        if release.database_layout != "unmounted":
+            database["volumes"] = [self.data_mount]
+        stack["volumes"] = {"data": FILE_SERVER_OPTIONS if self.on_file_server else {"name": "data"}}
+        if release.database_layout == "moved":
+            return {"store/stack.yaml": json.dumps({"services": {"db": database}, "volumes": stack["volumes"]})}
+        if release.database_layout != "removed":
+            stack["services"]["postgres" if release.database_layout == "renamed" else "db"] = database
+        return {}
 
     def services(self, release, program):
         build, update = release.build, {"progress_deadline": f"{DEADLINE_SECONDS}s"}
@@ -387,6 +414,20 @@ def _with_declared_request():
     yield replace(_application(), name="application.ready", declares_request=True)
 
 
+def _with_other_mounts():
+    """Yield a service with files on each kind of mount that doesn't tie it to its node."""
+    operations = "crash unplaceable unpullable scale-up"
+    yield _small("files-nfs", operations, is_usual=True, has_volume=True, on_file_server=True)
+    yield _small("files-folder", operations, is_usual=True, has_volume=True, data_mount=FOLDER, line="")
+
+
+def _with_released_database():
+    """Yield stacks in which a second failed commit removes, renames, unmounts or moves the database."""
+    operations = " ".join(f"database-{change}" for change in ("crash", *DATABASE_LAYOUTS))
+    for name, options in {"volume": {}, "nfs": {"on_file_server": True}, "folder": {"data_mount": FOLDER}}.items():
+        yield _small(f"rearranged-{name}", operations, releases_database=True, is_usual=True, **_RETURNS, **options)
+
+
 def _small(name, operations, **options):
     return Shape(name, triples=("good", *operations.split()), **({"replicas": 1} | options))
 
@@ -541,6 +582,8 @@ SHAPES = {
             task_history=1,
             **_USUAL_DATABASE,
         ),
+        *_with_other_mounts(),
+        *_with_released_database(),
         _application(),
         *_with_declared_request(),
         Shape("paths", order="start-first", **_PROBED),

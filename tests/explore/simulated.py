@@ -50,6 +50,7 @@ from tests.explore.shapes import NEIGHBOUR, SOURCE, Build
 from tests.explore.world import HEALTHY_SECONDS, MIGRATION_SECONDS, UNHEALTHY_SECONDS, Command, Definition, Process
 from tests.support.builders.planned_source import text_tree
 from tests.support.simulator.cluster import PACE, SimulatedCluster
+from tests.support.simulator.executor import FILE_SERVER
 from tests.support.simulator.host import ImageBehaviour
 from tests.support.simulator.loop import VirtualClock
 
@@ -449,6 +450,9 @@ class SimulatedWorld:
         process = Process(container.slot.partition("_")[0], role, build, self._hosts.index(host), healthy_at)
         process.slot, process.secret = self.slot_of(container), b"".join(container.secrets).decode()
         process.published = container.published
+        process.data = container.volumes
+        if self._shape.on_file_server and container.has_mounts:  # hosts have only their own disks
+            process.data = (FILE_SERVER,)
         process.started_at = self.now()
         process.service = container.slot.partition(".")[0]
         self._processes[container.task_id] = process
@@ -474,9 +478,12 @@ class SimulatedWorld:
         return list(self._processes.values())
 
     def writers_of(self, process):
-        """Return the builds that have written to the volume on the node of a process, in order."""
-        (volume,) = self._hosts[process.node].volumes.values()
-        return [_parse_image(image)[1] for image in volume.writers]
+        """Return the builds that have written to the data that a process mounts, in order."""
+        if process.data == (FILE_SERVER,):
+            users = (other for other in self.processes() if other.data == process.data)
+            return [user.build for user in users if user.build.kind != "early-crash"]
+        volumes = filter(None, map(self._hosts[process.node].volumes.get, process.data))
+        return [_parse_image(image)[1] for volume in volumes for image in volume.writers]
 
     def kill(self, process):
         host = self._hosts[process.node]

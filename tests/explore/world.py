@@ -38,6 +38,8 @@ class Process:
     started_at: float = math.inf
     service: str = ""
     published: tuple[int, ...] = ()
+    data: tuple[str, ...] = ()
+    """The volumes and host folders that it mounts."""
 
     def __str__(self):
         return f"{self.stack}_{self.role} {self.build} on node {self.node}"

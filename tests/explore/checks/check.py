@@ -11,6 +11,8 @@ class Check:
     """Observes one `Run` for violations of the guarantee with the number `guarantee`."""
 
     guarantee = 0
+    knows_database_releases = False
+    """Most checks assume that `db` never changes, so they can't judge a shape with `releases_database`."""
 
     def __init__(self, run):
         self.run, self.shape, self.world = run, run.shape, run.world

@@ -148,6 +148,7 @@ class FakeController:
                 if self._behaviour.fails_at_start:
                     raise TaskFault("fake.start.failed", "exec: no such file or directory")
             container.image = self._context.spec.container.image
+            container.has_mounts = bool(self._context.spec.container.mounts)
             container.published = tuple(port.target for port in self._context.spec.ports)
             container.secrets = tuple(self._context.files[ref.digest] for ref in self._context.spec.container.secrets)
             self._host.start(container, self._behaviour)

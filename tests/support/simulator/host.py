@@ -106,6 +106,7 @@ class Container:
     image: str = ""
     secrets: tuple[bytes, ...] = ()
     published: tuple[int, ...] = ()
+    has_mounts: bool = False
     pid: int = 0
     running: bool = False
     paused: bool = False

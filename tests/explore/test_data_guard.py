@@ -1,0 +1,283 @@
+"""No automatic return starts old code on data that a later version has written. The simulated hosts know who has started."""
+
+import asyncio
+import json
+
+import pytest
+
+from tests.explore.search import replay
+from tests.released.untidy.cluster import Program, ProgramCluster
+from tests.support.builders.whole_release import JOB, PUBLISHED
+from tests.support.simulator.host import ImageBehaviour
+from tests.support.simulator.loop import run
+
+PATH = "/var/lib/postgresql/data"
+FAILED = 5
+REVERTED = 6
+NFS = {"driver_opts": {"type": "nfs", "o": "addr=192.0.2.5,rw", "device": ":/export/db"}}
+NOWHERE = {"deploy": {"placement": {"constraints": ["node.labels.typo == true"]}}}
+
+BEHAVIOURS = {
+    "crashes": ImageBehaviour(exits_after=1, exit_code=1),
+    "missing": ImageBehaviour(missing=True),
+    "completes": ImageBehaviour(exits_after=0.5),
+}
+
+MOUNTS = {
+    "volume": (f"data:{PATH}", {"name": "shop_data"}),
+    "file server": (f"data:{PATH}", NFS),
+    "plugin": (f"data:{PATH}", {"name": "shop_data", "driver": "rexray"}),
+    "host folder": (f"/srv/db:{PATH}", {}),
+    "anonymous volume": (PATH, {}),
+}
+NAMED_MOUNTS = [kind for kind in MOUNTS if kind != "anonymous volume"]
+
+
+class Shop(ProgramCluster):
+    """The last word of an image's tag says what it does."""
+
+    def __init__(self, kind, line, nodes):
+        super().__init__(dict.fromkeys(("db", "app", "tool"), Program()), nodes=nodes)
+        self.mount, self._volume = MOUNTS[kind]
+        self._top = {"defaults": line, "dialect": "compose"} if line else {}
+        self.started = []
+        for node in self.simulated.nodes:
+            node.host.behaviour_of = lambda image: BEHAVIOURS.get(image.rpartition("-")[2], ImageBehaviour())
+            node.host.watchers.append(lambda _, container: self.started.append(container.image))
+
+    def db(self, image, **keys):
+        return {"image": image, "volumes": [self.mount], **keys}
+
+    async def apply(self, *options, **services):
+        """Apply the stack `shop`, let its consequences settle, and return the command."""
+        return await self.apply_stacks({"shop": services}, *options)
+
+    async def apply_stacks(self, stacks, *options):
+        arguments = []
+        for name, services in stacks.items():
+            common = {"restart": "always", "x-stackd": {"update": {"progress_deadline": "20s"}}}
+            services = {key: {"image": given} if isinstance(given, str) else given for key, given in services.items()}
+            services = {key: given if "mode" in given.get("deploy", {}) else common | given for key, given in services.items()}
+            path = self._file.parent / "stacks" / name / "stack.yaml"
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(json.dumps({"x-stackd": self._top, "services": services, "volumes": {"data": self._volume}}))
+            arguments += ["-f", str(path)]
+        if len(stacks) > 1:
+            arguments = ["-f", str(self._file.parent / "stacks")]
+        command = await self.run("apply", *arguments, "--yes", *options)
+        await asyncio.sleep(40)
+        return command
+
+    def images(self):
+        return sorted(process.container.image for process in self.processes())
+
+    def starts_since(self, image):
+        return self.started[self.started.index(image) :]
+
+
+def play(story, kind="volume", line="1.3", nodes=1):
+    async def main():
+        async with Shop(kind, line, nodes).running() as shop:
+            await story(shop)
+
+    run(main())
+
+
+async def convert_and_crash(shop):
+    assert (await shop.apply(web="app:1", db=shop.db("db:1"))).exit_code == 0
+    assert (await shop.apply(web="app:1", db=shop.db("db:2-crashes"))).exit_code == FAILED
+
+
+@pytest.mark.parametrize("line", ["1.3", ""])
+@pytest.mark.parametrize("kind", NAMED_MOUNTS)
+def test_the_old_version_stays_away_if_the_next_release_finds_no_node(kind, line):
+    async def story(shop):
+        await convert_and_crash(shop)
+        assert (await shop.apply(web="app:1", db=shop.db("db:3", **NOWHERE))).exit_code == FAILED
+        assert "db:1" not in shop.starts_since("db:2-crashes")
+
+    play(story, kind, line)
+
+
+SECOND_COMMITS = {
+    "removed": lambda shop: {"web": "app:2-crashes"},
+    "unmounted": lambda shop: {"web": "app:2-crashes", "db": "db:3"},
+    "unmounted and failing": lambda shop: {"web": "app:1", "db": "db:3-crashes"},
+    "renamed": lambda shop: {"web": "app:1", "postgres": shop.db("db:3-missing")},
+}
+
+
+@pytest.mark.parametrize("kind", NAMED_MOUNTS)
+@pytest.mark.parametrize("change", SECOND_COMMITS)
+def test_the_old_version_stays_away_after_a_second_failed_commit(change, kind):
+    async def story(shop):
+        await convert_and_crash(shop)
+        command = await shop.apply(**SECOND_COMMITS[change](shop))
+        assert command.exit_code in (FAILED, REVERTED), command.output
+        assert "db:1" not in shop.starts_since("db:2-crashes")
+        assert "app:1" in shop.images()
+
+    play(story, kind)
+
+
+@pytest.mark.parametrize("kind", NAMED_MOUNTS)
+@pytest.mark.parametrize("change", SECOND_COMMITS)
+def test_the_old_version_returns_from_the_same_commit_if_nothing_was_written(change, kind):
+    async def story(shop):
+        await shop.apply(web="app:1", db=shop.db("db:1"))
+        command = await shop.apply(**SECOND_COMMITS[change](shop))
+        assert command.exit_code == REVERTED, command.output
+        assert shop.images() == ["app:1", "db:1"]
+
+    play(story, kind)
+
+
+@pytest.mark.parametrize("kind", NAMED_MOUNTS)
+@pytest.mark.parametrize("image", ["db:1", "db:2", "db:2-missing"])
+def test_a_database_that_has_moved_to_its_own_stack_never_runs_twice(image, kind):
+    async def story(shop):
+        await shop.apply(web="app:1", db=shop.db("db:1"))
+        command = await shop.apply_stacks({"shop": {"web": "app:2-crashes"}, "store": {"db": shop.db(image)}})
+        assert command.exit_code in (FAILED, REVERTED), command.output
+        assert shop.simulated.view.service_named("store_db") is not None
+        assert [process.service for process in shop.processes() if process.service != "store_db"] == ["shop_web"]
+        assert "app:1" in shop.images()
+
+    play(story, kind)
+
+
+@pytest.mark.parametrize("kind", MOUNTS)
+def test_a_version_that_a_person_has_started_is_the_last_writer(kind):
+    async def story(shop):
+        await convert_and_crash(shop)
+        command = await shop.run("rollback", "shop", "--yes")
+        assert command.exit_code == 0
+        assert "shop_db starts on data that a later version has opened" in " ".join(command.output.split())
+        await asyncio.sleep(20)
+        assert (await shop.apply(web="app:2", db=shop.db("db:3-missing"))).exit_code == REVERTED
+        assert shop.images() == ["app:1", "db:1"]
+
+    play(story, kind)
+
+
+def test_a_sidecar_a_completed_job_and_a_command_block_no_revert():
+    async def story(shop):
+        sidecar = shop.db("tool:1")
+        await shop.apply(web="app:1", db=shop.db("db:1"), backup=sidecar, chown=shop.db("tool:1-completes", **JOB))
+        await shop.run("run", "--detach", "shop_db", "true")
+        await shop.run("restart", "shop_backup")
+        command = await shop.apply(web="app:2-crashes", backup=sidecar, chown=shop.db("tool:2-completes", **JOB))
+        assert command.exit_code == REVERTED, command.output
+        assert shop.started.count("tool:1") == 2
+        assert "tool:2-completes" in shop.started
+        assert sorted(process.container.image for process in shop.processes()) == ["app:1", "db:1", "db:1", "tool:1"]
+
+    play(story)
+
+
+def test_applications_that_share_a_folder_return_independently():
+    async def story(shop):
+        site = {"web": {"image": "app:1", **PUBLISHED}, "db": shop.db("db:1")}
+        await shop.apply_stacks({"shop": site, "media": {"player": shop.db("tool:1")}})
+        stacks = {"shop": {"web": {"image": "app:2-crashes", **PUBLISHED}}, "media": {"player": shop.db("tool:2")}}
+        assert (await shop.apply_stacks(stacks)).exit_code == REVERTED
+        assert shop.images() == ["app:1", "db:1", "tool:2"]
+
+    play(story, "host folder")
+
+
+@pytest.mark.parametrize(
+    ("keys", "options"),
+    [
+        ({"deploy": {"update_config": {"failure_action": "rollback"}}}, ()),
+        ({}, ("--on-failure", "revert")),
+    ],
+)
+def test_a_key_that_asks_for_the_return_is_obeyed(keys, options):
+    async def story(shop):
+        await shop.apply(db=shop.db("db:1", **keys))
+        assert (await shop.apply(*options, db=shop.db("db:2-crashes", **keys))).exit_code == REVERTED
+        assert shop.images() == ["db:1"]
+
+    play(story)
+
+
+SCENARIOS = (
+    "files-nfs crash unplaceable",
+    "files-nfs crash scale-up",
+    "files-folder crash unplaceable",
+    "rearranged-volume database-crash database-removed",
+    "rearranged-nfs database-crash database-unmounted",
+    "rearranged-folder database-moved",
+)
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_the_search_finds_old_code_on_newer_data_only_without_the_guard(scenario, monkeypatch):
+    assert replay(scenario) == {}
+    monkeypatch.setattr("stackd.engine.slots.volumes.data_guard.data_names", lambda *_: set())
+    monkeypatch.setattr("stackd.engine.slots.volumes.data_guard._writes_of_others", lambda *_: ())
+    assert any(rule.startswith("7: ") for rule in replay(scenario))
+
+
+# Rollbacks by hand
+
+
+async def revert_third_version(shop):
+    for version in (1, 2):
+        await shop.apply(web=f"app:{version}", db=shop.db(f"db:{version}"))
+    assert (await shop.apply(web="app:3", db=shop.db("db:3-missing"))).exit_code == REVERTED
+
+
+def test_a_plain_rollback_after_a_complete_revert_changes_nothing():
+    async def story(shop):
+        await revert_third_version(shop)
+        releases = shop.simulated.view.stored_releases("shop")
+        for _ in range(2):
+            command = await shop.run("rollback", "shop", "--yes")
+            assert command.exit_code == 0
+            assert "stackd rollback shop --to RELEASE" in command.output
+        assert json.loads((await shop.run("rollback", "shop", "--dry-run", "-o", "json")).output)["changes"] == []
+        assert shop.simulated.view.stored_releases("shop") == releases
+        assert shop.images() == ["app:2", "db:2"]
+
+        command = await shop.run("rollback", "shop", "--to", "1", "--yes")
+        assert command.output.index("shop_db starts on data that a later") < command.output.index("Returned shop")
+        assert shop.images() == ["app:1", "db:1"]
+
+    play(story)
+
+
+def test_repeated_rollbacks_and_the_undoing_of_a_manual_change_go_on_after_a_revert():
+    async def story(shop):
+        await revert_third_version(shop)
+        await shop.run("service", "update", "shop_web", "--image", "app:9")
+        assert (await shop.run("rollback", "shop", "--yes")).exit_code == 0
+        assert shop.images() == ["app:2", "db:2"]
+        await shop.apply(web="app:4", db=shop.db("db:2"))
+        for expected in (["app:2", "db:2"], ["app:1", "db:1"]):
+            assert (await shop.run("rollback", "shop", "--yes")).exit_code == 0
+            assert shop.images() == expected
+
+    play(story)
+
+
+def test_a_rollback_warns_only_if_older_code_starts_on_later_data():
+    async def story(shop):
+        await shop.apply(web="app:1", db=shop.db("db:1"))
+        await shop.apply(web="app:1", db=shop.db("db:2"))
+        await shop.apply(web="app:2", db=shop.db("db:2"))
+        steps = [
+            ("rollback shop --yes", False),
+            ("rollback shop --to 1 --yes", True),
+            ("rollback shop --to 3 --yes", False),
+            ("service rollback shop_web", False),
+            ("service rollback shop_db", True),
+        ]
+        for line, warns in steps:
+            command = await shop.run(*line.split())
+            assert command.exit_code == 0
+            assert ("a later version has opened (shop_data)" in " ".join(command.output.split())) is warns, line
+            await asyncio.sleep(10)
+
+    play(story)
