@@ -46,6 +46,7 @@ from stackd.engine.outcome.deadlines import extend_deadlines
 from stackd.engine.outcome.revision_results import finish_revisions
 from stackd.engine.outcome.revisions import needed_revisions, trim_revisions
 from stackd.engine.outcome.service_outcomes import record_outcomes
+from stackd.engine.outcome.version_comparisons import advance_comparisons, open_comparisons, requeue_comparisons
 from stackd.engine.reconcile import finalize_service, mark_changed_slots, reconcile_service
 from stackd.engine.schedule.rebalance import rebalance
 from stackd.engine.schedule.scheduler import schedule_tasks
@@ -117,6 +118,7 @@ def _admit_inputs(draft: Draft, dirty: Dirty, run: StageRunner, inputs: Sequence
     if REVERTING in dirty.services:
         run(revert_failed_releases, draft, dirty)
         run(repair_failed_reverts, draft, dirty)
+        run(open_comparisons, draft, dirty)
     # After the reverts, which end the check of the release that they undo. Before phase 3, which may stop the old tasks:
     # their answer to the request of `x-stackd.ready` is the baseline for the new tasks.
     run(begin_release_checks, draft, dirty)
@@ -185,12 +187,14 @@ def _record_results(draft: Draft, dirty: Dirty, run: StageRunner, services: Sequ
     # After `finalize_service`, because the site must still answer once a release's removed services are gone. Before the
     # outcomes, because a service has converged only once its release has passed the check.
     run(advance_release_checks, draft, dirty)
+    run(advance_comparisons, draft, dirty)  # likewise after a revert
     # A route that a release turns into a redirect keeps serving the site until the new host name has its certificate.
     run(hold_redirects, draft, dirty)
     run(record_outcomes, draft, dirty, run.for_service)
 
     # These stages read the services' outcomes. A revert follows a failed revision in phase 1 of the next step.
     run(requeue_release_checks, draft)
+    run(requeue_comparisons, draft)
     # A worker may have to stop before its database. While such a stop is pending, a change requeues both services.
     run(review_ordered_stops, draft, dirty)
     run(finish_revisions, draft, dirty)

@@ -8,14 +8,22 @@ from msgspec.structs import replace
 
 from stackd.base.time import Duration
 from stackd.engine.slots.ordering.start_order import reachable
-from stackd.engine.slots.releases.ready_answers import answer_of, check_of, declared_path, must_pass, ready_tasks
+from stackd.engine.slots.releases.ready_answers import (
+    answer_of,
+    asked_path,
+    check_of,
+    comparison_of,
+    declared_path,
+    must_pass,
+    ready_tasks,
+)
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Row, Service, Stack, Task
 from stackd.engine.state.routes.listening import IMAGE_PORT
 from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.state.values.ready_checks import ERROR_WAIT, CheckPhase, ReadyRequest
+from stackd.engine.state.values.ready_checks import ERROR_WAIT, CheckPhase, Comparison, ReadyRequest
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import version_of
 from stackd.spec.routing.router import Router
@@ -23,13 +31,17 @@ from stackd.spec.stack.routes import TLS_OFF
 
 
 def ready_request(view: View, service: Service, task: Task) -> ReadyRequest | None:
-    """Return the request for a task, or None. A task is asked until it has passed, and while a release is checked."""
+    """Return the request for a task, or None. A task is asked until it has passed, and while a release or a revert is
+    checked.
+    """
     status = view.status_of(task.id)
-    if not declared_path(service) or not is_live(task) or is_terminal(status.state):
+    if not asked_path(service) or not is_live(task) or is_terminal(status.state):
         return None
-    request = _addressed_request(view, service, version_of(service, task))
+    request = _addressed_request(view, service, version_of(service, task), asked_path(service))
     if request is None:
         return None
+    if (comparison := comparison_of(service)) is not None:
+        return _in_comparison(view, service, task, comparison, request)
     check = check_of(view, service)
     answer = answer_of(view, service, task)
     is_idle = check is None or (check.phase is CheckPhase.IDLE and check.rejection is None)
@@ -42,6 +54,38 @@ def ready_request(view: View, service: Service, task: Task) -> ReadyRequest | No
     is_required = must_pass(view, service, task)
     withholds = not status.serves_early and _has_better_peer(view, service, task, is_required=is_required)
     return replace(request, is_required=is_required, withholds_traffic=withholds)
+
+
+def _in_comparison(view: View, service: Service, task: Task, comparison: Comparison, request: ReadyRequest) -> ReadyRequest:
+    """Return the request for a task of a service whose two versions are compared after a revert."""
+    status = view.status_of(task.id)
+    request = replace(request, asked_at=comparison.asked_at or comparison.started_at)
+    if status.state is TaskState.RUNNING:
+        return request
+    if _must_match_other_version(view, service, task, comparison):
+        return replace(request, is_required=True, withholds_traffic=not status.serves_early)
+    is_declared = bool(declared_path(service))  # a guessed request must delay nothing by itself
+    withholds = is_declared and not status.serves_early and _has_better_peer(view, service, task, is_required=False)
+    return replace(request, withholds_traffic=withholds)
+
+
+def _must_match_other_version(view: View, service: Service, task: Task, comparison: Comparison) -> bool:
+    """Return True if a task must pass before it replaces one of the other version: in a trial, or if that one may pass."""
+    if task.spec != service.spec:
+        return False
+    if comparison.new_passes is False:
+        return False
+    return any(peer.spec != task.spec for peer in ready_tasks(view, service))
+
+
+def comparison_path(view: View, service: Service) -> str:
+    """Return the path at which a service's versions can be compared: the declared one, or else its route's. It may be ""."""
+    path = declared_path(service)
+    if not path and (router := _best_router(view, service, "/")) is not None:
+        path = "/" if router.route.strip_path else router.route.path
+    if not path or _addressed_request(view, service, service, path) is None:
+        return ""
+    return path
 
 
 def _has_better_peer(view: View, service: Service, task: Task, *, is_required: bool) -> bool:
@@ -60,9 +104,8 @@ def _has_better_peer(view: View, service: Service, task: Task, *, is_required: b
     return has_peer
 
 
-def _addressed_request(view: View, service: Service, version: Service) -> ReadyRequest | None:
+def _addressed_request(view: View, service: Service, version: Service, path: str) -> ReadyRequest | None:
     """Return the request as a visitor's would reach a task of `version`, or None if nothing names its port."""
-    path = declared_path(service)
     port = version.settings.ready_port
     if not version.settings.ready_path:
         port = service.submitted.settings.ready_port
@@ -118,6 +161,10 @@ def tasks_with_stale_requests(view: View, changed: Iterable[Row]) -> Iterator[Ta
                 whole.update(service.id for service in view.services_of_stack(row.name) if declared_path(service))
             case Service() if any(version and version.settings.ready_path for version in (row, row.next, row.previous)):
                 whole.add(row.id)
+            case Service() if row.comparison is not None:
+                whole.add(row.id)
+            case Service():  # a comparison may have ended
+                yield from (task for task in view.each_task_of_service(row.id) if view.status_of(task.id).answer is not None)
             case Task() | Rollout():
                 starting.add(row.service_id)
             case TaskStatus() if task := view.tasks.get(row.id):
@@ -126,5 +173,5 @@ def tasks_with_stale_requests(view: View, changed: Iterable[Row]) -> Iterator[Ta
         tasks = view.each_task_of_service(service.id)
         if service.id in whole:
             yield from tasks
-        elif declared_path(service):
+        elif asked_path(service):
             yield from (task for task in tasks if view.status_of(task.id).state is TaskState.STARTING)

@@ -26,7 +26,7 @@ from stackd.engine.slots.ordering.start_order import startup_wait_reason
 from stackd.engine.slots.ordering.update_order import update_blockers
 from stackd.engine.slots.readiness import consecutive_failures, is_confirmed, ready_at, stable_at
 from stackd.engine.slots.releases.grace_periods import grace_period
-from stackd.engine.slots.releases.ready_answers import awaits_answers, rejection_cause
+from stackd.engine.slots.releases.ready_answers import awaits_answers, comparison_of, rejection_cause
 from stackd.engine.slots.restart_policy import may_restart, restart_policy_of
 from stackd.engine.slots.routes.request_draining import finish_time
 from stackd.engine.slots.routes.unreachable_tasks import (
@@ -154,6 +154,9 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
         return None  # no deployment waits for its runs, or fails with them
     if (condition := _dependency_condition(view, service)) is not None:
         return _with_missing_member(view, service, scope, condition)
+    comparison = comparison_of(service)
+    if comparison is not None and comparison.failure:
+        return ServiceCondition(FAILED, ConditionKind.READY, comparison.failure)
     rollout = view.rollouts.get(service.id)
     if rollout is not None and rollout.state in PAUSED:
         if not rollout.cause:  # paused manually: nothing has failed, and a user can resume it
@@ -184,6 +187,8 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
         return _unreachable(view, service, "no entry node reaches its tasks", nodes)
     if awaits_answers(view, service):
         return ServiceCondition(PROGRESSING, ConditionKind.READY, "waiting for the stack's `x-stackd.ready` requests to pass")
+    if comparison is not None:
+        return ServiceCondition(PROGRESSING, ConditionKind.READY, "checking that it answers after the revert")
     if cause := rejection_cause(view, service):
         return ServiceCondition(FAILED, ConditionKind.READY, "release failed", cause)
     return None

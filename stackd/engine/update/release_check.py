@@ -84,6 +84,9 @@ def restart_rounds(draft: Draft) -> None:
         check = stack.release_check
         if check is not None and check.phase is not CheckPhase.IDLE:
             draft.put(replace(stack, release_check=replace(check, asked_at=draft.now)))
+    for service in list(draft.services.values()):
+        if service.comparison is not None and service.comparison.asked_at:
+            draft.put(replace(service, comparison=replace(service.comparison, asked_at=draft.now)))
 
 
 def _checks_of(draft: Draft, ids: Iterable[str]) -> list[tuple[Stack, ReleaseCheck]]:

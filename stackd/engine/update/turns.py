@@ -25,7 +25,7 @@ from collections.abc import Sequence
 from stackd.base.time import after
 from stackd.engine.slots.ordering.stop_order import awaited_dependents, waits_for_dependents
 from stackd.engine.slots.readiness import is_checked, is_running_and_healthy
-from stackd.engine.slots.releases.ready_answers import awaits_old_answers
+from stackd.engine.slots.releases.ready_answers import awaits_old_answers, awaits_rejected_version
 from stackd.engine.slots.replacement_order import Outgoing, replacement_order, task_starts_first
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import update_config_of
@@ -66,8 +66,8 @@ class Turns:
         outdated = [replica for replica in replicas if replica.phase is Phase.OUTDATED]
         self._adopt_prepared(outdated)
         outdated.sort(key=self._turn_order)
-        # With `x-stackd.ready`, the old tasks get a short time to answer that request before any of them is replaced.
-        if not awaits_old_answers(draft, self._service):
+        # With `x-stackd.ready`, and in a revert, the old tasks get a short time to answer before any of them is replaced.
+        if not awaits_old_answers(draft, self._service) and not awaits_rejected_version(self._service):
             self._start_turns(outdated)
         waiting = [replica for replica in outdated if replica.phase is Phase.OUTDATED]
 

@@ -13,7 +13,7 @@ from stackd.engine.slots.slots import is_live, is_lost
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.values import RolloutState
-from stackd.engine.state.values.ready_checks import CheckPhase, ReadyAnswer, ReleaseCheck
+from stackd.engine.state.values.ready_checks import CheckPhase, Comparison, ReadyAnswer, ReleaseCheck
 from stackd.engine.state.view import View
 
 
@@ -22,6 +22,22 @@ def declared_path(service: Service) -> str:
     if service.removing or service.iteration:
         return ""
     return (service.next or service).settings.ready_path
+
+
+def comparison_of(service: Service) -> Comparison | None:
+    """Return the open comparison of a reverted service's two versions, unless the service has changed since."""
+    comparison = service.comparison
+    if comparison is None or comparison.spec_version != service.submitted.spec_version:
+        return None
+    return comparison
+
+
+def asked_path(service: Service) -> str:
+    """Return the declared path or, during a comparison, that of the service's route. Return "" if there is neither."""
+    comparison = comparison_of(service)
+    if comparison is None:
+        return declared_path(service)
+    return declared_path(service) or comparison.path
 
 
 def check_of(view: View, service: Service) -> ReleaseCheck | None:
@@ -39,7 +55,7 @@ def ready_tasks(view: View, service: Service) -> Iterator[Task]:
 def answer_of(view: View, service: Service, task: Task, since: int = 0) -> ReadyAnswer | None:
     """Return a task's last answer, unless it is for another path, or for a round before the time `since`."""
     answer = view.status_of(task.id).answer
-    if answer is None or answer.path != declared_path(service) or answer.asked_at < since:
+    if answer is None or answer.path != asked_path(service) or answer.asked_at < since:
         return None
     return answer
 
@@ -70,6 +86,12 @@ def awaits_old_answers(view: View, service: Service) -> bool:
     """Return True while a switch of this service could falsify the answers of the stack's old version."""
     check = check_of(view, service)
     return check is not None and check.phase is CheckPhase.BEFORE and service.id in check.tiers
+
+
+def awaits_rejected_version(service: Service) -> bool:
+    """Return True while a revert must leave a service's tasks alone, because they have yet to answer."""
+    comparison = comparison_of(service)
+    return comparison is not None and not comparison.is_trial and comparison.new_passes is None
 
 
 def awaits_answers(view: View, service: Service) -> bool:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import enum
 from typing import Annotated, ClassVar
 
+from msgspec.structs import replace
+
 from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.base.levels import since
 from stackd.base.records import Record
@@ -44,11 +46,13 @@ class Served(Record):
 
 
 class Revert(Record):
-    """The facts of an automatic revert that let services go back if their old version doesn't start.
+    """The facts of an automatic revert that let services go back if their old version doesn't work.
 
     - `rejected`: the number of the release that has failed.
     - `displaced`: the services that ran that release without a failure, and can still get it again.
     - `not_started`: the services that have got it again, because their old version has failed.
+    - `compared`: the services whose answers have yet to be judged (`outcome.version_comparisons`).
+    - `on_trial`: the one of them that this release has given the rejected version, to see whether that works.
     """
 
     needs_level: ClassVar[int] = 10
@@ -56,6 +60,12 @@ class Revert(Record):
     rejected: int
     displaced: tuple[str, ...]
     not_started: tuple[str, ...] = ()
+    compared: Annotated[tuple[str, ...], since(12)] = ()
+    on_trial: Annotated[str, since(12)] = ""
+
+    def without_comparison(self, key: str) -> Revert:
+        compared = tuple(other for other in self.compared if other != key)
+        return replace(self, compared=compared, on_trial="" if key == self.on_trial else self.on_trial)
 
 
 class RevertState(enum.StrEnum):
@@ -119,8 +129,10 @@ class Release(Record, tag="release"):
 
     @property
     def may_reinstate(self) -> bool:
-        """Return True for a current revert that has yet to work, and has displaced a version that did."""
-        return self.revert is not None and bool(self.revert.displaced) and not (self.replaced_at or self.has_worked)
+        """Return True for a current revert that has yet to work, and that another release may correct."""
+        if self.revert is None or self.replaced_at or self.has_worked:
+            return False
+        return bool(self.revert.displaced or self.revert.compared)
 
     @property
     def not_started(self) -> tuple[str, ...]:

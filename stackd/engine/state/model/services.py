@@ -19,7 +19,7 @@ from stackd.engine.state.values import Attachment, IgnoredKey, NextVersion, Owne
 from stackd.engine.state.values.environments import Preview
 from stackd.engine.state.values.held_redirects import HELD_REDIRECTS_LEVEL, HeldRedirect
 from stackd.engine.state.values.notices import AppliedCommit, GraceKill
-from stackd.engine.state.values.ready_checks import READY_LEVEL, ReleaseCheck
+from stackd.engine.state.values.ready_checks import READY_LEVEL, Comparison, ReleaseCheck
 from stackd.engine.state.values.stops import DataAtStop, Stop
 from stackd.engine.state.values.write_checks import WRITE_CHECKS_LEVEL, WriteCheck
 from stackd.spec.stack import ROUTE_RULES_LEVEL, GenericResource, ServiceSettings, TaskSpec, UpdateOrder
@@ -138,6 +138,7 @@ class Service(Record, tag="service"):
     (`state.images.local_builds`)."""
     write_check: Annotated[WriteCheck | None, since(WRITE_CHECKS_LEVEL)] = None
     grace_kill: Annotated[GraceKill | None, since(11)] = None
+    comparison: Annotated[Comparison | None, since(12)] = None
 
     @property
     def key(self) -> str:

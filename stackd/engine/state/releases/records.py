@@ -95,11 +95,19 @@ def record_revert(draft: Draft, stack: str, revision: RevisionId, revert: Revert
 
 
 def settle_revert(draft: Draft, stack: str, service: str = "") -> None:
-    """Keep a reverted stack, or only its `service`, on the old version even if that doesn't start."""
+    """Keep a reverted stack, or only its `service`, on the old version even if that doesn't work."""
     for release in draft.stored_releases(stack)[-1:]:
         if release.revert is None or not release.may_reinstate:
             continue
-        displaced: tuple[str, ...] = ()
-        if service:
-            displaced = tuple(key for key in release.revert.displaced if draft.full_service_name(stack, key) != service)
-        draft.put(replace(release, revert=replace(release.revert, displaced=displaced)))
+        revert = release.revert
+        for key in {*revert.displaced, *revert.compared}:
+            if not service or draft.full_service_name(stack, key) == service:
+                displaced = tuple(other for other in revert.displaced if other != key)
+                revert = replace(revert.without_comparison(key), displaced=displaced)
+        draft.put(replace(release, revert=revert))
+
+
+def settle_comparison(draft: Draft, release: Release, key: str) -> None:
+    """Record that the answers of a service give no reason to correct the revert `release`."""
+    if release.revert is not None:
+        draft.put(replace(release, revert=release.revert.without_comparison(key)))

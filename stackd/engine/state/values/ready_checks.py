@@ -108,3 +108,25 @@ class ReleaseCheck(Record):
     tiers: tuple[ServiceId, ...]
     required: tuple[ServiceId, ...] = ()
     rejection: Rejection | None = None
+
+
+class Comparison(Record):
+    """The comparison of a reverted service's old version with its new one (`outcome.version_comparisons`).
+
+    - `spec_version`: the service's version for which it was begun.
+    - `path`: the path to request unless the service declares one.
+    - `asked_at`: the beginning of the round that decides, or 0 before it.
+    - `new_passes`: the new version's last answer has passed. It is None while the first one is awaited.
+    - `is_trial`: the service has the new version again, which must pass before it replaces the old tasks.
+    - `failure`: the answer with which the service's present version has lost.
+    """
+
+    needs_level: ClassVar[int] = 12
+
+    spec_version: int
+    path: str
+    started_at: Instant
+    asked_at: Instant = Instant(0)
+    new_passes: bool | None = None
+    is_trial: bool = False
+    failure: str = ""

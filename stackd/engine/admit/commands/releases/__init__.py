@@ -15,7 +15,7 @@ Read the modules in this order:
 2. `history` stores the revision, and `records` the releases. `changed_keys` and `applied_commits` add details.
 3. `holds` keeps a source from deploying a definition again after its rollback.
 4. `revert` rolls back a failed deployment, and `revert_plan` leaves out the services that must stay. `reinstatement`
-   handles an old version that no longer starts.
+   handles an old version that no longer works.
 5. `retries` and `empty_commits` try a failed deployment again.
 6. `previews` and `pull_requests` manage temporary stacks.
 7. `data_rollback` and `rehearsals` deploy stacks on restored backups.

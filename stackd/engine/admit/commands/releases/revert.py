@@ -36,7 +36,7 @@ from stackd.engine.admit.inputs import RestoreStacks
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.outcome.blame import blamed_services
 from stackd.engine.outcome.causes import current_rollback
-from stackd.engine.outcome.failed_reverts import find_displaced
+from stackd.engine.outcome.failed_reverts import describe_revert
 from stackd.engine.outcome.members import affected_stacks
 from stackd.engine.outcome.revisions import FAILURES, last_good_revision, latest_revision, record_revert_decision
 from stackd.engine.state.dirty import REVERTING, Dirty
@@ -126,7 +126,7 @@ def _describe_reverts(view: View, command: RestoreStacks) -> Iterator[tuple[str,
         release = current_release(view, target.name)
         present = current_manifest(view, target.name)
         if release is not None and present is not None:
-            yield target.name, Revert(rejected=release.number, displaced=tuple(find_displaced(view, present, target)))
+            yield target.name, describe_revert(view, release, present, target)
 
 
 def _last_served(view: View, history: Sequence[Release]) -> ManifestDigest | None:
