@@ -149,6 +149,19 @@ async def release_good_web_with_crashing_worker(run):
     await commit(run, run.release._replace(build=Build(number), worker=Build(number, "crash")))
 
 
+@listed_operation("old-errors", lambda run: run.is_settled)
+async def release_web_that_breaks_its_predecessor_beside_crashing_worker(run):
+    run.world.erroring.update(process.build for process in run.running("web"))
+    await release_good_web_with_crashing_worker(run)
+
+
+@listed_operation("longer-grace", lambda run: not run.release.has_long_grace)
+async def release_with_init_and_long_grace_period(run):
+    build = Build(run.next_number())
+    run.world.first_build_with_init = build.number
+    await commit(run, run.release._replace(build=build, has_long_grace=True))
+
+
 @listed_operation("early-crash")
 async def release_code_that_crashes_before_it_writes(run):
     await release(run, "early-crash")

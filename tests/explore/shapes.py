@@ -71,6 +71,7 @@ class Release(NamedTuple):
     database_setting: int = 0
     database: Build = Build()
     database_layout: str = "own"
+    has_long_grace: bool = False
 
     def build_of(self, stack):
         return self.partner if stack == NEIGHBOUR else self.build
@@ -129,6 +130,8 @@ class Shape:
     """`web` is an inner tier of an application."""
     declares_request: bool = False
     """`web` has `x-stackd.ready`."""
+    ignores_signal: bool = False
+    """`web` ignores SIGTERM and keeps listening, until a release gives it `init`."""
     has_canary: bool = False
     has_worker: bool = False
     shares_build: bool = False
@@ -250,6 +253,8 @@ class Shape:
             web["x-stackd"]["route"] = {"host": "app.test", "port": 80 if release.has_wrong_port else build.port, "tls": "off"}
         if self.declares_request:
             web["x-stackd"]["ready"] = "/up" if self.has_route else {"path": "/up", "port": build.port}
+        if release.has_long_grace:
+            web |= {"init": True, "stop_grace_period": "5m"}
         if self.has_data:
             web["volumes"] = [self.data_mount]
         if self.shares_files:
@@ -428,6 +433,16 @@ def _with_released_database():
         yield _small(f"rearranged-{name}", operations, releases_database=True, is_usual=True, **_RETURNS, **options)
 
 
+def _with_usual_site():
+    """Yield routed services whose reverts compare the two versions, and one whose grace period grows."""
+    usual = {"is_usual": True, "has_route": True, "has_check": False}
+    expected = {"order": "start-first", "failure_action": "rollback", "reverts": True}
+    operations = "old-errors worker-crash new-leader"
+    yield _small("compared", operations, has_worker=True, **usual, **expected)
+    yield _small("compared.ready", operations, has_worker=True, declares_request=True, **usual, **expected)
+    yield _small("grace", "longer-grace new-leader", has_volume=True, ignores_signal=True, **usual)
+
+
 def _small(name, operations, **options):
     return Shape(name, triples=("good", *operations.split()), **({"replicas": 1} | options))
 
@@ -586,6 +601,7 @@ SHAPES = {
         *_with_released_database(),
         _application(),
         *_with_declared_request(),
+        *_with_usual_site(),
         Shape("paths", order="start-first", **_PROBED),
         Shape("paths-volume", has_volume=True, is_applied=True, **_PROBED),
         _small("entries", "drain lose-node new-leader", replicas=3, order="start-first", has_route=True, has_health_path=True),

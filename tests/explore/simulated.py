@@ -158,6 +158,9 @@ class SimulatedWorld:
         """The time at which the registry gets the images of a late build, by the build's number."""
         self.obstructed = set()
         """The pairs of role and build whose processes fail for now."""
+        self.erroring = set()
+        """The builds of web that still start, but answer a node's requests with 500."""
+        self.first_build_with_init = math.inf
         self._shape = shape
         self._git = MemoryRepository()
         self._processes = {}
@@ -416,7 +419,8 @@ class SimulatedWorld:
             return ImageBehaviour(exits_after=1)
         shape, has_check = self._shape, role != "web" or self._shape.has_check
         if role == "web" and shape.listens:
-            return _listening_behaviour(build, HEALTHY_SECONDS + shape.monitor)
+            is_deaf = shape.ignores_signal and build.number < self.first_build_with_init
+            return _listening_behaviour(build, HEALTHY_SECONDS + shape.monitor, work_seconds=_NEVER if is_deaf else None)
         if build.kind == "crash":
             return ImageBehaviour(start_seconds=_NEVER * has_check, exits_after=1, exit_code=1)
         if build.kind == "early-crash":
@@ -460,7 +464,8 @@ class SimulatedWorld:
 
     async def _answer(self, controller, _handle, request, _addresses):
         """Answer the request of `x-stackd.ready`. A process that doesn't serve visitors answers 500."""
-        is_serving = self._processes[controller._context.id].healthy_at <= self.now()
+        process = self._processes[controller._context.id]
+        is_serving = process.healthy_at <= self.now() and process.build not in self.erroring
         return ReadyAnswer(path=request.path, asked_at=request.asked_at, status=200 if is_serving else 500)
 
     def slot_of(self, container):
@@ -517,9 +522,11 @@ def _sockets_of(build):
     return (ListeningSocket(port=build.port, address="127.0.0.1" if build.kind == "unreachable" else "0.0.0.0"),)
 
 
-def _listening_behaviour(build, watched_seconds):
+def _listening_behaviour(build, watched_seconds, work_seconds=None):
     lifetime = {"crash": 1, "late-crash": watched_seconds - 1, "slow-crash": watched_seconds + 1}.get(build.kind)
-    return ImageBehaviour(sockets=_sockets_of(build), listen_seconds=HEALTHY_SECONDS, exits_after=lifetime, exit_code=1)
+    return ImageBehaviour(
+        sockets=_sockets_of(build), listen_seconds=HEALTHY_SECONDS, exits_after=lifetime, exit_code=1, work_seconds=work_seconds
+    )
 
 
 def _definition(container, settings):

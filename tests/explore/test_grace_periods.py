@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from tests.explore.search import replay
 from tests.released.untidy.cluster import Program, ProgramCluster
 from tests.support.simulator.loop import run
 
@@ -92,3 +93,7 @@ def test_the_notice_of_a_kill_leads_with_init_unless_the_service_has_it(keys, ad
         assert advice in notice["next"]
 
     play(story, **keys)
+
+
+def test_the_guarantees_hold_while_a_site_gets_init_and_a_longer_period():
+    assert replay("grace longer-grace good", seed=1) == {}

@@ -76,6 +76,8 @@ class Requests(Check):
             self._newest[process.slot] = process.build.number
 
     def exited(self, process):
+        if self.shape.ignores_signal:
+            self.routes_changed()  # the kill at the end of its grace period must not excuse the wait for it
         if process.exit_code == KILLED:
             is_repeated = self.exempt(self.world.now() - self._killed_at < CRASH_LOOP_SECONDS, "or keeps crashing")
             may_start = self.world.is_deploying() and self.run.release.build.kind not in NEVER_START
