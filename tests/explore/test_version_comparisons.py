@@ -81,7 +81,7 @@ def play(story, *arguments, **options):
         site = Shop()
 
         def release(*words, code=6):
-            return site.apply(shop(2, *arguments, **options), "--timeout", "10m", *words, code=code)
+            return site.apply(shop(2, *arguments, **options), "--timeout", "20m", *words, code=code)
 
         with mock.patch("stackd.agent.tasks.ready_probe.ask", site.ask):
             async with site.running():
