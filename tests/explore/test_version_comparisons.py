@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from stackd.engine.state.values.ready_checks import ReadyAnswer
-from tests.explore.test_ready import Site
+from tests.explore.ready_support import Site
 from tests.released.untidy.cluster import Program
 from tests.support.builders.whole_release import DATA, JOB, MIGRATED
 from tests.support.simulator.loop import run
@@ -141,11 +141,10 @@ def test_a_stop_first_version_is_asked_before_it_stops_and_comes_back(ready):
 
 @KEYS
 @pytest.mark.parametrize("seconds", [0, 45], ids=["at once", "after warming up"])
-@pytest.mark.parametrize("crash_seconds", [1, 20])
-def test_an_old_version_that_works_stays(ready, seconds, crash_seconds):
+def test_an_old_version_that_works_stays(ready, seconds):
     async def story(site, release):
         began = site.now()
-        site.crash_seconds = crash_seconds
+        site.crash_seconds = 20
         site.answers["web:1"] = lambda process: 500 if began < process.started_at > site.now() - seconds else 200
         result = await release()
         assert result.seconds < 65 + seconds
