@@ -98,6 +98,13 @@ def test_the_database_waits_after_a_leave_and_gets_every_row_back_from_its_host(
         assert owner.rows()[: len(written)] == written
 
 
+def test_the_hint_for_a_node_that_was_forced_to_leave_is_no_restart():
+    with an_owner() as owner:
+        owner.do(owner.world.leave(3 - owner.home, is_forced=True))
+        owner.do(owner.run.wait(25))
+        assert owner.problem("node").next.startswith("it has left the cluster;")
+
+
 def test_the_newer_copy_of_a_host_that_joins_again_is_reported_and_can_be_deleted_by_its_name():
     with an_owner() as owner:
         owner.play("leave")

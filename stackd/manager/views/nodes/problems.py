@@ -56,6 +56,8 @@ def _remedies(view: View, status: NodeStatus) -> Remedies:
     removal = f"`stackd node rm {argument}`"
     if status.manager is not None:
         removal = f"`stackd node demote {argument}`, then {removal}"
+    if status.has_left:
+        return (f"it has left the cluster; once no service waits for its data, run {removal}",)
     restart = f"run `sudo systemctl restart stackd` on {name}"
     remove = f"if it is gone for good, run {removal}"
     if any(node_name(view, other.id) == name for other in view.nodes_in(NodeState.READY)):
