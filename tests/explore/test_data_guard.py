@@ -5,7 +5,9 @@ import json
 
 import pytest
 
-from tests.explore.search import replay
+from tests.explore.run import Step
+from tests.explore.search import replay, simulation
+from tests.explore.shapes import shape_named
 from tests.released.untidy.cluster import Program, ProgramCluster
 from tests.support.builders.whole_release import JOB, PUBLISHED
 from tests.support.simulator.host import ImageBehaviour
@@ -281,3 +283,12 @@ def test_a_rollback_warns_only_if_older_code_starts_on_later_data():
             await asyncio.sleep(10)
 
     play(story)
+
+
+@pytest.mark.parametrize("arguments", [("app",), ("--source", "production")])
+def test_the_warning_names_the_snapshot_from_before_the_later_version(arguments):
+    with simulation(shape_named("migrated"), seed=1) as (run, advance):
+        advance(run.play([Step("good")]))
+        advance(run.settle())
+        command = advance(run.stackd("rollback", *arguments, "--dry-run"))
+        assert "add --with-data to restore the snapshot" in " ".join(command.output.split())

@@ -285,3 +285,22 @@ def test_anonymous_volume_of_a_service_that_stays_does_not_hold_back_one_with_a_
         assert images(team) == {"web": "app:1", "worker": "app:1", "db": "db:2"}
 
     tell(story)
+
+
+@pytest.mark.parametrize("command", ["rollback --yes", "rollback shop --yes"])
+def test_a_plain_rollback_stops_at_a_complete_revert_and_finishes_a_partial_one(tell, command):
+    async def story(team):
+        for version in (1, 2):
+            await team.push(shop=stack(web=(f"app:{version}", PUBLISHED), db=("db:1", DATA)))
+        await release(team, stack(web=("bad", PUBLISHED), db=("db:1", DATA)), 6)
+        history = await team.read("history")
+        assert "--to RELEASE" in await team.run(command, 0)
+        assert await team.read("history") == history
+        assert images(team) == {"web": "app:2", "db": "db:1"}
+
+        await release(team, stack(web=("bad", PUBLISHED), db=("db:2", DATA)), 6)
+        assert images(team) == {"web": "app:2", "db": "db:2"}
+        assert "shop_db starts on data that a later version has opened" in await team.run("rollback shop --yes", 0)
+        assert images(team) == {"web": "app:2", "db": "db:1"}
+
+    tell(story)
