@@ -24,6 +24,8 @@ class Writes(Check):
 
     def step_began(self, step):
         self._steps += 1
+        if step.operation == "service-rollback":
+            self._asked_after = self._newest
 
     def committed(self, release):
         if max(release.build.number, release.database.number) < self._newest:
