@@ -10,9 +10,9 @@ import click
 from stackd.base.errors import StackdError
 from stackd.cli.servers.payload import Payload
 from stackd.cli.servers.server import Server
+from stackd.cli.servers.system import LOG
 
 _STEP = "stackd:step="
-_LOG = "/var/log/stackd-install.log"
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +54,7 @@ class Installation:
         if not code:
             return
         cause = "\n    ".join((f"exit code {code}", *last_lines))
-        hint = f"see {_LOG} there, and run `{server.purpose.command}` again, which continues"
+        hint = f"see {LOG} there, and run `{server.purpose.command}` again, which continues"
         if step.startswith("build"):
             hint += "; if the server can't reach PyPI, run `make deb` in a clone of stackd, and pass --package FILE"
         raise StackdError("server.install", f"cannot finish the step `{step}` on {server.destination}: {cause}", hint=hint)

@@ -6,6 +6,10 @@ is_unfinished() { # PACKAGE...
   dpkg-query --show --showformat '${db:Status-Status}\n' "$@" 2>/dev/null | grep -qE '^(half-|unpacked)'
 }
 
+lock=/run/stackd-install.lock # of install.sh
+if [ -r $lock ] && ! flock --shared --nonblock 9 9<$lock; then
+  echo stackd:is_installing=true
+fi
 echo "stackd:distribution=${ID:-$(uname -s)}"
 echo "stackd:release=${VERSION_ID:-}"
 echo "stackd:architecture=$(dpkg --print-architecture 2>/dev/null || uname -m)"

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from importlib.resources import files
 
+import click
 import msgspec
 
-from stackd.base.errors import StackdError
+from stackd.base.errors import StackdError, Unavailable
 from stackd.cli.servers.server import Server, release_of
 from stackd.cli.servers.ssh import error_text
+from stackd.cli.wait.poll import poll_until
 
+LOG = "/var/log/stackd-install.log"
+
+_INSTALL_SECONDS = 1800
+_POLL_SECONDS = 3
 _FIRST_RELEASES = {"debian": (12,), "ubuntu": (24, 4)}
 _ARCHITECTURES = ("amd64", "arm64")
 _FACT = "stackd:"
@@ -28,6 +34,7 @@ class System(msgspec.Struct, frozen=True, kw_only=True):
     package_version: str = ""
     """Debian's version of the package, if stackd's service starts that and no other installation."""
     runs_service: bool = False
+    is_installing: bool = False
 
     def why_unsupported(self) -> str:
         """Return why nothing is installed on this system, or ""."""
@@ -43,7 +50,19 @@ class System(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def survey(server: Server) -> System:
-    """Read a server's facts. This needs no sudo, which may be limited to stackd's own commands. Raises StackdError."""
+    """Read a server's facts, once an installer that has lost its connection has ended. Raises StackdError."""
+    system = _read_system(server)
+    if not system.is_installing:
+        return system
+    click.echo(f"==> {server.destination}: wait for an earlier run to finish", err=True)
+    if not poll_until(lambda: not _read_system(server).is_installing, _INSTALL_SECONDS, _POLL_SECONDS):
+        message = f"cannot examine {server.destination}: an earlier installation is still running"
+        raise Unavailable("server.install", message, hint=f"see {LOG} there")
+    return _read_system(server)
+
+
+def _read_system(server: Server) -> System:
+    # This runs without sudo, which may be limited to stackd's own commands.
     done = server.ssh.run("sh", "-s", stdin=files(__package__).joinpath("survey.sh").read_text())
     facts = {}
     for line in done.stdout.splitlines():

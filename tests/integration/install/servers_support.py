@@ -21,15 +21,23 @@ SITE = {
 }
 
 
-def current_package():
-    """Return the result of `make deb`, which is cached until the source changes."""
-    folder = CACHE / "package"
+def cached(name, create):
+    """Return a folder that `create` has filled, and keep it until stackd's source changes."""
+    folder = CACHE / name
     stamp = folder / Payload("source", "", source_archive()).digest
     if not stamp.exists():
         shutil.rmtree(folder, ignore_errors=True)
-        subprocess.run(["make", "deb", f"DEB_ARGS=--out {folder}"], cwd=ROOT, check=True)
+        folder.mkdir(parents=True)
+        create(folder)
         stamp.touch()
-    return package_in(folder)
+    return folder
+
+
+def current_package():
+    def build(folder):
+        subprocess.run(["make", "deb", f"DEB_ARGS=--out {folder}"], cwd=ROOT, check=True)
+
+    return package_in(cached("package", build))
 
 
 class Laptop:
@@ -48,11 +56,15 @@ class Laptop:
         print(f"$ {script}")
         output = ""
         with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
-            for line in map(bytes.decode, process.stdout):
-                print(line, end="", flush=True)
-                output += line
-                for text in [text for text in left if text in line]:
-                    left.pop(text)()
+            try:
+                for line in map(bytes.decode, process.stdout):
+                    print(line, end="", flush=True)
+                    output += line
+                    for text in [text for text in left if text in line]:
+                        left.pop(text)()
+                process.wait()
+            finally:
+                process.kill()
         assert (process.returncode, list(left)) == (code, []), output
         return output
 
@@ -89,9 +101,7 @@ def laptop_and_servers(folder, repository, trees):
         laptop = Laptop(system, exits.enter_context(gitea_server(own.enter, f"https://{own.address}:3000")), servers)
         _set_up_home(laptop, repository)
         laptop.run(f"git init -qb main && git remote add origin {laptop.url}")
-        laptop.run(
-            README["Install"].command().replace("https://git.example.org/stackd.git", "file://localhost/home/ann/stackd")
-        )
+        _install_stackd(laptop)
         yield laptop
 
 
@@ -108,5 +118,15 @@ def _set_up_home(laptop, repository):
     write(laptop.home, files)
     (laptop.home / "shop").mkdir()
     shutil.copy(shutil.which("busybox"), laptop.home / "shop")
-    shutil.copytree(repository / ".git", laptop.home / "stackd")
+    shutil.copytree(repository / ".git", laptop.home / "stackd.git")
     laptop.system.run("chown -R ann: /home/ann")
+
+
+def _install_stackd(laptop):
+    def install(folder):
+        laptop.run(README["Install"].command().replace("https://git.example.org", "file://localhost/home/ann"))
+        subprocess.run(["cp", "--archive", laptop.home / ".local", folder], check=True)
+
+    installed = cached("pipx", install) / ".local"
+    if not (laptop.home / ".local").exists():
+        subprocess.run(["cp", "--archive", installed, laptop.home], check=True)

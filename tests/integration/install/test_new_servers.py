@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -52,7 +53,7 @@ def test_launch_prepares_a_bare_server_despite_a_held_lock_and_a_dropped_connect
             assert "lost the connection" in laptop.run(f"{launch} --install", code=1, on=on)
 
         said = laptop.run(f"{launch} --install")
-        assert "build the package" not in said
+        assert "apt will install" not in said, "the first run has gone on without its connection"
         assert "https://shop.test answers with status 200" in said
         assert laptop.run(f"curl -sSfk --resolve shop.test:443:{server.host.address} https://shop.test") == "one"
         assert server.run("stackd version") == laptop.run("stackd version")
@@ -77,13 +78,15 @@ def test_three_nodes_are_formed_from_bare_servers_and_deploy_a_push(tmp_path, re
 
         assert "with --install" in laptop.run(add_second, code=3)
         assert "not stackd's Debian package" in laptop.run(f"{add_second} --package ~/token", code=3)
-        laptop.run(f"{add_second} --manager {install}")
 
         def kill_dpkg():
             third.run(f"{AWAIT_UNPACKING % 'stackd'}; kill -KILL $(pidof dpkg)")
 
         add_third = f"stackd node add {third.login} --manager {install}"
-        assert "again, which continues" in laptop.run(add_third, code=1, on={"install the packages": kill_dpkg})
+        with ThreadPoolExecutor() as pool:
+            adding = pool.submit(laptop.run, f"{add_second} --manager {install}")
+            assert "again, which continues" in laptop.run(add_third, code=1, on={"install the packages": kill_dpkg})
+            adding.result()
         assert "3 managers, of which 1 may fail" in laptop.run(add_third)
         nodes = json.loads(laptop.run("stackd node ls -o json"))["items"]
         assert [(node["version"], "docker" in node["executors"]) for node in nodes] == [(__version__, True)] * 3

@@ -145,7 +145,18 @@ def booted_debian(tree: DebianTree, root: Path, host: Host, public_key: str) -> 
         for unit in _MASKED:
             (root / f"etc/systemd/system/{unit}.service").symlink_to("/dev/null")
         join = "".join(f"echo $$ >{group}/cgroup.procs; " for group in groups) + 'exec "$@"'
-        unshare = ("unshare", "--mount", "--pid", "--uts", "--ipc", "--cgroup", "--fork", "--kill-child")
+        unshare = (
+            "setpriv",
+            "--pdeathsig=KILL",
+            "unshare",
+            "--mount",
+            "--pid",
+            "--uts",
+            "--ipc",
+            "--cgroup",
+            "--fork",
+            "--kill-child",
+        )
         command = ["sh", "-ec", join, "sh", *host.enter, *unshare, "sh", "-ec", _BOOT, root, root.name]
         with subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True) as process:
             try:
