@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from stackd.api.views import ACT, ProblemView
 from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.routes.request_waits import takes_traffic_on_all_ports
-from stackd.engine.state.model import Service
+from stackd.engine.slots.slots import is_lost, is_only_silent
+from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes.lookups import has_ingress_node, routes_of
 from stackd.engine.state.view import View
 from stackd.manager.views.replica_counts import desired_task_count
@@ -53,8 +54,14 @@ def _is_down(view: View, service: Service) -> bool:
     """Return True if no task serves, except for a moment between two crashes."""
     if service.stop is not None or not desired_task_count(view, service):
         return False
-    serving = (task for task in view.each_task_of_service(service.id) if takes_traffic_on_all_ports(view, task))
+    reachable = (task for task in view.each_task_of_service(service.id) if not _is_gone(view, task))
+    serving = (task for task in reachable if takes_traffic_on_all_ports(view, task))
     return all(task.failures and not was_stable(view, service, task) for task in serving)
+
+
+def _is_gone(view: View, task: Task) -> bool:
+    """Return True if a task is lost with its host. It keeps its traffic all the same while there is no other."""
+    return is_lost(view, task) and not is_only_silent(view, task.node_id)
 
 
 def _with_outage(problem: ProblemView, routes: tuple[str, ...]) -> ProblemView:
