@@ -11,9 +11,11 @@ from contextlib import closing, suppress
 import click
 
 from stackd.api.control.service import TASKS, ListRequest
+from stackd.base.control_characters import escape_controls
 from stackd.base.errors import StackdError, Unavailable
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Invocation
+from stackd.cli.core.output import raw_stream
 from stackd.cli.demo.node import PROGRAMS, DemoNode
 from stackd.cli.demo.traffic import Tally, steady_requests
 from stackd.cli.wait.poll import poll_until
@@ -106,19 +108,24 @@ def abridge(lines: Iterable[str]) -> Iterator[str]:
 
 def _release(node: DemoNode, port: int, subject: str, *, expect: int) -> None:
     with steady_requests(port) as tally:
-        click.secho(f"   $ git commit -am {shlex.quote(subject)} && git push", fg="cyan")
+        _echo_styled(f"   $ git commit -am {shlex.quote(subject)} && git push", fg="cyan")
         node.repository.push(subject)
         _show(node, "sync", "--wait", expect=expect)
-    click.secho(f"   => {tally.describe()}", fg="red" if tally.failures else "green")
+    _echo_styled(f"   => {tally.describe()}", fg="red" if tally.failures else "green")
     tally.check(SECOND_PAGE)
 
 
 def _show(node: DemoNode, *arguments: str, expect: int = 0) -> None:
-    click.secho(f"   $ stackd {shlex.join(arguments)}", fg="cyan")
+    _echo_styled(f"   $ stackd {shlex.join(arguments)}", fg="cyan")
     with closing(node.run(*arguments, expect=expect)) as lines:
         for line in abridge(lines):
             click.echo(f"   {line}")
 
 
 def _heading(text: str) -> None:
-    click.secho(text, bold=True)
+    _echo_styled(text, bold=True)
+
+
+def _echo_styled(text: str, *, fg: str | None = None, bold: bool | None = None) -> None:
+    """Print in color. The ordinary stream would show the codes of the style as text."""
+    click.secho(escape_controls(text), file=raw_stream(), fg=fg, bold=bold)
