@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from stackd.api.control.revisions import UNKNOWN_DECISION, EndingView, RevisionView
 from stackd.api.control.service import EVENTS, HISTORY, SERVICES, EventsRequest, HistoryRequest, ListRequest, Services
-from stackd.api.views import WarningView
+from stackd.api.views import ServiceResultView, WarningView
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolloutError, RolloutTimedOut
@@ -45,6 +45,8 @@ from stackd.cli.wait.watch import FOLLOW_UP_HINT, TimeLimit, watch_services
 AUDIT_EVENT_LIMIT = 1000
 """Number of recent audit events to search to find out who changed a service while the CLI was waiting for its rollout."""
 
+_HISTORY_HINT = "run `stackd history` to see the result of each deployment"
+
 
 def wait_for(client: Daemon, display: ProgressDisplay, expectation: RolloutExpectation, timeout: Duration) -> list[WarningView]:
     """Wait until the expected services converge, and return the printed warnings.
@@ -76,25 +78,39 @@ def rollout_reports(client: Daemon, expectation: RolloutExpectation, timeout: Du
     if result is RolloutResult.CONVERGED:
         yield Report.of_services(snapshot.items, evaluated)
         return
-    error = _error_of(client, expectation, result, evaluated)
+    try:
+        error = _error_of(client, expectation, result, evaluated)
+    except Unavailable:  # the result is known, and a change of leader only withholds its details
+        error = result_error(result, "the deployment has not converged", _HISTORY_HINT)
     ending = snapshot.ending or EndingView(state=result.value)
     if ending.revert:
         evaluated = without_superseded(evaluated)
     yield Report.of_services(snapshot.items, evaluated)
     failed = FailedDeployment(client)
     failed.read(ending)
+    results = snapshot.service_results
     if ending.revert:
-        request = replace(request, revisions=(ending.failed,))
-        with suppress(StackdError):  # the failure is known, and matters more than what follows it
-            for snapshot in polls(partial(client.call, SERVICES, request), limit.remaining()):
-                latest = _ending(client, snapshot, expectation)
-                if latest.revert:
-                    ending = latest
-                failed.read(ending)
+        results = yield from _revert_reports(client, replace(request, revisions=(ending.failed,)), expectation, failed, limit)
+    raise failed.final_error(error, ending, results)
+
+
+def _revert_reports(
+    client: Daemon, request: ListRequest, expectation: RolloutExpectation, failed: FailedDeployment, limit: TimeLimit
+) -> Generator[Report, None, tuple[ServiceResultView, ...]]:
+    """Report a revert until its deployment has ended or the time is up, and return what the services run then."""
+    results: tuple[ServiceResultView, ...] = ()
+    with suppress(StackdError):  # the failure is known, and matters more than what follows it
+        for snapshot in polls(partial(client.call, SERVICES, request), limit.remaining()):
+            results = snapshot.service_results
+            ending = _ending(client, snapshot, expectation)
+            if not ending.revert:  # the history has moved on
+                break
+            failed.read(ending)
+            with suppress(Unavailable):
                 yield failed.report(expectation)
-                if latest.is_over or not latest.revert:
-                    break
-    raise failed.final_error(error, ending, snapshot.service_results)
+            if ending.is_over:
+                break
+    return results
 
 
 def _ending(client: Daemon, snapshot: Services, expectation: RolloutExpectation) -> EndingView:
@@ -152,8 +168,7 @@ def _error_of(
     if not ended:
         history = client.call(HISTORY, HistoryRequest()).items
         ours = [one for one in history if one.id in expectation.revisions and one.result != "converged"]
-        hint = "run `stackd history` to see the result of each deployment"
-        error = result_error(result, "; ".join(one.message for one in ours), hint)
+        error = result_error(result, "; ".join(one.message for one in ours), _HISTORY_HINT)
         error.evidence = tuple(task for one in ours for task in one.evidence)
         return error
     if result is RolloutResult.SUPERSEDED:
