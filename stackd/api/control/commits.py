@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from collections.abc import Sequence
 
 from stackd.api.control.plans import PLAN_SECONDS
 from stackd.api.control.revisions import CommitBuildView, EndingView, EvidenceView, RemainsView
@@ -44,12 +45,34 @@ class SyncStacksRequest(Message, frozen=True, kw_only=True):
     stacks: tuple[str, ...]
 
 
+class RemovalView(View, frozen=True, kw_only=True):
+    """The `services` that a commit has removed from a stack. With `is_whole`, it has removed the stack."""
+
+    stack: str
+    services: tuple[str, ...]
+    is_whole: bool = False
+
+
+def describe_removals(removals: Sequence[RemovalView]) -> str:
+    """Name the removed stacks, each with its services, and then the other removed services."""
+    parts = []
+    for removal in sorted(removals, key=lambda removal: not removal.is_whole):
+        services = ", ".join(removal.services)
+        if not removal.is_whole:
+            parts.append(services)
+        elif services:
+            parts.append(f"the stack {removal.stack} ({services})")
+        else:
+            parts.append(f"the stack {removal.stack}")
+    return ", ".join(parts)
+
+
 class CommitResultView(View, frozen=True, kw_only=True):
     """The state of a commit in one source. If `included_in` is set, the state is that of this descendant, which took its place
     and still has its changes.
 
     - `stacks`: the stacks that decide the state. () means the whole source, and a manager before 1.2 sends None.
-    - `warnings`: what it brings back to them although a person has rolled that back.
+    - `warnings`: those that the commit has brought, such as an unset variable, or a value that a person has rolled back.
     - `services`: their services that have not converged.
     - `evidence`: the tasks that made it fail. `failed_stack` has them, and belongs to `failed_source`, which may be one
       that this source follows.
@@ -75,6 +98,9 @@ class CommitResultView(View, frozen=True, kw_only=True):
     """The services of a failed or failing commit, unless another deployment has followed it."""
     ending: EndingView | None = None
     """Whether the commit is over, including its revert. A manager before 1.6 sends None."""
+    removed: tuple[RemovalView, ...] = ()
+    fix: str = ""
+    """The way in which a correction reaches the source, if the commit has failed or was refused."""
 
 
 class Retried(Message, frozen=True, kw_only=True):

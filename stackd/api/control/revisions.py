@@ -76,6 +76,8 @@ class RemainsView(View, frozen=True, kw_only=True):
 
 def rollback_step(command: str, *, all_services: bool = False, has_newer_data: bool = False) -> str:
     """Return the hint that suggests a rollback command, for the manager's problems and the CLI's errors."""
+    if not command:
+        return ""
     action = "return all services" if all_services else "return"
     step = f"run `{command}` to {action} to the previous version"
     if has_newer_data:
@@ -141,7 +143,7 @@ class RevisionView(View, frozen=True, kw_only=True):
 
     - `commit`: the commit, or a digest of the files if there is no commit.
     - `result`: rolling | converged | failed | rolled_back | superseded; without an `id`, refused | waiting | overtaken (by the
-      commit `newer`). `message` gives the reason.
+      commit `newer`). A commit whose only changes were refused has an `id` too. `message` gives the reason.
     - `more_changes`: the number of changes that aren't listed.
     - `kept`: the cluster still stores everything that the revision deployed.
     - `back_from`: the commit from which a user rolled back to this revision.
@@ -186,6 +188,8 @@ class RevisionView(View, frozen=True, kw_only=True):
     """The release tag of its commit, if the source has found it by one."""
     ending: EndingView | None = None
     """Whether it is over, including its revert. None for a commit that was not deployed, and from a manager before 1.6."""
+    fix: str = ""
+    """The way in which a correction reaches its stacks, if it has failed."""
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):

@@ -14,6 +14,9 @@ class UrlsRequest(Message, frozen=True, kw_only=True):
     stacks: tuple[str, ...]
 
 
+NOT_LISTENING_YET = "not-listening-yet"
+
+
 class UrlView(View, frozen=True, kw_only=True):
     """The URL of a route or a published port. `message` says why it isn't `served`, or why it lacks HTTPS."""
 
@@ -24,6 +27,8 @@ class UrlView(View, frozen=True, kw_only=True):
     message: str = ""
     is_loading: bool = False
     """True while its service has just started, and has yet to answer the request of `x-stackd.ready`."""
+    kind: str = ""
+    """NOT_LISTENING_YET if `message` only says that its program is still starting."""
 
 
 class Urls(Message, frozen=True, kw_only=True):

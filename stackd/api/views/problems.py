@@ -33,6 +33,10 @@ Remedies = tuple[str, ...]
 """The ways to end a problem, the likeliest first."""
 
 
+CLOSED_PORTS = "closed-ports"
+"""Kind of the warning about the ports that a release closes."""
+
+
 class ProblemView(View, frozen=True, kw_only=True):
     """A problem in the cluster. `what` and `why` together form a sentence.
 
@@ -101,3 +105,4 @@ class WarningView(View, frozen=True, kw_only=True):
 
     message: str
     hint: str
+    kind: str = ""

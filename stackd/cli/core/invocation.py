@@ -90,6 +90,8 @@ class Invocation:
     _remote: tuple[Context, Daemon] | None = field(default=None, init=False)
     warnings: list[WarningView] = field(default_factory=list, init=False)
     """The warnings about the context that have been printed."""
+    covered_kinds: set[str] = field(default_factory=set, init=False)
+    """The kinds of warnings that the commands which this one runs leave out, because it deals with them itself."""
 
     @contextmanager
     def daemon(self) -> Iterator[Daemon]:

@@ -40,7 +40,11 @@ def truncate(text: str, width: int) -> str:
 
 def warning_lines(warnings: Iterable[WarningView]) -> list[str]:
     """Format each warning with its hint."""
-    return [wrap(f"warning: {one.message}\n  hint: {one.hint}") for one in warnings]
+    lines = []
+    for warning in warnings:
+        hint = f"\n  hint: {warning.hint}" if warning.hint else ""
+        lines.append(wrap(f"warning: {warning.message}{hint}"))
+    return lines
 
 
 def truncate_middle(text: str, width: int) -> str:

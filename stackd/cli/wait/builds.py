@@ -9,6 +9,7 @@ from stackd.api.control.commits import CommitResultView
 from stackd.api.control.revisions import EvidenceView
 from stackd.api.views import SourceView, WaitView
 from stackd.base.errors import Refused
+from stackd.base.remedies import Remedy, RemedyKind
 from stackd.base.time import Duration
 from stackd.base.waiting import build_log_command
 from stackd.cli.core.errors import RolloutFailed
@@ -86,7 +87,7 @@ def _describe(wait: WaitView) -> str:
 def build_failure(source: str, result: CommitResultView, outputs: BuildOutputs) -> RolloutFailed:
     """Return the error for a commit whose build has failed."""
     message = f"source {source}: {result.commit[:12]}: {result.message}"
-    error = RolloutFailed("build.failed", message, hint="push a fix")
+    error = RolloutFailed("build.failed", message, hint=result.fix or Remedy(RemedyKind.PUSH).text)
     error.more_about = result.build.stack if result.build else source
     _add_log(error, result.evidence, result.build.log_command if result.build else "", outputs)
     add_service_results(error, result.service_results)

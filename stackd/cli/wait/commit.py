@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
@@ -14,15 +14,18 @@ from stackd.api.control.commits import (
     CommitResultRequest,
     CommitResultView,
     CommitState,
+    describe_removals,
 )
 from stackd.api.control.revisions import UNKNOWN_DECISION, EndingView, Remaining
 from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
-from stackd.api.views import WaitView
+from stackd.api.views import StatusView, WaitView
 from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.remedies import Remedy, RemedyKind
 from stackd.base.time import Duration
 from stackd.cli.core.errors import RolloutError, RolloutTimedOut
 from stackd.cli.core.invocation import Daemon
+from stackd.cli.core.width import wrap
 from stackd.cli.wait.build_output import BuildOutputs
 from stackd.cli.wait.builds import build_failure
 from stackd.cli.wait.inferred_ending import infer_ending
@@ -33,7 +36,7 @@ from stackd.cli.wait.revert import FailedDeployment
 from stackd.cli.wait.service_results import add_service_results
 from stackd.cli.wait.source_waits import fetch_waits
 from stackd.cli.wait.urls import print_warnings
-from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult
+from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, ServiceVerdict
 from stackd.cli.wait.waiter import Report, follow
 
 _HINT = "the deployment continues; run the command again to keep waiting"
@@ -48,6 +51,9 @@ class CommitWait:
         self._request = request
         self._services: dict[str, None] = {}
         self._outputs = BuildOutputs(daemon)
+        self._failed = FailedDeployment(daemon)
+        self._verdicts: Sequence[ServiceVerdict] = ()
+        self.has_ended = False
         self.result = CommitResultView(commit=request.commit, state=CommitState.PENDING, message="no manager has answered")
 
     def run(self, display: ProgressDisplay, timeout: Duration) -> None:
@@ -55,34 +61,39 @@ class CommitWait:
         try:
             follow(display, self._reports(timeout), _HINT)
         finally:
-            print_warnings(self.result.warnings)
+            print_costs(self.result)
 
     def describe(self) -> str:
-        included = f" (as part of {self.result.included_in[:12]})" if self.result.included_in else ""
-        return f"{self.result.commit[:12]}{included}: {self.result.message}"
+        return _describe(self.result)
 
-    def _reports(self, timeout: Duration) -> Generator[Report]:
-        report = Report({})
-        failed = FailedDeployment(self._daemon)
+    def reports_until_ending(self, timeout: Duration) -> Generator[Report]:
+        """Yield the progress of the commit, and of its revert, until it has ended or the time is up."""
         was_watched = False
         for report in polls(self._poll, timeout):
+            self._verdicts = report.verdicts
             yield report
             ending = self._ending()
             was_watched |= not ending.is_over
             if ending.revert:
-                failed.read(ending)
+                self._failed.read(ending)
             if ending.revert and was_watched:  # today's state says nothing about an old commit
                 with suppress(Unavailable):
-                    yield failed.report(RolloutExpectation(()))
+                    yield self._failed.report(RolloutExpectation(()))
             if ending.is_over:
-                break
-        if self.result.failed_build:
-            raise build_failure(self._request.source, self.result, self._outputs)
-        if self.result.state is CommitState.CONVERGED:
+                self.has_ended = True
+                return
+
+    def _reports(self, timeout: Duration) -> Generator[Report]:
+        yield from self.reports_until_ending(timeout)
+        result = self.result
+        if result.state is CommitState.CONVERGED:
             return
-        error = self._error(report)
+        error = commit_error(self._request.source, result, self._outputs, self._verdicts)
         if isinstance(error, RolloutError):
-            failed.add_unfinished_revert(error)
+            self._failed.add_unfinished_revert(error)
+            if result.stacks is None and result.state not in _UNFINISHED:  # an older manager has it only in the history
+                history = self._daemon.call(HISTORY, HistoryRequest()).items
+                error.evidence = next((one.evidence for one in history if one.commit == result.commit and one.evidence), ())
         raise error
 
     def _ending(self) -> EndingView:
@@ -121,46 +132,68 @@ class CommitWait:
         waits = (wait for source in sources for wait in source.waits)
         return [wait for wait in waits if wait.stack in (self.result.stacks or (wait.stack,))]
 
-    def _error(self, last: Report) -> StackdError:
-        result, message = self.result, f"source {self._request.source}: {self.describe()}"
-        if result.state is CommitState.BLOCKED:
-            return Refused("source.waits", message, hint="run `stackd status` to see how to continue")
-        if result.state is CommitState.REFUSED:
-            return StackdError("source.commit.refused", message, hint="push a commit that corrects the error")
-        error: RolloutError
-        if result.state in _UNFINISHED and not result.service_results:
-            error = RolloutTimedOut("cli.wait.timeout", f"timed out; {self.describe()}", hint=_HINT)
-        else:
-            subject = result.failed_stack or next(iter(result.stacks or ()), result.commit[:12])
-            error = result_error(
-                STORED_RESULTS.get(result.state, RolloutResult.FAILED), message, f"run `stackd history {subject}` for details"
-            )
-        error.problems = tuple(
-            one.problem for one in last.verdicts if one.problem and one.result is not RolloutResult.CONVERGED
-        )
-        if result.state is CommitState.PAUSED:
-            error.hint = next((problem.next for problem in error.problems if problem.next), error.hint)
-        error.evidence = result.evidence
-        add_service_results(error, result.service_results, result.remains)
-        if result.stacks is None and result.state not in _UNFINISHED:  # an older manager has it only in the history
-            history = self._daemon.call(HISTORY, HistoryRequest()).items
-            error.evidence = next((one.evidence for one in history if one.commit == result.commit and one.evidence), ())
-        return error
+
+def _describe(result: CommitResultView) -> str:
+    included = f" (as part of {result.included_in[:12]})" if result.included_in else ""
+    return f"{result.commit[:12]}{included}: {result.message}"
+
+
+def commit_error(
+    source: str, result: CommitResultView, outputs: BuildOutputs, evaluated: Sequence[ServiceVerdict] = ()
+) -> StackdError:
+    """Return the error, and thus the exit code, of a commit that hasn't converged. `evaluated` are its services' verdicts."""
+    if result.failed_build:
+        return build_failure(source, result, outputs)
+    message = f"source {source}: {_describe(result)}"
+    if result.state is CommitState.BLOCKED:
+        return Refused("source.waits", message, hint="run `stackd status` to see how to continue")
+    if result.state is CommitState.REFUSED:
+        return StackdError("source.commit.refused", message, hint=result.fix or Remedy(RemedyKind.PUSH).text)
+    error: RolloutError
+    if result.state in _UNFINISHED and not result.service_results:
+        error = RolloutTimedOut("cli.wait.timeout", f"timed out; {_describe(result)}", hint=_HINT)
+    else:
+        subject = result.failed_stack or next(iter(result.stacks or ()), result.commit[:12])
+        details = f"run `stackd history {subject}` for details"
+        error = result_error(STORED_RESULTS.get(result.state, RolloutResult.FAILED), message, result.fix or details)
+        error.add_note(details)
+    error.problems = tuple(one.problem for one in evaluated if one.problem and one.result is not RolloutResult.CONVERGED)
+    if result.state is CommitState.PAUSED:
+        error.hint = next((problem.next for problem in error.problems if problem.next), error.hint)
+    error.evidence = result.evidence
+    add_service_results(error, result.service_results, result.remains)
+    return error
+
+
+def print_costs(result: CommitResultView) -> None:
+    """Print what a commit has removed, and the warnings that it has brought."""
+    if result.removed:
+        click.echo(wrap(f"Removed {describe_removals(result.removed)}."), err=True)
+    print_warnings(result.warnings)
+
+
+def upstream_sources(status: StatusView, name: str) -> list[str]:
+    """Return the sources that a commit passes before the named one, in that order."""
+    upstream = {source.name: source.after for source in status.sources}
+    chain: list[str] = []
+    while (name := upstream.get(name, "")) in upstream:
+        chain.insert(0, name)
+    return chain
 
 
 def sync_chain(daemon: Daemon, request: SyncRequest) -> None:
-    """Sync the sources that the requested one follows, then that one. An error is only a warning, because it may be that of a
-    newer commit, or of another stack.
-    """
-    upstream = {one.name: one.after for one in daemon.call(STATUS, Empty()).sources}
-    requests = [request]
-    while (name := upstream.get(requests[0].source, "")) in upstream:
-        requests.insert(0, SyncRequest(source=name, only_news=True))
-    for one in requests:
-        try:
-            daemon.call(SYNC, one)
-        except StackdError as error:
-            if error.code in ("source.not_found", "api.access.denied"):
-                raise
-            if not isinstance(error, Unavailable):
-                click.echo(f"warning: source {one.source}: {error.message}", err=True)
+    """Sync the sources that the requested one follows, then that one."""
+    for name in upstream_sources(daemon.call(STATUS, Empty()), request.source):
+        sync_or_warn(daemon, SyncRequest(source=name, only_news=True))
+    sync_or_warn(daemon, request)
+
+
+def sync_or_warn(daemon: Daemon, request: SyncRequest) -> None:
+    """Sync a source. An error is only a warning, because it may be that of a newer commit, or of another stack."""
+    try:
+        daemon.call(SYNC, request)
+    except StackdError as error:
+        if error.code in ("source.not_found", "api.access.denied"):
+            raise
+        if not isinstance(error, Unavailable):
+            click.echo(f"warning: source {request.source}: {error.message}", err=True)

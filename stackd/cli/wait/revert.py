@@ -9,6 +9,7 @@ from stackd.api.control.revisions import EndingView, RevisionView
 from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRequest
 from stackd.api.views import ServiceResultView
 from stackd.base.errors import StackdError
+from stackd.base.remedies import Remedy, RemedyKind
 from stackd.cli.core.errors import RolledBack, RolloutError
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.results import verdicts
@@ -84,10 +85,9 @@ class FailedDeployment:
             summary = f"source {failed.source} was reverted to {revert.commit[:_COMMIT]}"
         if self._staying():
             summary += " in part"
-        error = RolledBack("rollout.rolled_back", f"{summary}: {failed.message}", hint="deploy a fixed version")
+        error = RolledBack(
+            "rollout.rolled_back", f"{summary}: {failed.message}", hint=failed.fix or Remedy(RemedyKind.DEPLOY).text
+        )
         error.more_about = next(iter(stacks), "")
-        if failed.snapshots:
-            target = stacks[0] if len(stacks) == 1 else revert.id
-            error.add_note(f"to undo its changes to the data too, run `stackd rollback {target} --with-data`")
         error.evidence = failed.evidence
         return error

@@ -8,52 +8,56 @@ from dataclasses import replace
 from datetime import datetime
 from functools import partial
 
+from msgspec import structs
+
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitResultView
 from stackd.api.control.service import SERVICES, STATUS, SYNC, ListRequest, SyncRequest
 from stackd.api.rpc.method import Empty
-from stackd.api.views import ServiceView, SourceView, StatusView, WaitView
+from stackd.api.views import ServiceView, SourceView, StatusView, WaitView, WarningView
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.cli.core.errors import Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.build_output import BuildOutputs
-from stackd.cli.wait.builds import build_failure, build_reports, builds_underway
+from stackd.cli.wait.builds import build_reports, builds_underway
+from stackd.cli.wait.commit import commit_error, print_costs
 from stackd.cli.wait.older_managers import infer_commit_result
 from stackd.cli.wait.poll import PollResult, poll_reports
 from stackd.cli.wait.progress import create_display
-from stackd.cli.wait.results import STORED_RESULTS, result_error
+from stackd.cli.wait.results import STORED_RESULTS
 from stackd.cli.wait.rollout import rollout_reports
-from stackd.cli.wait.service_results import add_service_results
 from stackd.cli.wait.source_waits import WaitingSource, fetch_waits
-from stackd.cli.wait.urls import print_warnings
 from stackd.cli.wait.verdict import RolloutExpectation, RolloutResult, refusals_of, rollouts_of
 from stackd.cli.wait.waiter import Report, follow
 from stackd.cli.wait.watch import FOLLOW_UP_HINT
 
-_COMMIT = 12
-
 
 def wait_for_sources(
     daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
-) -> None:
+) -> list[WarningView]:
     """Wait until the services deployed from the git repository or directory registered as `source` (from all of them if "")
     converge. `earlier` is the state of the services before the sync. It doesn't wait for removed services to stop, because the
     result in the deployment history doesn't either.
 
-    Raises the same errors as `wait_for` if a rollout fails or times out. Also raises RolledBack if the current commit is
-    reverted, or was rolled back earlier and so isn't retried.
+    Returns the printed warnings. Raises the same errors as `wait_for` if a rollout fails or times out. Also raises RolledBack
+    if the current commit is reverted, or was rolled back earlier and so isn't retried.
     """
     follow(create_display(invocation), _reports(daemon, invocation, source, earlier, timeout), FOLLOW_UP_HINT)
+    warnings: list[WarningView] = []
     for deployed in selected_sources(daemon.call(STATUS, Empty()), source):
         if deployed.seen:
-            print_warnings(newest_result(daemon, deployed).warnings)
+            result = newest_result(daemon, deployed)
+            unsaid = tuple(warning for warning in result.warnings if warning.kind not in invocation.covered_kinds)
+            print_costs(structs.replace(result, warnings=unsaid))
+            warnings += result.warnings
+    return warnings
 
 
-def _reports(
-    daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
-) -> Generator[Report]:
+def image_reports(
+    daemon: Daemon, invocation: Invocation, source: str, outputs: BuildOutputs, timeout: Duration
+) -> Generator[Report, None, StatusView]:
+    """Yield the progress of the builds and images that the selected sources wait for, and return the status after them."""
     status = daemon.call(STATUS, Empty())
-    outputs = BuildOutputs(daemon)
     if building := [chosen.name for chosen in selected_sources(status, source) if builds_underway(chosen)]:
         yield from build_reports(daemon, building, outputs, timeout)
         status = daemon.call(STATUS, Empty())
@@ -62,6 +66,14 @@ def _reports(
         yield from poll_reports(poll, timeout, "push the image, or correct its tag")
         for name in awaiting:
             status = daemon.call(SYNC, SyncRequest(source=name, only_news=True))
+    return status
+
+
+def _reports(
+    daemon: Daemon, invocation: Invocation, source: str, earlier: Sequence[ServiceView], timeout: Duration
+) -> Generator[Report]:
+    outputs = BuildOutputs(daemon)
+    status = yield from image_reports(daemon, invocation, source, outputs, timeout)
     services = daemon.call(SERVICES, ListRequest()).items
     expectation = _expectation(status, source, services, earlier)
     selected = selected_sources(status, source)
@@ -175,16 +187,7 @@ def _raise_unless_converged(daemon: Daemon, source: SourceView, outputs: BuildOu
     ending = STORED_RESULTS.get(result.state)
     if ending is None or ending is RolloutResult.CONVERGED:
         return
-    if any(wait.trial and wait.stack in (result.stacks or (wait.stack,)) for wait in source.waits):
-        return  # the command reports that the stack waits for its promotion
-    if result.failed_build:
-        raise build_failure(source.name, result, outputs)
-    commit = result.commit[:_COMMIT]
-    hint = f"run `stackd history {result.failed_stack or commit}` for details"
-    error = result_error(ending, f"source {source.name}: {commit}: {result.message}", hint)
-    error.evidence = result.evidence
-    add_service_results(error, result.service_results, result.remains)
-    raise error
+    raise commit_error(source.name, result, outputs)
 
 
 def newest_result(daemon: Daemon, source: SourceView, stacks: tuple[str, ...] = ()) -> CommitResultView:

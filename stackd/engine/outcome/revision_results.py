@@ -33,7 +33,7 @@ from stackd.engine.state.dirty import REVERTING, UNFILLED, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.outcomes import OUTCOMES_LEVEL, UNFINISHED, Cause, CauseKind, OutcomeState, ServiceOutcome
-from stackd.engine.state.model.releases import Release, RevertState
+from stackd.engine.state.model.releases import Release, RevertDecision, RevertState
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 
@@ -241,7 +241,7 @@ def _finish_releases(draft: Draft, stacks: Set[str], deferred: Set[str], extents
 
 def _request_revert(draft: Draft, failed: Revision) -> None:
     """Make the next step decide about a revert, and store that with the failure, so that no reader takes it for final."""
-    record_revert_decision(draft, failed.id, RevertState.DUE)
+    record_revert_decision(draft, failed.id, RevertDecision(state=RevertState.DUE))
     draft.more[REVERTING] = None
 
 

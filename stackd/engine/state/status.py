@@ -363,6 +363,8 @@ class DeferredChanges(Record):
     commit: str
     stacks: tuple[str, ...] = ()
     inherited: tuple[str, ...] = ()
+    refused: Annotated[tuple[str, ...], since(12)] = ()
+    """Those of `stacks` that were skipped for an error."""
 
 
 class SourceStatus(Record, tag="source-status"):

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
-from stackd.api.control.commits import CommitResultView, CommitState
+from stackd.api.control.commits import CommitResultView, CommitState, describe_removals
 from stackd.api.views import ProblemView, describe_services, describe_updates
 from stackd.base.time import Instant
 from stackd.engine.state.model import Source
@@ -15,6 +15,7 @@ from stackd.engine.state.view import View
 from stackd.manager.views.nodes.outdated_nodes import OLD_VERSION
 from stackd.manager.views.routes.release_errors import RELEASE_ERRORS
 from stackd.manager.views.sources.commits import commit_result, current_commits
+from stackd.manager.views.sources.costs import new_warnings_of
 from stackd.notify.commit_status import CommitStatus, Outcome
 
 COMMITS_REMEMBERED = 10
@@ -59,6 +60,8 @@ def statuses_due(
         if commit not in current and known[commit].is_over and not is_rolled_back:
             continue  # its revision may have left the history
         text = _describe(result)
+        if outcome is Outcome.DONE:
+            text = "; ".join((text, *_describe_costs(view, source, result)))
         if outcome is Outcome.FAILED and result.ending is not None and not result.ending.is_over:
             changing = [service for service in result.service_results if service.is_changing]
             outcome = Outcome.ROLLING
@@ -83,6 +86,14 @@ def _describe(result: CommitResultView) -> str:
     if any(service.runs in ("new", "both") or service.update for service in result.service_results):
         return "; ".join((*services, result.message))
     return "; ".join((result.message, *services))
+
+
+def _describe_costs(view: View, source: Source, result: CommitResultView) -> Iterator[str]:
+    """Yield what a commit has removed, and the number of its warnings, whose texts may quote values."""
+    if result.removed:
+        yield f"removed {describe_removals(result.removed)}"
+    if warnings := new_warnings_of(view, source.name, result.commit):
+        yield f"new warnings in `stackd status`: {len(warnings)}"
 
 
 _STATUS = "status:"

@@ -16,5 +16,6 @@ The modules beside them import none of these packages:
 - `options`: the options of a poll, sync, plan or hotfix.
 - `git_settings`, `directory_settings`: check a request to add or update a source.
 - `dry_run`: finds the stacks that the cluster would refuse.
+- `new_warnings`: finds the warnings that a commit has brought.
 - `reports`: formats warnings and errors for a source's status.
 """

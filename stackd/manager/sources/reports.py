@@ -19,7 +19,7 @@ MAX_SKIPPED = 100
 
 
 def format_warnings(warnings: Sequence[Problem]) -> tuple[str, ...]:
-    return tuple(map(_format_warning, warnings[:MAX_WARNINGS]))
+    return tuple(map(format_warning, warnings[:MAX_WARNINGS]))
 
 
 def skipped_files(snapshot: SourceSnapshot, sealer: SecretSealer) -> tuple[SkippedFile, ...]:
@@ -27,12 +27,12 @@ def skipped_files(snapshot: SourceSnapshot, sealer: SecretSealer) -> tuple[Skipp
     broken = []
     for stack in snapshot.broken:
         digest = sealer.secret_digest(stack.digest.encode()) if stack.digest else ""
-        broken.append(SkippedFile(path=stack.file, reason=_format_warning(stack.problem), stack=stack.name, digest=digest))
+        broken.append(SkippedFile(path=stack.file, reason=format_warning(stack.problem), stack=stack.name, digest=digest))
     others = (SkippedFile(path=path, reason=reason) for path, reason in snapshot.skipped.items() if path.isprintable())
     return (*broken, *others)[:MAX_SKIPPED]
 
 
-def _format_warning(problem: Problem) -> str:
+def format_warning(problem: Problem) -> str:
     position = problem.position if problem.position is not None and problem.position.file not in problem.message else None
     where = f"{position}: " if position else ""
     return f"{where}{problem.message}{f' ({problem.hint})' if problem.hint else ''}"

@@ -12,14 +12,16 @@ from typing import NamedTuple
 from stackd.api.agent.networks import INGRESS_ERROR_PREFIX
 from stackd.api.views.problems import Remedies
 from stackd.api.views.sources import SourceView
+from stackd.base.remedies import Remedy, RemedyKind
 from stackd.base.waiting import CORRECTION, NEW_COMMIT
 from stackd.engine.outcome.revisions import awaits_correction, latest_revision
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.model.releases import StackHold
 from stackd.engine.state.releases.history import rollback_targets
 from stackd.engine.state.sources.ownership import source_of
-from stackd.engine.state.values import RevisionState, SourceKind
+from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
+from stackd.manager.views.remedies import stack_rollback_command
 
 
 class Advice(NamedTuple):
@@ -131,20 +133,6 @@ def advice_on_memory(service: str, limit_bytes: int) -> Remedies:
     )
 
 
-def fix_step(view: View, stack: str) -> str:
-    """Return the way in which a stack gets a corrected version."""
-    source = view.sources.get(source_of(view, stack))
-    if source is not None:
-        return correction_step(source.kind)
-    if view.stored_releases(stack):
-        return "deploy a version that works with `stackd apply`"
-    return "deploy a version that works"
-
-
-def correction_step(source_kind: str) -> str:
-    return "correct the files" if source_kind == SourceKind.DIRECTORY else "push a fix with `git push`"
-
-
 def advice_on_entry_port(view: View, task: Task | None, error: str) -> Advice | None:
     """Return the fix for a task that wants port 80 or 443 of an entry node, where stackd's own proxy listens."""
     node = view.nodes.get(task.node_id) if task is not None else None
@@ -171,7 +159,7 @@ def rollback_command(view: View, service: Service) -> str:
     """Return the command that undoes a service's last change: the rollback of its stack, if a release has made that change."""
     source = source_of(view, service.stack)
     if rolls_back_stack(view, service):
-        return f"stackd rollback {service.stack}"
+        return stack_rollback_command(view, service.stack)
     if _is_changed_by_hand(view, service) or not source:
         return f"stackd service rollback {service.name}" + (" --override" if source else "")
     return "stackd rollback" + (f" --source {source}" if len(view.sources) > 1 else "")
@@ -198,11 +186,11 @@ def retry_command(source: str, hold: StackHold) -> str:
     return f"stackd sync {source} --stack {hold.stack} --retry"
 
 
-def steps_after_rollback(source: SourceView, commit: str, *, has_failed: bool) -> Remedies:
-    """Return the ways to go on after `commit` of a source was rolled back."""
-    fixes = [correction_step(source.kind)]
-    if source.kind != SourceKind.DIRECTORY:
-        fixes.append(f"run `git revert {commit}`, and push that")
+def steps_after_rollback(source: SourceView, commit: str, fix: Remedy, *, has_failed: bool) -> Remedies:
+    """Return the ways to go on after `commit` of a source was rolled back. `fix` is how a correction reaches the source."""
+    fixes = [fix.text]
+    if fix.kind is RemedyKind.PUSH:
+        fixes.append(Remedy(RemedyKind.GIT_REVERT, commit).text)
     if has_failed:
         return (*fixes, f"if the cause is gone, run `stackd {CORRECTION.command.format(source.name)}`")
     return (*fixes, NEW_COMMIT.hint(source.name))

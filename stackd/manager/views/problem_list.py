@@ -32,7 +32,8 @@ from stackd.manager.views.overview import Overview, overview_of
 from stackd.manager.views.releases.history import hold_problems
 from stackd.manager.views.releases.leftovers import failed_revert_problems, revert_problems
 from stackd.manager.views.releases.notices import notice_problems
-from stackd.manager.views.releases.restores import drill_problems, snapshots_before
+from stackd.manager.views.releases.restores import drill_problems
+from stackd.manager.views.remedies import data_rollback_step, fix_of_source
 from stackd.manager.views.routes.certificates import certificate_problems
 from stackd.manager.views.routes.dashboard_host import dashboard_problems
 from stackd.manager.views.routes.ingress import name_problems
@@ -125,6 +126,7 @@ def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[So
     """Return all problems of the cluster, the most urgent first."""
     view, (stacks, services, troubles) = show.view, overview
     found_at = {status.name: rfc3339(status.at) for status in view.source_statuses.values()}
+    fixes = {source.name: fix_of_source(view, source) for source in view.sources.values()}
     found = (
         *show.part("the problems of host names", lambda: name_problems(view, show.activity, show.now, services)),
         *show.part("the problems of ports", lambda: port_problems(view, services, show.now)),
@@ -132,7 +134,7 @@ def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[So
         *(
             _with_evidence(view, source, one)
             for source in sources
-            for one in source_problems(source, found_at.get(source.name))
+            for one in source_problems(source, found_at.get(source.name), fixes.get(source.name))
         ),
         *filter(None, (show.problem(service, troubles[service.id]) for service in services)),
         *(one for stack in stacks if stack.warnings for one in stack_problems(stack)),
@@ -163,14 +165,7 @@ def _with_evidence(view: View, source: SourceView, problem: ProblemView) -> Prob
     own = [row for row in revisions_of(view, source.name) if row.label == source.hold.commit]
     if not own or own[-1].state not in FAILURES:
         return problem
-    if snapshots_before(view, own[-1]):
-        changed = own[-1].changed or ()
-        target = changed[0] if len(changed) == 1 else f"--source {source.name}"
-        hint = f"to undo its changes to the data too, run `stackd rollback {target} --with-data`"
-        was_undone = (
-            view.cluster and (last := view.cluster.data_rollback) and last.started_at > own[-1].created_at and not last.error
-        )
-        problem = problem if was_undone else problem.with_remedies(*problem.remedies, hint)
+    problem = problem.with_remedies(*problem.remedies, *(data_rollback_step(view, stack) for stack in own[-1].changed or ()))
     lines = tuple(line for one in own[-1].evidence for line in (f"{one.task}: {one.message}", *one.last_lines))
     return msgspec.structs.replace(problem, why=f"{problem.why}. The cause: {own[-1].message}", evidence=lines)
 

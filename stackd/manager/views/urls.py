@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
-from stackd.api.control.urls import UrlView
+from stackd.api.control.urls import NOT_LISTENING_YET, UrlView
 from stackd.api.views import NameView
 from stackd.engine.orchestrate.ready_gate import first_answer_due
 from stackd.engine.slots.slots import is_live
@@ -47,6 +47,7 @@ def url_views(show: ContainedViews, stacks: Iterable[str]) -> Iterator[UrlView]:
                 served=is_served and not closed,
                 message=closed or message,
                 is_loading=is_loading,
+                kind=NOT_LISTENING_YET if closed and not unserved[port].is_overdue(show.now) else "",
             )
 
 

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 from stackd.base.errors import Position
+from stackd.base.remedies import Remedy, RemedyKind
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.document import StackDocument
 from stackd.spec.env.dotenv import VARIABLES_FILE
@@ -16,7 +17,7 @@ from stackd.spec.env.encrypted import VARIABLE_TEMPLATE, split_key
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.env.placeholders import PLACEHOLDER
 from stackd.spec.load_context import FileText, LoadContext
-from stackd.spec.named_environment import NamedEnvironment
+from stackd.spec.named_environment import NUMBER_VARIABLE, NamedEnvironment
 from stackd.spec.names import scoped
 from stackd.spec.stack import StackSpec
 
@@ -85,6 +86,12 @@ def advise_on_missing_variables(around: LoadContext, env_overrides: Mapping[str,
         problems.extend_hints(_MISSING, advice)
         for path in env_overrides.values():
             problems.extend_hints(_MISSING_FILE, advice, subject=path)
+        return
+    if NUMBER_VARIABLE in around.environment:  # a new file on a pull request's branch wouldn't be for the previews' key
+        problems.extend_hints(_MISSING, Remedy(RemedyKind.MERGE, _own_file(around)).text)
+        for path in env_overrides.values():
+            merge = Remedy(RemedyKind.MERGE, around.shown(path + ENCRYPTED_SUFFIX))
+            problems.extend_hints(_MISSING_FILE, merge.text, subject=path)
         return
     if around.variable_files is None:  # --env-file replaces that file
         problems.extend_hints(_MISSING, f"to keep a secret value in git, run {_edit_command(_own_file(around))}")

@@ -9,7 +9,9 @@ from pathlib import Path
 
 import click
 
+from stackd.api.control.urls import NOT_LISTENING_YET
 from stackd.api.transport.destination import saved_context
+from stackd.api.views.problems import CLOSED_PORTS
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import SECOND
 from stackd.cli.checkout import DigestOnlyStore, untracked_paths
@@ -230,6 +232,8 @@ def _follow(session: Session, draft: Draft, source: str) -> None:
     if not draft.is_finished:
         earlier = session.source
         is_retry = earlier is not None and earlier.seen == session.checkout.head() and not earlier.hold
+        # The user has accepted the closed ports, and the site is requested next.
+        session.target.invocation.covered_kinds.update((CLOSED_PORTS, NOT_LISTENING_YET))
         session.target.run(
             "sync", source, "--retry" if is_retry else "--wait", f"--timeout={session.options.timeout // SECOND}s"
         )

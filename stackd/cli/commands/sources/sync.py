@@ -34,7 +34,9 @@ from stackd.cli.wait.kept_builds import print_kept_builds
 from stackd.cli.wait.old_failures import explaining_old_failure
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.sources import selected_sources, wait_for_sources
+from stackd.cli.wait.upstream import await_upstream, check_promoted
 from stackd.cli.wait.urls import deployment_warnings, fetch_urls, url_lines
+from stackd.engine.state.values import TrialState
 
 _REVISION = 12
 
@@ -99,6 +101,8 @@ def sync(
 
     If an admin names the source of the cluster file, and neither waits nor approves anything, the changes by hand to what that
     file declares are listed and undone.
+
+    --wait first syncs the sources that SOURCE follows, such as staging, and waits for their results.
 
     With --commit, only the stacks that the commit changed count, and the command also waits for a promotion. A commit that was
     skipped or superseded succeeds only if a later one that still has its changes converges. A user who is limited to some
@@ -239,12 +243,13 @@ def _sync(daemon: Daemon, invocation: Invocation, request: SyncRequest, *, yes: 
 
 
 def _sync_and_wait(daemon: Daemon, invocation: Invocation, request: SyncRequest, timeout: Duration) -> None:
+    upstream_commits = await_upstream(daemon, invocation, request.source, timeout)
     earlier = daemon.call(SERVICES, ListRequest()).items
     synced = {one.name: one.seen for one in daemon.call(SYNC, request).sources}
     if request.source and request.source not in synced:  # the user is limited to some of its stacks
         _wait_for_commit(daemon, invocation, CommitResultRequest(source=request.source, commit=""), timeout)
         return
-    wait_for_sources(daemon, invocation, request.source, earlier, timeout)
+    printed = {warning.message for warning in wait_for_sources(daemon, invocation, request.source, earlier, timeout)}
     found = daemon.call(STATUS, Empty())
     sources = selected_sources(found, request.source)
     stacks = {one.name for one in found.stacks if one.source in {source.name for source in sources}}
@@ -261,14 +266,17 @@ def _sync_and_wait(daemon: Daemon, invocation: Invocation, request: SyncRequest,
             [
                 one
                 for one in found.problems or ()
-                if one.kind not in NOTICES  # the commit's result has its own
+                if one.kind not in NOTICES and one.why not in printed  # the commit's result has its own
                 if one.stack in stacks or (one.source or one.subject) in names or one in others
             ],
         )
     for one in sources:
         _check_synced(one)
+        if one.name in upstream_commits:
+            check_promoted(daemon, found, one, upstream_commits[one.name])
         _check_deployed(one, is_newer=one.seen != synced.get(one.name))
     if not invocation.as_json:
+        urls = tuple(msgspec.structs.replace(url, message="") if url.kind in invocation.covered_kinds else url for url in urls)
         lines = [_describe_source(one) for one in sources] or ["There is no source to wait for."]
         click.echo("\n".join((*lines, *(("", "URLs:", *url_lines(urls)) if urls else ()))))
 
@@ -294,7 +302,9 @@ def _check_deployed(source: SourceView, *, is_newer: bool) -> None:
     check_built(source, waits)
     if source.awaits or waits:
         what = ", ".join(one.stack for one in source.waits if one.stack) or source.awaits[:_REVISION]
-        hint = f"run `stackd source inspect {source.name}` for the reason, or `stackd approve {source.name}` to deploy it"
+        hint = f"run `stackd source inspect {source.name}` for the reason"
+        if not any(wait.trial == TrialState.FAILED for wait in waits):
+            hint += f", or `stackd approve {source.name}` to deploy it"
         raise Refused("source.waits", f"source {source.name}: {what} is waiting to be deployed", hint=hint)
     if source.promotion is not None:
         hint = "run `stackd status` later to see whether the commit has been deployed"

@@ -78,13 +78,15 @@ class RevertState(enum.StrEnum):
 class RevertDecision(Record):
     """What has become of the automatic revert of a failed revision. `revisions` has a revert for each group that got one.
 
-    A further failure, as of another group, makes a revert due again.
+    A further failure, as of another group, makes a revert due again. `untouched` has the stacks that were reverted as a whole
+    because their nodes found that the failed version had written nothing.
     """
 
     needs_level: ClassVar[int] = REVERT_DECISIONS_LEVEL
 
     state: RevertState
     revisions: tuple[RevisionId, ...] = ()
+    untouched: tuple[str, ...] = ()
 
 
 class Release(Record, tag="release"):

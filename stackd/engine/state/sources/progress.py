@@ -61,7 +61,10 @@ def deferred_changes(before: SourceStatus | None, status: SourceStatus) -> tuple
         same = {name for name, content in present.items() if content and earlier.get(name) == content}
         inherited = same - set(entry.stacks) if is_new_commit else set(entry.inherited)
         own = {*entry.stacks, *present} - inherited
-        known[status.seen] = DeferredChanges(commit=status.seen, stacks=tuple(sorted(own)), inherited=tuple(sorted(inherited)))
+        refused = own & {*entry.refused, *(file.stack for file in status.skipped)}
+        known[status.seen] = DeferredChanges(
+            commit=status.seen, stacks=tuple(sorted(own)), inherited=tuple(sorted(inherited)), refused=tuple(sorted(refused))
+        )
     return tuple(known.values())[-COMMITS_KEPT:]
 
 

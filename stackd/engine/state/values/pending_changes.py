@@ -7,7 +7,7 @@ managers read are derived from these records.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from msgspec.structs import replace
 
@@ -66,6 +66,16 @@ class NewNeeds(Record):
     message: str
 
 
+class NewWarning(Record):
+    """A warning about a source's files that first appeared with `commit`. `stack` is "" if it is about no stack's file."""
+
+    needs_level: ClassVar[int] = 12
+
+    commit: str
+    stack: str
+    message: str
+
+
 class SyncProgress(Record):
     """All that a poll knows about earlier ones.
 
@@ -80,6 +90,10 @@ class SyncProgress(Record):
     """The warnings about data that the newest commit may have hidden."""
     new_needs: Annotated[tuple[NewNeeds, ...], since(11)] = ()
     """The review of the newest commit, which only the first poll of that commit makes."""
+    known_warnings: Annotated[tuple[int, ...] | None, since(12)] = None
+    """The checksums of the source's warnings, or None until a poll has recorded them."""
+    new_warnings: Annotated[tuple[NewWarning, ...], since(12)] = ()
+    """The warnings that its recent commits have brought, oldest first."""
 
     def waits(self, newest_commit: str) -> tuple[Wait, ...]:
         """Return what the changes of the newest commit wait for."""

@@ -5,7 +5,7 @@ See design/sources.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Set
+from collections.abc import Callable, Iterable, Iterator, Set
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -51,6 +51,7 @@ from stackd.manager.views.sources.commits import (
     newest_commit,
     source_chain,
 )
+from stackd.manager.views.sources.costs import new_warnings_of
 from stackd.manager.views.sources.new_needs import new_need_warnings
 from stackd.manager.views.volumes.shared_files import released_file_warnings
 
@@ -96,6 +97,7 @@ class CommitHandlers:
             *kill_warnings(self._writer.view, visible, result.included_in or result.commit, self._writer.now),
             *released_file_warnings(self._writer.view, visible, result.included_in or result.commit),
             *new_need_warnings(self._writer.view, source.name, result.included_in or result.commit, caller.limit),
+            *_new_warnings(self._writer.view, source, result, caller.limit),
         ]
         bypassed = bypass_warnings(self._writer.view, source.name, result.included_in or result.commit, visible)
         unbuilt = await self._unbuilt_warnings(source, result, request, caller)
@@ -111,6 +113,7 @@ class CommitHandlers:
         return replace(
             result,
             evidence=evidence,
+            removed=tuple(removal for removal in result.removed if caller.limit.covers(removal.stack)),
             services=tuple(filter(access.owns_service, result.services)),
             service_results=tuple(service for service in result.service_results if caller.limit.covers(service.stack)),
         )
@@ -280,6 +283,15 @@ def _expand(prefix: str, commits: set[str]) -> str:
     if len(found) > 1:
         raise NotFound("source.commit.unknown", f'several commits start with "{prefix}"', hint="use the full commit ID")
     return found[0] if found else ""
+
+
+def _new_warnings(view: View, source: Source, result: CommitResultView, limit: StackLimit | None) -> Iterator[WarningView]:
+    """Yield the warnings about its files that a commit has brought, as far as a user with this limit may see them."""
+    sees_all = limit is None or LimitedAccess(view, limit).owns_source(source.name)
+    for commit in filter(None, (result.commit, result.included_in)):
+        for warning in new_warnings_of(view, source.name, commit):
+            if sees_all or (limit is not None and warning.stack and limit.covers(warning.stack)):
+                yield WarningView(message=warning.message, hint="")
 
 
 def _remains(view: View, result: CommitResultView, caller: Caller) -> tuple[RemainsView, ...]:

@@ -21,6 +21,7 @@ from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.deploy.orphaned_volumes import ORPHANED
 from stackd.manager.sources.deciding.decision import Decision, progress_after
 from stackd.manager.sources.deciding.renamed_stacks import with_rename_hints
+from stackd.manager.sources.new_warnings import with_new_warnings
 from stackd.manager.sources.reports import (
     MAX_WARNINGS,
     format_error,
@@ -86,15 +87,16 @@ class PollResult:
             data_doubts=self._data_doubts(progress, is_same_commit=is_same_commit),
         )
         doubts = (Problem(ORPHANED, text) for text in progress.data_doubts)
+        warnings = (*doubts, *self.stale_files, *selected.warnings)
         return replace(
             report,
             seen=selected.label,
             tag=self.snapshot.tag,
             held_prune=self._held_removals(),
-            warnings=format_warnings((*doubts, *self.stale_files, *selected.warnings)),
+            warnings=format_warnings(warnings),
             skipped=skipped_files(selected, sealer),
             passed=tuple(self._undeployed_commits(selected, before)),
-            progress=progress,
+            progress=with_new_warnings(progress, before, self.snapshot, warnings),
         )
 
     def _short_commit(self) -> str:

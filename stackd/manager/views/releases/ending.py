@@ -23,7 +23,7 @@ from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
-from stackd.manager.views.releases.results import deployment_result
+from stackd.manager.views.releases.results import deployment_result, refusal_of
 from stackd.manager.views.releases.service_results import results_of_revision
 from stackd.manager.views.releases.stack_results import Finding, progress, worst_finding
 
@@ -150,6 +150,8 @@ def ending_of_deployments(view: View, deployments: Sequence[Revision], results: 
 
 
 def ending_of_revision(view: View, revision: Revision) -> EndingView:
+    if refusal_of(view, revision) is not None:
+        return ending_of(view, CommitState.REFUSED, [revision], ())
     return ending_of_deployments(view, [revision], results_of_revision(view, revision))
 
 

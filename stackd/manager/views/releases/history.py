@@ -19,11 +19,12 @@ from stackd.engine.state.releases.holds import hold_of, holds_of
 from stackd.engine.state.sources.release_tags import tag_of
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import stack_data
-from stackd.manager.views.hints import correction_step, retry_command
+from stackd.manager.views.hints import retry_command
 from stackd.manager.views.releases.drift import rollback_cause
 from stackd.manager.views.releases.restores import saved_view
 from stackd.manager.views.releases.revisions import revision_view
 from stackd.manager.views.releases.stack_results import rollback_of
+from stackd.manager.views.remedies import data_rollback_step, fix_of_source
 
 
 def release_views(view: View, stack: str) -> tuple[StackReleaseView, ...]:
@@ -106,8 +107,8 @@ def _hold_problem(view: View, source: Source, hold: StackHold) -> ProblemView:
     if hold.is_automatic:
         why = f"commit {commit} has failed" + (f": {rejected.cause.message}" if rejected and rejected.cause else "")
     others = [f"to try again as it is, run `{retry_command(source.name, hold)}`"]
-    if rejected is not None and shown is not None and shown.snapshots and not rejected.is_undone:
-        others.append(f"to undo its changes to the data too, run `stackd rollback {hold.stack} --with-data`")
+    if data_step := data_rollback_step(view, hold.stack):
+        others.append(data_step)
     return ProblemView(
         kind="stack-held",
         expected=not hold.is_automatic,
@@ -118,7 +119,7 @@ def _hold_problem(view: View, source: Source, hold: StackHold) -> ProblemView:
         revision=hold.commit,
         what=f"stack {hold.stack} is {AFTER_STACK_ROLLBACK}",
         why=why,
-        next=correction_step(source.kind),
+        next=fix_of_source(view, source).text,
         other_steps=tuple(others),
         since=rfc3339(hold.at),
         evidence=tuple(

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from stackd.api.control.revisions import RemainsView, rollback_step
 from stackd.api.views import ACT, KNOW, ProblemView, ServiceResultView, describe_updates, describe_versions, rfc3339
 from stackd.base.ids import SpecDigest
+from stackd.base.remedies import Remedy, RemedyKind
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.outcome.staying_services import has_opened_data
 from stackd.engine.outcome.write_checks import explain_verdict
@@ -30,10 +31,11 @@ from stackd.engine.state.releases.history import (
 )
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
-from stackd.manager.views.hints import fix_step
 from stackd.manager.views.releases.failure_advice import advise_on_failure
+from stackd.manager.views.releases.rejected_values import returned_secrets
 from stackd.manager.views.releases.service_results import releases_in_effect, service_results
 from stackd.manager.views.releases.stack_results import release_evidence
+from stackd.manager.views.remedies import data_rollback_step, fix_of_stack
 
 
 class _Holdover(NamedTuple):
@@ -68,7 +70,12 @@ def remains_of(view: View, stack: str, *, described: str = "") -> RemainsView | 
         notes.insert(0, _describe_failed_start(current))
     if is_undone and failed.served is not None:
         notes += (f"{stack}_{job} has completed, and is not undone" for job in failed.served.completed_jobs)
-    advice = tuple(dict.fromkeys(advise_on_failure(view, failed)))
+    steps = [*advise_on_failure(view, failed), data_rollback_step(view, stack)]
+    for secret in returned_secrets(view, history[: history.index(failed) + 1]):
+        notes.append(f"release {failed.number} brought back the value of the secret {secret.name} that was rolled back")
+        if not secret.stack:  # the others are in the stack's files
+            steps.append(Remedy(RemedyKind.SECRET, secret.name).text)
+    advice = tuple(dict.fromkeys(filter(None, steps)))
     if not (holdovers or notes or advice or results):
         return None
     is_pointless = bool(current.not_started) or (is_undone and not current.stayed)
@@ -177,7 +184,7 @@ def revert_problems(view: View) -> Iterator[ProblemView]:
             since=rfc3339(history[-1].created_at),
             what=f"release {failed.number} of {stack.name} was rolled back",
             why=failed.cause.message if failed.cause is not None else "another stack of its deployment has failed",
-            next=fix_step(view, stack.name),
+            next=fix_of_stack(view, stack.name).text,
             effect=describe_return(history[-1]),
             evidence=_evidence_lines(view, failed),
         )

@@ -11,7 +11,12 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from stackd.api.views import WarningView
+from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.state.model import Secret, Service
+from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.model.releases import Release
+from stackd.engine.state.releases.history import last_served_stack
+from stackd.engine.state.releases.records import content_of
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.manager.views.releases.notices import returned_code_warning
@@ -54,6 +59,49 @@ def _warnings_of_last(view: View, history: Sequence[Release]) -> Iterator[Warnin
             message = f"{release.stack} gets back what was rolled back in release {rejected.number}: {_describe(returned)}"
             hint = f"if that is not intended, undo that change in the files too; `stackd history {release.stack}` lists it"
             yield WarningView(message=message, hint=hint)
+
+
+def returned_secrets(view: View, history: Sequence[Release]) -> list[Secret]:
+    """Return the secrets that the last release gave to its failed service with a value which had been rolled back.
+
+    A rollback of services doesn't restore a secret, and neither does a revert change git, so the next release tries it again.
+    """
+    failed = history[-1]
+    if failed.cause is None or (service := view.service_named(failed.cause.service)) is None:
+        return []
+    names = {*_returned_by_files(view, history, service.name), *_returned_by_hand(view, failed, service)}
+    return list(filter(None, map(view.secrets.get, sorted(names))))
+
+
+def _returned_by_files(view: View, history: Sequence[Release], name: str) -> Iterator[str]:
+    """Yield the secrets that differ from those which have worked, and were the same in an earlier failure."""
+    served = _secrets_of(view, last_served_stack(view, history), name)
+    earlier = [_secrets_of(view, content_of(view, release.manifest), name) for release in history[:-1] if release.cause]
+    for secret, digest in _secrets_of(view, content_of(view, history[-1].manifest), name).items():
+        if served.get(secret, digest) != digest and any(digests.get(secret) == digest for digests in earlier):
+            yield secret
+
+
+def _returned_by_hand(view: View, failed: Release, service: Service) -> Iterator[str]:
+    """Yield the secrets that `secret update` had changed before a release, while a task still ran with the earlier value."""
+    for task in view.each_task_of_service(service.id):
+        has_met_release = is_live(task) or view.status_of(task.id).at >= failed.created_at
+        if task.created_at >= failed.created_at or not has_met_release:
+            continue
+        for ref in spec_of(view, task.spec).container.secrets:
+            secret = view.secrets.get(ref.source)
+            if secret is None or secret.stack or secret.digest == ref.digest:
+                continue
+            if secret.updated_at < failed.created_at:
+                yield secret.name
+
+
+def _secrets_of(view: View, stack: StackManifest | None, name: str) -> dict[str, str]:
+    """Return the digest of each secret that a stack's definition gives to the named service."""
+    if stack is None:
+        return {}
+    specs = (view.specs.get(service.spec) for service in stack.services if f"{stack.name}_{service.name}" == name)
+    return {ref.source: ref.digest for stored in filter(None, specs) for ref in stored.spec.container.secrets}
 
 
 def _describe(values: Iterable[_Value]) -> str:

@@ -44,6 +44,17 @@ def _held_stacks_that_count(view: View, revision: Revision) -> list[str]:
     return [stack for stack in revision.held if stack in revision.concerns or not revision.concerns]
 
 
+def refusal_of(view: View, revision: Revision) -> Finding | None:
+    """Return the result of a revision that has deployed nothing, because the stacks that its commit changed were skipped."""
+    status = view.source_statuses.get(revision.source)
+    if status is None or revision.changed or revision.kind is not RevisionKind.DEPLOYMENT:
+        return None
+    refused = next((deferred.refused for deferred in status.deferred if deferred.commit == revision.label), ())
+    if not refused:
+        return None
+    return Finding(CommitState.REFUSED, f"nothing was deployed: skipped {', '.join(refused)} for an error")
+
+
 def rolled_back_by(view: View, revision: Revision) -> str:
     """Return the principal that has since rolled back one of a deployment's releases, or ""."""
     if revision.revert is not None and revision.revert.revisions:

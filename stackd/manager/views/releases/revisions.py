@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from stackd.api.control.revisions import CommitBuildView, EvidenceView, PhaseView, RemainsView, RevisionChangeView, RevisionView
 from stackd.api.views import rfc3339
 from stackd.base.ids import RevisionId
+from stackd.base.remedies import Remedy, RemedyKind
 from stackd.base.time import SECOND
 from stackd.engine.outcome.revisions import FAILURES, latest_revision
 from stackd.engine.slots.ordering.update_order import update_blockers
@@ -21,7 +22,8 @@ from stackd.manager.views.releases.commit_builds import commit_builds
 from stackd.manager.views.releases.ending import ending_of_revision, may_reinstate
 from stackd.manager.views.releases.leftovers import remains_of
 from stackd.manager.views.releases.restores import snapshots_before
-from stackd.manager.views.releases.results import deployment_result, rolled_back_by
+from stackd.manager.views.releases.results import deployment_result, refusal_of, rolled_back_by
+from stackd.manager.views.remedies import fix_of_source
 
 _BUILD_SUMMARIES = {"building": "building {}", "failed": "the build of {} has failed", "waiting": "waiting for the build of {}"}
 
@@ -106,7 +108,7 @@ def _describe_wait(view: View, revision: Revision) -> str:
 
 def revision_view(view: View, revision: Revision) -> RevisionView:
     over = revision.finished_at
-    result = deployment_result(view, revision)
+    result = refusal_of(view, revision) or deployment_result(view, revision)
     return RevisionView(
         id=revision.id,
         commit=revision.label,
@@ -136,8 +138,17 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         remains=_remains(view, revision),
         may_reinstate=may_reinstate(view, revision),
         ending=ending_of_revision(view, revision),
+        fix=_fix(view, revision),
         builds=_builds(view, revision),
     )
+
+
+def _fix(view: View, revision: Revision) -> str:
+    if revision.state not in FAILURES:
+        return ""
+    source = view.sources.get(revision.source)
+    remedy = fix_of_source(view, source) if source is not None else Remedy(RemedyKind.APPLY)
+    return remedy.text
 
 
 def _builds(view: View, revision: Revision) -> tuple[CommitBuildView, ...]:

@@ -53,7 +53,12 @@ _WORST_FIRST = (
 
 def worst_finding(findings: Iterable[Finding]) -> Finding:
     """Return the finding that decides. Of several stacks that were reverted together, it is the one that had failed."""
-    return min(findings, key=lambda found: (_WORST_FIRST.index(found.state), not found.evidence))
+
+    def order(found: Finding) -> tuple[int, bool, bool]:
+        has_cause = found.release is not None and found.release.cause is not None
+        return _WORST_FIRST.index(found.state), not has_cause, not found.evidence
+
+    return min(findings, key=order)
 
 
 def stack_result(view: View, stack: str, history: Sequence[Release], revision: Revision, *, as_it_runs: bool) -> Finding:

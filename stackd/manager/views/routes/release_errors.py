@@ -15,6 +15,7 @@ from stackd.engine.state.view import View
 from stackd.ingress.traffic import STATUS_CLASSES, Counts
 from stackd.manager.core.ingress_activity import HISTORY_NS, IngressActivity, Sample, Series, total_of
 from stackd.manager.ingress.resolved_route import ResolvedRoute
+from stackd.manager.views.remedies import stack_rollback_command
 from stackd.manager.views.routes.recovery import STREAK, has_recovered
 
 RELEASE_ERRORS = "release-errors"
@@ -59,7 +60,7 @@ def release_error_problems(
                 since=rfc3339(release.finished_at),
                 what=f"{route.name} answers with server errors since release {release.number} of {service.stack}",
                 why=why,
-                next=rollback_step(f"stackd rollback {service.stack}"),
+                next=rollback_step(stack_rollback_command(view, service.stack)),
                 other_steps=(
                     f"run `stackd logs {service.stack}` to see the errors",
                     "to make such a release fail, set `x-stackd.ready` to a path that shows the error",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from stackd.api.views import WarningView
+from stackd.api.views.problems import CLOSED_PORTS
 from stackd.engine.state.model.releases import Release
 from stackd.engine.state.routes.port_targets import routed_targets
 from stackd.engine.state.values.revisions import RevisionState
@@ -63,6 +64,7 @@ def _warnings(
     yield WarningView(
         message=f"{stack} keeps {named} closed to the outside; its services still reach each other",
         hint=f"to open a port, add the line {lines} under x-stackd.public_ports (after a launch, in compose.stackd.yaml)",
+        kind=CLOSED_PORTS,
     )
 
 

@@ -30,6 +30,7 @@ from stackd.manager.views.releases.drift import requested_release
 from stackd.manager.views.releases.ending import ending_of
 from stackd.manager.views.releases.leftovers import describe_return, remains_of, with_remains
 from stackd.manager.views.releases.service_results import releases_in_effect, service_results
+from stackd.manager.views.remedies import fix_of_stack
 from stackd.manager.views.routes.traffic import SERVER_ERRORS
 from stackd.manager.views.services.health import failure_cause
 from stackd.manager.views.services.ports import UNSERVED_PORT
@@ -159,7 +160,8 @@ def _describe(view: View, release: Release, main: ProblemView) -> ProblemView:
         what = f"release {release.number} of {release.stack} ({release.label[:COMMIT_DIGITS]}) failed and was rolled back"
         main = replace(main, what=what, why=release.cause.message)
     if (current := current_release(view, release.stack)) is not None and current.not_started:
-        main = main.with_remedies("deploy a fixed version")  # the usual hint also offers the one that doesn't start
+        # The usual remedies also offer the version that doesn't start.
+        main = main.with_remedies(fix_of_stack(view, release.stack).text)
     main = _with_progress(view, release, main)
     effects = [main.effect]
     together: set[str] = set()

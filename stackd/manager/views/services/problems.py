@@ -31,7 +31,6 @@ from stackd.manager.views.hints import (
     REPAIR_CREDENTIALS,
     advice_on,
     advice_on_entry_port,
-    fix_step,
     format_advice,
     retry_command,
     retry_step,
@@ -43,6 +42,7 @@ from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
 from stackd.manager.views.releases.canaries import canary_problem
 from stackd.manager.views.releases.drift import has_left_definition, rollback_cause
 from stackd.manager.views.releases.revisions import change_position, revision_label
+from stackd.manager.views.remedies import fix_of_stack, stack_rollback_command
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.routes.broken_tiers import find_broken_tier
 from stackd.manager.views.services.evidence import current_witness, pending_witness, symptom_problem, with_evidence
@@ -258,7 +258,7 @@ def _remedies(view: View, service: Service, trouble: ServiceCondition) -> Remedi
     if advice is not None:
         return format_advice(advice, service, node_name(view, trouble.task.node_id) if trouble.task is not None else "")
     again = f"if the cause is gone, {retry_step(view, service)}"
-    fix = fix_step(view, service.stack)
+    fix = fix_of_stack(view, service.stack).text
     roll_back = ""
     if _has_working_target(service):
         roll_back = rollback_step(rollback_command(view, service))
@@ -274,7 +274,7 @@ def _remedies(view: View, service: Service, trouble: ServiceCondition) -> Remedi
         case ConditionKind.UNDERWAY:  # the task hasn't started, so it has no log
             return ("its node keeps trying; fix the reported error if it lasts",)
         case ConditionKind.READY:
-            return (rollback_step(f"stackd rollback {service.stack}"), fix)
+            return (rollback_step(stack_rollback_command(view, service.stack)), fix)
         case ConditionKind.UNREACHABLE:
             return ("open the path between the nodes as `stackd status` explains", "place the service on another node")
         case ConditionKind.TURN if any(blocker.error for blocker in update_blockers(view, service)):
@@ -337,7 +337,7 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
     stack = view.stacks.get(service.stack)
     if rollout is not None and rollback_cause(view, service):
         kind, since, why = "rolled-back", rollout.started_at, rollout.cause
-        what, then = "was rolled back to its previous version", [fix_step(view, service.stack)]
+        what, then = "was rolled back to its previous version", [fix_of_stack(view, service.stack).text]
         if (source := view.sources.get(source_of(view, service.stack))) and (hold := hold_of(view, source, service.stack)):
             then.append(f"to try the same one again, run `{retry_command(source.name, hold)}`")
         then.append(port_switch(view, service))

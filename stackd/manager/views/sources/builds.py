@@ -16,9 +16,9 @@ from stackd.engine.state.values import FailureEvidence, Wait
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.images.builder_choice import choose_builder
-from stackd.manager.views.hints import correction_step
 from stackd.manager.views.releases.commit_builds import build_hint, build_view, describe_failure
 from stackd.manager.views.releases.stack_results import Finding
+from stackd.manager.views.remedies import fix_of_source
 
 
 def build_finding(view: View, source: Source, waits: Iterable[Wait]) -> Finding | None:
@@ -83,7 +83,7 @@ def _problem(view: View, source: Source, build: Build) -> ProblemView:
         why = describe_failure(view, source, build)
         step = f"run `{build_log_command(build.stack, build.commit)}` for its log"
         retry = "--retry" if source.has_builder else "--build"
-        others = [correction_step(source.kind), f"if the cause is gone, run `stackd sync {source.name} {retry}`"]
+        others = [fix_of_source(view, source).text, f"if the cause is gone, run `stackd sync {source.name} {retry}`"]
     elif (choice := choose_builder(view, source, build)).obstacle:
         what = f"{commit} is waiting for the build of {build.subject}"
         why = choice.obstacle

@@ -34,7 +34,9 @@ from stackd.manager.views.releases.results import carriers_of, changed_stacks, d
 from stackd.manager.views.releases.revisions import evidence_view
 from stackd.manager.views.releases.service_results import has_deferred_failure, releases_in_effect, service_results
 from stackd.manager.views.releases.stack_results import CONVERGED, OVERTAKEN, Finding, progress, stack_result, worst_finding
+from stackd.manager.views.remedies import fix_of_source
 from stackd.manager.views.sources.builds import build_finding
+from stackd.manager.views.sources.costs import removals_of
 from stackd.manager.views.sources.promotion import promotion_view
 
 UNSUCCESSFUL = (CommitState.REFUSED, CommitState.FAILED, CommitState.ROLLED_BACK)
@@ -95,6 +97,8 @@ def commit_result(view: View, source: Source, commit: str, now: Instant, focus: 
         failed_seconds_ago=(now - found.ended_at) / SECOND if found.release is not None and found.ended_at else 0.0,
         service_results=results,
         ending=ending_of(view, found.state, deployments, results),
+        removed=removals_of(view, source.name, carrier) if found.state is not CommitState.ROLLED_BACK else (),
+        fix=fix_of_source(view, source).text if found.state in UNSUCCESSFUL else "",
     )
 
 

@@ -9,9 +9,10 @@ import msgspec
 from stackd.api.views import ACT, KNOW, ProblemView, SourceView, WaitView
 from stackd.base.formatting import describe_principal
 from stackd.base.ids import COMMIT_DIGITS
+from stackd.base.remedies import Remedy, RemedyKind
 from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
 from stackd.engine.state.sources.directories import DORMANT
-from stackd.engine.state.values import TrialState, WaitReason
+from stackd.engine.state.values import SourceKind, TrialState, WaitReason
 from stackd.gitops.git.hints import hint_for_git_error, is_host_outage
 from stackd.gitops.git.tag_selector import DOWNGRADE, NO_TAG
 from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
@@ -36,9 +37,9 @@ def _promotion_step(source: SourceView, wait: WaitView) -> str:
     return f"run `stackd history --source {source.after}` for details"
 
 
-def source_problems(source: SourceView, since: str | None = None) -> Iterator[ProblemView]:
+def source_problems(source: SourceView, since: str | None = None, fix: Remedy | None = None) -> Iterator[ProblemView]:
     """Yield the problems of a git repository or directory that the cluster deploys from, such as sync errors and commits that
-    await approval. `since` is the time at which they were detected.
+    await approval. `since` is the time at which they were detected, and `fix` is how a correction reaches the source.
     """
 
     def problem(
@@ -90,7 +91,8 @@ def source_problems(source: SourceView, since: str | None = None) -> Iterator[Pr
         stacks = ", ".join(source.held_stacks)
         why = f"{went}; each rolled back stack ({stacks}) waits for a change of its own" if stacks else went
         held = problem("held", ACT if has_failed else KNOW, what, why, since=source.hold.at)
-        yield held.with_remedies(*steps_after_rollback(source, commit, has_failed=has_failed))
+        fix = fix or Remedy(RemedyKind.EDIT if source.kind == SourceKind.DIRECTORY else RemedyKind.PUSH)
+        yield held.with_remedies(*steps_after_rollback(source, commit, fix, has_failed=has_failed))
     if source.awaits:
         what = f"commit {source.awaits[:COMMIT_DIGITS]} of source {source.name} is {APPROVAL.state}"
         waiting = [wait for wait in source.waits if wait.reason == WaitReason.APPROVAL]

@@ -43,7 +43,7 @@ from stackd.engine.state.dirty import REVERTING, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.manifest import StackManifest, manifest_of
-from stackd.engine.state.model.releases import Release, Revert, RevertState
+from stackd.engine.state.model.releases import Release, Revert, RevertDecision, RevertState
 from stackd.engine.state.releases.history import (
     current_manifest,
     current_release,
@@ -90,10 +90,10 @@ def _settle_decisions(draft: Draft, postponed: Set[RevisionId]) -> None:
     """Record that no further revert is coming, except for the revisions with a `postponed` group."""
     for revision in list(draft.revisions.values()):
         if revision.id in postponed:
-            record_revert_decision(draft, revision.id, RevertState.DUE)
+            record_revert_decision(draft, revision.id, RevertDecision(state=RevertState.DUE))
         elif revision.revert is not None and revision.revert.state is RevertState.DUE:
             state = RevertState.DONE if revision.revert.revisions else RevertState.REFUSED
-            record_revert_decision(draft, revision.id, state)
+            record_revert_decision(draft, revision.id, RevertDecision(state=state))
 
 
 def _was_just_rolled_back(draft: Draft, source: str) -> bool:
@@ -110,14 +110,24 @@ def _try_revert(draft: Draft, dirty: Dirty, failed: Revision, choose: _Choice) -
     try:
         command = _build_revert(draft, failed, choose)
         reverts = dict(_describe_reverts(draft, command))
+        untouched = tuple(_untouched_stacks(draft, command))
         applied = restore_stacks(draft, dirty, command)
     except Refusal as refusal:
         draft.rollback(savepoint)
         return refusal
     for stack, revert in reverts.items():
         record_revert(draft, stack, applied.revision, revert)
-    record_revert_decision(draft, failed.id, RevertState.DONE, RevisionId(applied.revision))
+    decision = RevertDecision(state=RevertState.DONE, revisions=(applied.revision,), untouched=untouched)
+    record_revert_decision(draft, failed.id, decision)
     return None
+
+
+def _untouched_stacks(view: View, command: RestoreStacks) -> Iterator[str]:
+    """Yield the stacks that return as a whole after a write check. The check's verdict ends with the revert."""
+    for target in command.stacks:
+        checks = (service.write_check for service in view.services_of_stack(target.name))
+        if command.mixture_of(target.name) is None and any(check is not None and check.allows_return for check in checks):
+            yield target.name
 
 
 def _describe_reverts(view: View, command: RestoreStacks) -> Iterator[tuple[str, Revert]]:

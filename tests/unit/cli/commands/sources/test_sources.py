@@ -148,7 +148,7 @@ def test_sync_with_wait_waits_for_the_services_deployed_from_git_and_reports_fai
     done = stackd("sync", "main", "--wait")
     assert done.code == 0, done.err
     asked = [one for one in stackd.control.requests if isinstance(one, ListRequest) and one.names]
-    assert asked == [ListRequest(names=("shop_web",))], "services of others aren't waited for"
+    assert [request.names for request in asked] == [("shop_web",)], "services of others aren't waited for"
 
     stackd.control.state = a_status(sources=(a_source(state="rolled_back"),))
     stackd.control.pushed = [(running,)]

@@ -189,7 +189,7 @@ def test_failure_names_the_fix_that_waits_for_its_promotion(tell):
         staging.commit(team.source.files)
         await staging.sync()
         output = " ".join((await team.run("sync main --wait", 5)).split())
-        assert f"newest commit of main, {commit[:12]}, is pending: waiting for staging" in output
+        assert f"newest commit of main, {commit[:12]}, is pending: shop is waiting for its promotion" in output
 
     tell(story)
 
