@@ -9,6 +9,7 @@ from tests.explore.checks.availability import Availability
 from tests.explore.checks.builders import Builders
 from tests.explore.checks.corrections import Corrections
 from tests.explore.checks.data import Data
+from tests.explore.checks.endings import Endings
 from tests.explore.checks.entries import Entries
 from tests.explore.checks.gates import Gates, Previews
 from tests.explore.checks.health import Health
@@ -36,6 +37,7 @@ JUDGE = (Results, Verdicts, Health, Reverts, Groups, Holds, Retries)
 
 CHECKS = (
     *JUDGE,
+    Endings,
     Aftermath,
     Availability,
     Corrections,

@@ -1,0 +1,130 @@
+"""Every reader of a failed deployment's ending is compared with the programs that ran, whenever it begins to read."""
+
+import asyncio
+import math
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.control.commits import CommitResultView
+from stackd.api.control.service import Revisions, Services
+from stackd.cli.wait import inferred_ending
+from tests.explore import virtual_cli
+from tests.explore.checks import CHECKS
+from tests.explore.checks.endings import Endings
+from tests.explore.run import Step
+from tests.explore.search import simulation
+from tests.explore.shapes import SOURCE, STACK, shape_named
+from tests.explore.world import Command
+
+CASES = ["reverting crash", "database early-crash", "database crash", "pausing crash"]
+"""A revert, one after a write check, one that is refused, and a failure that asks for none."""
+
+PROMPT_SECONDS = 2.5
+"""A command ends this soon after the last process has begun to serve or has ended, plus the monitor period."""
+
+
+class OlderManager:
+    """Answers as a manager with 1.5, which has no endings. Its readers use only the fields that a 1.5 command line reads."""
+
+    def __init__(self, world):
+        self._world = world
+
+    async def call(self, method, request):
+        return self._older(await self._world.call(method, request))
+
+    async def stream(self, method, request):
+        async for response in self._world.stream(method, request):
+            yield self._older(response)
+
+    def _older(self, response):
+        if isinstance(response, Services | CommitResultView):
+            return replace(response, ending=None)
+        if isinstance(response, Revisions):
+            return replace(response, items=tuple(replace(row, ending=None) for row in response.items))
+        return response
+
+
+async def read(run, manager, *arguments):
+    command = Command((*arguments, "--timeout", "0"))
+    await virtual_cli.run_command(command, manager)
+    return command
+
+
+async def watch_status(run, statuses):
+    """Record when the git host gets each status of the newest commit."""
+    while True:
+        statuses.setdefault(run.world.commit_statuses().get(run.newest_commit), run.world.now())
+        await asyncio.sleep(0.25)
+
+
+async def fail(run, step, manager, *, new_leader_after=None):
+    """Deploy a bad release, and return the commands that have waited for it, and the times of its commit statuses."""
+    await run.perform(Step(step))
+    commit, statuses = run.newest_commit, {}
+    watcher = asyncio.ensure_future(watch_status(run, statuses))
+    lines = [("sync", SOURCE, "--wait"), ("sync", SOURCE, "--wait", "--commit", commit), ("wait", STACK)]
+    readers = asyncio.gather(*(read(run, manager, *line) for line in lines))
+    if new_leader_after is not None:
+        await asyncio.sleep(new_leader_after)
+        watcher.cancel()
+        await run.world.change_leader()
+    await run.settle()
+    watcher.cancel()
+    return await asyncio.wait_for(readers, 1), statuses
+
+
+def check_against_processes(run, commands):
+    """Require exit code 6, and no sooner than the old version serves, exactly if that has come back after the bad one."""
+    bad = [process for process in run.world.processes() if process.build == run.release.build and process.role == "web"]
+    serving = [process for process in run.serving() if process.build != run.release.build]
+    is_back = len(serving) == run.shape.replicas and all(process.exit_code is not None for process in bad)
+    assert bad
+    for command in commands:
+        assert command.exit_code == (6 if is_back else 5), (str(command), command.output)
+        if is_back:
+            assert command.ended_at >= max(process.healthy_at for process in serving), str(command)
+    return max(process.healthy_at for process in serving) if is_back else 0
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_readers_report_what_has_run_and_search_no_history(case, monkeypatch):
+    monkeypatch.delattr(inferred_ending, "_find")
+    shape, step = case.split()
+    with simulation(shape_named(shape), 1) as (run, advance):
+        commands, statuses = advance(fail(run, step, run.world))
+        back_at = check_against_processes(run, commands)
+        assert "converged" not in statuses
+        assert back_at <= statuses["failed"] < math.inf
+        assert all(command.ended_at <= statuses["failed"] + PROMPT_SECONDS for command in commands)
+        assert run.violations == {}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_readers_report_what_has_run_with_an_older_manager(case):
+    shape, step = case.split()
+    with simulation(shape_named(shape), 1) as (run, advance):
+        commands, _ = advance(fail(run, step, OlderManager(run.world)))
+        # Such a manager doesn't tell `wait` that a write check is about to bring a revert.
+        check_against_processes(run, commands[:2] if step == "early-crash" else commands)
+
+
+@pytest.mark.parametrize("seconds", [1, 2, 4, 7])
+@pytest.mark.parametrize("case", CASES[:3])
+def test_readers_report_what_has_run_despite_a_new_leader(case, seconds):
+    shape, step = case.split()
+    with simulation(shape_named(shape), 1, checks=(Endings, CHECKS[0])) as (run, advance):
+        commands, _ = advance(fail(run, step, run.world, new_leader_after=seconds))
+        check_against_processes(run, commands)
+        assert run.violations == {}
+
+
+def test_wait_that_begins_during_a_revert_reports_it():
+    async def story(run):
+        await run.perform(Step("early-crash"))
+        while not any(row.back_from for row in await run.history()):
+            await asyncio.sleep(0.25)
+        return await read(run, run.world, "wait", STACK)
+
+    with simulation(shape_named("database"), 1) as (run, advance):
+        check_against_processes(run, [advance(story(run))])
