@@ -2,6 +2,8 @@
 
 import asyncio
 import math
+from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -9,9 +11,11 @@ from msgspec.structs import replace
 from stackd.api.control.commits import CommitResultView
 from stackd.api.control.service import Revisions, Services
 from stackd.cli.wait import inferred_ending
+from stackd.manager.views import remedies
 from tests.explore import virtual_cli
 from tests.explore.checks import CHECKS
 from tests.explore.checks.endings import Endings
+from tests.explore.restores_support import User
 from tests.explore.run import Step
 from tests.explore.search import simulation
 from tests.explore.shapes import SOURCE, STACK, shape_named
@@ -128,3 +132,25 @@ def test_wait_that_begins_during_a_revert_reports_it():
 
     with simulation(shape_named("database"), 1) as (run, advance):
         check_against_processes(run, [advance(story(run))])
+
+
+def test_site_whose_only_task_is_on_a_lost_node_is_down():
+    with simulation(shape_named("usual.volume"), 1) as (run, advance):
+        user = User(run, advance)
+        assert not any(problem["down"] for problem in user.problems())
+        (process,) = run.serving()
+        advance(run.world.set_powered(process.node, False))
+        user.wait(90)
+        assert any(problem["down"] for problem in user.problems())
+
+
+@pytest.mark.parametrize(("step", "is_untouched"), [("early-crash", True), ("crash", False)])
+def test_revert_remembers_that_the_release_wrote_nothing(step, is_untouched):
+    with simulation(shape_named("database"), 1) as (run, advance):
+        user = User(run, advance)
+        revision = user.play(step).revision
+        if not is_untouched:
+            user.stackd(f"rollback {STACK} --yes")
+        checkpoint = SimpleNamespace(revision=revision, saved=("snapshot",))
+        with mock.patch.object(remedies, "stack_data", return_value=SimpleNamespace(checkpoints=[checkpoint])):
+            assert ("--with-data" in user.stackd(f"why {STACK}", None)) is not is_untouched

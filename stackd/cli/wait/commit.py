@@ -78,7 +78,7 @@ class CommitWait:
                 self._failed.read(ending)
             if ending.revert and was_watched:  # today's state says nothing about an old commit
                 with suppress(Unavailable):
-                    yield self._failed.report(RolloutExpectation(()))
+                    yield self._failed.report(RolloutExpectation(tuple(self._services)))
             if ending.is_over:
                 self.has_ended = True
                 return

@@ -61,6 +61,9 @@ def _is_down(view: View, service: Service) -> bool:
 
 def _is_gone(view: View, task: Task) -> bool:
     """Return True if a task is lost with its host. It keeps its traffic all the same while there is no other."""
+    status = view.node_statuses.get(task.node_id)
+    if status is not None and status.is_unhealthy:  # its agent is connected, so the host is up
+        return False
     return is_lost(view, task) and not is_only_silent(view, task.node_id)
 
 

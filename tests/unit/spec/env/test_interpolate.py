@@ -82,6 +82,13 @@ def test_unset_variable_expands_to_empty_with_a_warning() -> None:
     assert (warning.code, warning.hint) == ("spec.variable.unset", hint)
 
 
+def test_unset_variable_in_a_preview_suggests_a_merge_and_no_file_that_its_key_cannot_read() -> None:
+    (warning,) = load(service_file("user: 'a${NONE}'"), environment={"STACKD_PREVIEW_NUMBER": "7"}).warnings
+    assert warning.hint is not None
+    assert "merge main" in warning.hint
+    assert "secret edit" not in warning.hint
+
+
 def test_unset_variable_causes_only_one_warning() -> None:
     loaded = load(service_file("command: [" + ", ".join(["'$NONE'"] * 50) + "]"))
     assert [warning.code for warning in loaded.warnings] == ["spec.variable.unset"]
