@@ -49,7 +49,7 @@ class SessionHandler(Protocol):
 
     def serve(
         self, stream: Stream[FromManager, FromAgent], heartbeat: Duration, group: asyncio.TaskGroup
-    ) -> Callable[[SessionMessage], None]:
+    ) -> Callable[[SessionMessage], Awaitable[None]]:
         """Start a session's senders in `group`, and return the function that handles the leader's messages."""
         ...
 
@@ -119,7 +119,7 @@ class LeaderConnection:
                         raise self._handle_goodbye(message)
                     if isinstance(message, Welcome):
                         raise OutOfSequence("the manager sent Welcome twice")
-                    handle(message)
+                    await handle(message)
         except* StackdError as errors:
             reason = first_error(errors).message
         _propagate_cancellation()

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import logging
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from stackd.agent.host_shutdown import HostShutdown
@@ -30,9 +31,15 @@ from stackd.api.agent.messages import (
 from stackd.api.agent.networks import NetworkBarrier, NetworkBarrierAck
 from stackd.api.rpc.stream import Stream
 from stackd.base.time import Duration
+from stackd.engine.state.task_state import TaskState
 from stackd.ingress.desired_state import NodeIngress
 from stackd.net.desired_state import NodeNetworks
 from stackd.net.routing_mesh.desired_state import NodeMeshPorts
+
+log = logging.getLogger(__name__)
+
+ROUTING_SECONDS = 5.0
+"""Maximum wait for this node's routing before a new session stops tasks. The lease's renewals wait too, and it lasts 15."""
 
 
 @dataclass(kw_only=True)
@@ -70,15 +77,17 @@ class NodeSessionHandler:
 
     def serve(
         self, stream: Stream[FromManager, FromAgent], heartbeat: Duration, group: asyncio.TaskGroup
-    ) -> Callable[[SessionMessage], None]:
+    ) -> Callable[[SessionMessage], Awaitable[None]]:
         group.create_task(self.reporter.run(stream))
         group.create_task(self.tasks.inventory.run(self.heartbeats.send_now))
         group.create_task(self.heartbeats.run(stream, self.tasks, self.lease, heartbeat))
         requests = RequestRouter(self.targets, stream, group)
 
-        def handle(message: SessionMessage) -> None:
+        async def handle(message: SessionMessage) -> None:
             match message:
                 case Assignments():
+                    if message.complete and self._stops_tasks(message):
+                        await self._wait_for_routing()
                     self._apply_assignments(message)
                 case LeaseRenewal():
                     self.lease.renew(message.number)
@@ -101,6 +110,20 @@ class NodeSessionHandler:
                     requests.handle(message)
 
         return handle
+
+    def _stops_tasks(self, complete: Assignments) -> bool:
+        staying = {task.id for task in complete.tasks if task.desired <= TaskState.COMPLETE}
+        return any(runner.assignment.id not in staying for runner in self.tasks.started())
+
+    async def _wait_for_routing(self) -> None:
+        """Wait until this node sends no more connections to the tasks that were replaced while it was away.
+
+        The leader delays a stop until the nodes have applied the new routing, but it doesn't wait for a node that is down.
+        """
+        try:
+            await asyncio.wait_for(self.networking.wait_applied(), ROUTING_SECONDS)
+        except TimeoutError:
+            log.warning("timed out applying the routing, stopping tasks anyway: seconds=%s", ROUTING_SECONDS)
 
     def _apply_assignments(self, message: Assignments) -> None:
         self.tasks.apply(message)

@@ -9,6 +9,8 @@ from collections.abc import Awaitable, Callable
 import msgspec
 import pytest
 
+from stackd.agent.networking import NodeNetworking
+from stackd.agent.session.handler import ROUTING_SECONDS
 from stackd.agent.tasks.state_store import StoredTask
 from stackd.api.agent.logs import LOG_WINDOW, LogChunk, LogRequest
 from stackd.api.agent.messages import Goodbye, Heartbeat
@@ -95,6 +97,30 @@ def test_agent_reconnects_after_unexpected_connection_errors_without_affecting_t
             assert (manager.tries, host.starts.total()) == (3, 1)
 
     run(whole())
+
+
+@pytest.mark.parametrize("is_listed", [True, False], ids=["shut down", "forgotten"])
+@pytest.mark.parametrize(("routing_seconds", "stop_seconds"), [(3, 3), (1000, ROUTING_SECONDS)], ids=["slow", "hung"])
+def test_returning_agent_applies_its_routing_before_it_stops_a_replaced_task(
+    monkeypatch: pytest.MonkeyPatch, is_listed: bool, routing_seconds: float, stop_seconds: float
+) -> None:
+    monkeypatch.setattr(NodeNetworking, "wait_applied", lambda _self: asyncio.sleep(routing_seconds))
+
+    async def main(host: FakeHost, manager: ScriptedManager) -> None:
+        async with an_agent(host, manager) as agent:
+            await manager.accept(an_assignment(), specs=[a_spec()])
+            await asyncio.sleep(1)
+            ((runner, _),) = agent.local_tasks()
+            assert runner.is_started  # a session that stops nothing doesn't wait
+            await manager.hang_up()
+            replaced = [desiring(an_assignment(state=TaskState.RUNNING), TaskState.SHUTDOWN)] if is_listed else []
+            await manager.accept(*replaced, specs=[a_spec()])
+            await asyncio.sleep(stop_seconds - 0.1)
+            assert runner.assignment.desired is TaskState.RUNNING
+            await asyncio.sleep(0.2)
+            assert runner.assignment.desired > TaskState.COMPLETE
+
+    scenario(main)
 
 
 def test_restarted_agent_reports_missed_exits_and_starts_no_task_twice() -> None:
