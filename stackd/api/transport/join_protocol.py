@@ -370,7 +370,7 @@ async def _send_request(
         reason = f"cannot verify that the manager at {address} belongs to the cluster: {exc.verify_message}"
         raise StackdError("security.root.other", reason, hint="check the address") from exc
     except (OSError, TimeoutError, asyncio.IncompleteReadError) as exc:
-        reason = str(exc) or type(exc).__name__
+        reason = str(exc) or "timed out"
         raise Unavailable(
             "api.manager.unreachable",
             f"cannot connect to a manager's join port at {address}: {reason}",

@@ -18,8 +18,9 @@ from stackd.api.node import (
     LocalNodeView,
 )
 from stackd.api.rpc.method import Empty
+from stackd.api.transport.addresses import DEFAULT_PORT, ManagerAddress
 from stackd.api.views import CLEAR_TEXT
-from stackd.base.errors import Refused
+from stackd.base.errors import Refused, StackdError
 from stackd.base.time import Duration
 from stackd.cli.commands.cluster.encryption import wait_for_encryption
 from stackd.cli.commands.key_options import key_option
@@ -34,6 +35,7 @@ from stackd.cli.servers.options import InstallOptions, install_options
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.values import Availability, Role
+from stackd.net.constants import DEFAULT_VXLAN_PORT, WIREGUARD_PORT
 from stackd.spec.cluster_file.keys import SETTINGS
 from stackd.util.threads import run_detached
 
@@ -245,10 +247,16 @@ def join(
         availability=availability,
     )
     with invocation.local_daemon() as daemon:
+        ports = _describe_ports(manager)
         click.echo(f"joining the cluster at {manager}", err=True)
         joined = run_detached(lambda: daemon.call(JOIN_CLUSTER, request), "join")
-        wait_with_progress(invocation, lambda: _poll_join(daemon, joined), timeout, FOLLOW_UP_HINT)
-        joined.result()
+        wait_with_progress(invocation, lambda: _poll_join(daemon, joined), timeout, f"{FOLLOW_UP_HINT}; {ports}")
+        try:
+            joined.result()
+        except StackdError as error:
+            if error.code == "api.manager.unreachable":
+                error.hint = f"{error.hint}; {ports}"
+            raise
         local_node = daemon.call(LOCAL_NODE, Empty())
     for problem in local_node.problems:
         if problem.code == CLEAR_TEXT or problem.code.startswith(_ADDRESS_PROBLEMS):
@@ -257,6 +265,17 @@ def join(
         click.echo(document("Node", local_node))
     else:
         click.echo(f"This node ({local_node.node_id}) joined the cluster as a {local_node.state}.")
+
+
+def _describe_ports(manager: str) -> str:
+    """List the ports that a node needs, given the address at which it joins. Raises StackdError("api.address.bad")."""
+    first = ManagerAddress.parse(manager).port
+    if first == DEFAULT_PORT + 2:  # the port for joining nodes is accepted too
+        first = DEFAULT_PORT
+    return (
+        f"the managers need {first}-{first + 2}/tcp open for this host, and all nodes {DEFAULT_VXLAN_PORT}/udp and "
+        f"{WIREGUARD_PORT}/udp for each other (docs/operations/firewalls.md)"
+    )
 
 
 def _poll_join(daemon: Daemon, joined: Future[LocalNodeView]) -> PollResult:

@@ -126,6 +126,17 @@ def test_cluster_join_times_out_while_the_node_is_not_ready(stackd: CliRunner) -
     ended = stackd("cluster", "join", "--token", "STKN-1-t", "--timeout", "1ms", "10.0.0.1")
     assert ended.code == 4
     assert "worker: no manager answers\n" in ended.err
+    assert "2377-2379/tcp open for this host, and all nodes 2377/udp and 2378/udp" in ended.err
+
+
+@pytest.mark.parametrize(("port", "ports"), [("", "2377-2379"), (":2379", "2377-2379"), (":4000", "4000-4002")])
+def test_cluster_join_that_reaches_no_manager_lists_the_ports(stackd: CliRunner, port: str, ports: str) -> None:
+    def join(_request: JoinClusterRequest) -> LocalNodeView:
+        raise Unavailable("api.manager.unreachable", "timed out", hint="check the address")
+
+    stackd.control.handlers[JOIN_CLUSTER] = join
+    ended = stackd("cluster", "join", "--token", "STKN-1-t", f"10.0.0.1{port}")
+    assert f"hint: check the address; the managers need {ports}/tcp open" in ended.err
 
 
 def test_join_token_prints_the_join_command_or_only_the_token(stackd: CliRunner) -> None:
