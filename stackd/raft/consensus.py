@@ -36,6 +36,8 @@ class Member:
     is_leader: bool
     is_connected: bool
     """True for the local member and for members that it is connected to."""
+    is_up_to_date: bool = False
+    """True if the local member is the leader, and this follower has all committed entries."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -209,6 +209,7 @@ class ClusterMember:
                 is_voter=member in membership.voter_ids,
                 is_leader=member == node.leader,
                 is_connected=member == self._me or member in node.connected,
+                is_up_to_date=node.is_up_to_date(member),
             )
             for member, address in sorted(membership.addresses.items())
         )

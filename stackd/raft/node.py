@@ -194,6 +194,10 @@ class Node:
     def snapshot_index(self) -> int:
         return self._journal.snapshot.index
 
+    def is_up_to_date(self, follower: str) -> bool:
+        """Return True if this member is the leader, and `follower` has acknowledged every committed entry."""
+        return self.leads and self._raft.match_index(follower) >= self.commit_index
+
     # -- Driving the node
 
     def tick(self, timeout: float | None = 0.0, submit_requests: Callable[[], None] | None = None) -> None:

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from stackd.agent.disk_usage import measure_disks
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
 from stackd.api.cluster import CHECK_MEMBERSHIP, CLUSTER_METHODS
 from stackd.api.content import CONTENT_METHODS, FREE_CONTENTS, HOLD_CONTENTS
@@ -62,6 +63,7 @@ from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.manager.auth.peer_check import PeerCheck
 from stackd.manager.builds.runner import BuildRunner
+from stackd.manager.cluster.disk_handover import DiskHandover
 from stackd.manager.control.build import Control
 from stackd.manager.core.faults import Work
 from stackd.manager.deploy.image_tags import TagResolver
@@ -313,7 +315,9 @@ async def run_manager(
         builds = BuildRunner(
             source_controller.last_snapshot, lambda source, commit: previews.read(source, "", commit), keys.cluster
         )
+        handover = DiskHandover(deps.node_id, lambda: manager.writer.view, member, lambda: measure_disks([str(home.path)]))
         controllers = (
+            handover.controller,
             source_controller.controller,
             tags.controller,
             builds.controller,

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import errno
 import os
+import shutil
 import signal
 import subprocess
 from collections.abc import Mapping
@@ -17,6 +18,7 @@ from pathlib import Path
 
 from stackd.base.errors import Retry, StackdError
 from stackd.base.truncation import truncate_middle
+from stackd.engine.state.values.disks import DiskUsage
 from stackd.gitops.git.credentials import CredentialFiles, Credentials
 from stackd.gitops.git.remote import Remote
 from stackd.util import oom_score
@@ -41,6 +43,10 @@ _REMOTE_COMMANDS = ("fetch", "ls-remote")
 
 _FILE_TOO_LARGE = os.strerror(errno.EFBIG)
 """The error text that git prints in the C locale when it hits the file size limit."""
+
+_DISK_FULL = os.strerror(errno.ENOSPC)
+
+NO_SPACE = "source.git.no_space"
 
 
 class GitCommand:
@@ -104,8 +110,18 @@ class GitCommand:
         finally:
             await _kill(process)
         if status not in success:
-            raise _failure(arguments[0], status, stderr.decode(errors="replace"), file_limit_bytes)
+            errors = stderr.decode(errors="replace")
+            self._check_space(errors)
+            raise _failure(arguments[0], status, errors, file_limit_bytes)
         return output
+
+    def _check_space(self, stderr: str) -> None:
+        """Raise `source.git.no_space` if git has failed for this host's disk, and not for the server's or a huge commit."""
+        lines = [line for line in stderr.splitlines() if not line.startswith("remote:")]
+        is_full = any(_DISK_FULL in line for line in lines)
+        is_over_limit = any(_FILE_TOO_LARGE in line for line in lines)
+        if is_full or (is_over_limit and _measure_disk(self._home).is_filling):
+            raise no_space_error(self._home)
 
     def pipe(self, *arguments: str) -> subprocess.Popen[bytes]:
         """Start a long-running git process with pipes for stdin and stdout. The caller must kill it."""
@@ -161,6 +177,17 @@ async def _kill(process: asyncio.subprocess.Process) -> None:
         with contextlib.suppress(ProcessLookupError):  # the process has just exited
             os.killpg(process.pid, signal.SIGKILL)
     await reap(process)
+
+
+def no_space_error(path: Path) -> StackdError:
+    """Return the error for a mirror at `path` that can't grow. It has no figure, which would change with every poll."""
+    message = f"cannot fetch the repository, because the disk of {path} is too full"
+    return StackdError(NO_SPACE, message, hint="free some space on that disk", retry=Retry.LATER)
+
+
+def _measure_disk(path: Path) -> DiskUsage:
+    usage = shutil.disk_usage(path)
+    return DiskUsage(path=str(path), used_bytes=usage.used, free_bytes=usage.free)
 
 
 def _failure(verb: str, status: int, stderr: str, file_limit_bytes: int | None) -> StackdError:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+from stackd.gitops.git.command import NO_SPACE
+
 _HINTS = (
     (
         r"host key|host identification",
@@ -47,6 +49,8 @@ _OUTAGE_HINT = (
 
 def hint_for_git_error(source: str, code: str, message: str) -> str:
     """Return a hint for an error in fetching a git repository, or "" if the error is not from git or its cause is unknown."""
+    if code == NO_SPACE:
+        return f"free some space on that disk; stackd retries automatically, or run `stackd sync {source}` to retry now"
     if is_host_outage(code, message):
         return _OUTAGE_HINT.format(source)
     return _hint_for_setting(message).format(source) if code == "source.git.failed" else ""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import re
 import shutil
 import subprocess
@@ -17,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from stackd.base.errors import Problem, Retry, StackdError
-from stackd.gitops.git.command import GitCommand, printable
+from stackd.gitops.git.command import GitCommand, no_space_error, printable
 from stackd.gitops.git.credentials import NO_CREDENTIALS, Credentials
 from stackd.gitops.git.remote import Remote
 from stackd.gitops.git.signatures import install_signers, unsigned_problem
@@ -117,10 +118,15 @@ class GitMirror:
     async def prepare(self) -> None:
         """Open or create the mirror. A corrupt mirror is recreated, since everything in it can be fetched again.
 
-        Raises StackdError `source.git.missing` or `source.git.old`.
+        Raises StackdError `source.git.missing`, `source.git.old` or `source.git.no_space`.
         """
-        self._home.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._git.configure()
+        try:
+            self._home.mkdir(mode=0o700, parents=True, exist_ok=True)
+            self._git.configure()
+        except OSError as error:
+            if error.errno == errno.ENOSPC:
+                raise no_space_error(self._home) from error
+            raise
         check_version((await self._git.run("--version")).decode(errors="replace"))
         if self._mirror.exists():
             try:

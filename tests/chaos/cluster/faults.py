@@ -19,6 +19,7 @@ from stackd.base.errors import StackdError
 from tests.chaos.cluster.recorder import Recorder
 from tests.chaos.cluster.testbed import ChaosTestbed
 from tests.support.hosts.cluster import ClusterNode
+from tests.support.hosts.small_disks import full_disk
 
 REQUEST_TIMEOUT_SECONDS = 1.0
 LONG_OUTAGE_SECONDS = 20.0
@@ -158,7 +159,7 @@ class FaultInjector:
         self._recorder.log(f"fill the disk of {victim.name} for {seconds:.1f} s")
 
         async def fill() -> None:
-            with self._testbed.full_disk(victim):
+            with full_disk(victim.data):
                 await asyncio.sleep(seconds)
 
         self._active.add(asyncio.create_task(fill()))

@@ -1,4 +1,4 @@
-"""Chaos test of sources: pushes and edits are deployed while any one manager is away.
+"""Chaos test of sources: pushes and edits are deployed while any one manager is away, or has a full disk.
 
 Three managers with Docker have a git source with an automatic builder, and a directory source on a follower. Each fault happens
 once, in an order that the seed chooses, with a push and an edit. These invariants are checked in the engines' containers:
@@ -23,9 +23,11 @@ from tests.chaos.cluster.recorder import Recorder, Violation, check_log
 from tests.chaos.cluster.testbed import keep_logs
 from tests.support.hosts.building_managers import BASE, MANAGERS, SERVICE, BuildingManagers, building_managers
 from tests.support.hosts.cluster import Cluster, ClusterNode
+from tests.support.hosts.small_disks import full_disk, small_disk
 
 T = TypeVar("T")
 
+DISK = "512m"
 LIVE_SECONDS = 120.0
 SLOW_SECONDS = 10
 """Time that a build takes on a node which is to be hit during it. A node that is only cut off then still finishes it."""
@@ -53,6 +55,10 @@ def drained(_cluster: Cluster, node: ClusterNode) -> Iterator[None]:
     accepted_command(node, "node", "update", "--availability", "active", "--detach", node.name)
 
 
+def out_of_space(_cluster: Cluster, node: ClusterNode) -> contextlib.AbstractContextManager[None]:
+    return full_disk(node.data)
+
+
 class Round(NamedTuple):
     fault: Callable[[Cluster, ClusterNode], contextlib.AbstractContextManager[None]]
     target: str
@@ -62,6 +68,7 @@ class Round(NamedTuple):
 ROUNDS = (
     Round(killed, "leading builder", is_during_build=True),
     Round(cut_off, "builder", is_during_build=True),
+    Round(out_of_space, "leading builder"),
     Round(drained, "builder"),
     Round(killed, "directory"),
 )
@@ -71,7 +78,10 @@ def run(seed: int, directory: Path, logs: Path) -> dict[str, object]:
     """Run the test in `directory`, copy its timeline and daemon logs to `logs`, and return its statistics. Raises Violation."""
     rng = random.Random(seed)
     recorder = Recorder()
-    with building_managers(directory) as site:
+    with contextlib.ExitStack() as stack:
+        for number in range(MANAGERS):
+            stack.enter_context(small_disk(directory / f"node{number + 1}" / "data", DISK))
+        site = stack.enter_context(building_managers(directory, directory))
         try:
             sources = Sources(site, directory / "watched", recorder, rng)
             sources.add()

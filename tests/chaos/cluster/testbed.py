@@ -7,7 +7,6 @@ import os
 import random
 import shutil
 import struct
-import subprocess
 import time
 from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, field
@@ -17,6 +16,7 @@ from tests.chaos.cluster.commands import COMMAND_SECONDS, CommandResult, command
 from tests.chaos.cluster.recorder import Recorder, Violation
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
+from tests.support.hosts.small_disks import small_disk
 from tests.support.images.rootfs import busybox_archive
 
 MANAGERS = 3
@@ -24,7 +24,7 @@ NODES = 5
 ENGINE_NODE = NODES - 1
 """Index of the node that runs its tasks on dockerd. The other nodes use the process executor."""
 IMAGE = "chaos:1"
-DISK = "size=64m"
+DISK = "64m"
 WRONG_CLOCK = Path(__file__).parents[2] / "support" / "wrong_clock"
 BASELINE_SECONDS = 0.6
 """Duration of a help command on a machine of normal speed while all daemons run. It is the reference for `slowness`."""
@@ -72,18 +72,6 @@ class ChaosTestbed:
         with _clock(node).open("r+b") as file:  # don't truncate: a daemon that has the file mapped would get SIGBUS
             file.write(struct.pack("<q", int(seconds * 1e9)))
 
-    @contextlib.contextmanager
-    def full_disk(self, node: ClusterNode) -> Iterator[None]:
-        """Keep the node's disk full for the duration of the block."""
-        ballast = node.data / "ballast"
-        try:
-            with contextlib.suppress(OSError), ballast.open("ab", buffering=0) as file:
-                while file.write(bytes(65536)):
-                    pass
-            yield
-        finally:
-            ballast.unlink(missing_ok=True)
-
     def kill(self, node: ClusterNode) -> None:
         """Kill the node's daemon. It stays down until `restart` is called."""
         self.down.add(node.name)
@@ -119,7 +107,7 @@ def chaos_testbed(directory: Path, *, with_engine: bool) -> Iterator[ChaosTestbe
     records.mkdir()
     with contextlib.ExitStack() as stack:
         for number in range(NODES):
-            stack.enter_context(_small_disk(directory / f"node{number + 1}" / "data"))
+            stack.enter_context(small_disk(directory / f"node{number + 1}" / "data", DISK))
         engine = stack.enter_context(private_dockerd(hostname=f"node{NODES}")) if with_engine else None
         if engine is not None:
             engine.import_image(IMAGE, busybox_archive())
@@ -140,16 +128,6 @@ def chaos_testbed(directory: Path, *, with_engine: bool) -> Iterator[ChaosTestbe
 
 def _clock(node: ClusterNode) -> Path:
     return node.home / "clock"
-
-
-@contextlib.contextmanager
-def _small_disk(path: Path) -> Iterator[Path]:
-    path.mkdir(parents=True)
-    subprocess.run(["mount", "-t", "tmpfs", "-o", DISK, "tmpfs", str(path)], check=True)
-    try:
-        yield path
-    finally:
-        subprocess.run(["umount", "--lazy", str(path)], check=True)
 
 
 def keep_logs(cluster: Cluster, recorder: Recorder, logs: Path) -> None:

@@ -8,6 +8,7 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -22,6 +23,7 @@ from stackd.manager.sources.options import SyncOptions
 from stackd.spec.named_environment import NO_ENVIRONMENT
 from tests.support.builders.sources import Repository, a_stack_file
 from tests.support.builders.synced_cluster import SyncedCluster, synced_cluster
+from tests.support.hosts.small_disks import full_disk, small_disk
 
 pytestmark = pytest.mark.needs("git")
 
@@ -224,17 +226,46 @@ def test_git_fetch_removes_the_partial_pack_of_a_killed_fetch(repository: Reposi
     assert not half.exists()
 
 
+@pytest.mark.parametrize(
+    ("used_bytes", "code", "said"),
+    [
+        (1 << 20, "source.too_large", "larger than 1 MiB, half of the free disk space"),
+        (1 << 30, "source.git.no_space", "the disk of .*/mirrors/infra is too full"),
+    ],
+)
 def test_git_fetch_that_would_fill_the_disk_is_aborted_and_cleaned_up(
-    repository: Repository, mirrors: Path, monkeypatch: pytest.MonkeyPatch
+    repository: Repository, mirrors: Path, monkeypatch: pytest.MonkeyPatch, used_bytes: int, code: str, said: str
 ) -> None:
-    monkeypatch.setattr(GitMirror, "_max_pack_bytes", lambda _self: 1 << 20)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _path: SimpleNamespace(used=used_bytes, free=2 << 20))
     for number in range(3):
         (repository.path / f"{number}.bin").write_bytes(os.urandom(1 << 20))
     repository.commit({"one.yaml": a_stack_file()})
-    with pytest.raises(StackdError, match="larger than 1 MiB, half of the free disk space") as caught:
+    with pytest.raises(StackdError, match=said) as caught:
         synced(a_source(repository, mirrors))
-    assert caught.value.code == "source.too_large"
+    assert caught.value.code == code
     assert size_of(mirrors) < 1 << 16
+
+
+@pytest.mark.needs("root")
+@pytest.mark.parametrize("has_mirror", [False, True])
+def test_full_disk_is_named_and_the_fetch_works_once_it_has_room(
+    repository: Repository, mirrors: Path, has_mirror: bool
+) -> None:
+    source = a_source(repository, mirrors)
+
+    async def main() -> None:
+        if has_mirror:
+            repository.commit({"one.yaml": a_stack_file()})
+            await source.snapshot()
+        commit = repository.commit({"two.yaml": a_stack_file()})
+        with full_disk(mirrors), pytest.raises(StackdError) as caught:
+            await source.snapshot()
+        assert caught.value.code == "source.git.no_space"
+        assert (await source.snapshot()).label == commit
+        await source.close()
+
+    with small_disk(mirrors, "4m"):
+        asyncio.run(main())
 
 
 def test_git_mirror_is_recreated_after_repeated_fetch_failures(repository: Repository, mirrors: Path) -> None:

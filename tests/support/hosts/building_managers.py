@@ -60,7 +60,7 @@ class BuildingManagers:
 
 
 @contextlib.contextmanager
-def building_managers(home: Path) -> Iterator[BuildingManagers]:
+def building_managers(home: Path, nodes_home: Path | None = None) -> Iterator[BuildingManagers]:
     home.mkdir(exist_ok=True)
     with contextlib.ExitStack() as stack:
         network = stack.enter_context(network_of_hosts(MANAGERS))
@@ -68,7 +68,7 @@ def building_managers(home: Path) -> Iterator[BuildingManagers]:
             stack.enter_context(private_dockerd(namespace=host.namespace, hostname=f"node{number}"))
             for number, host in enumerate(network.hosts, 1)
         ]
-        cluster = stack.enter_context(cluster_of(MANAGERS, engines=engines, network=network, started=False))
+        cluster = stack.enter_context(cluster_of(MANAGERS, engines=engines, network=network, home=nodes_home, started=False))
         site = BuildingManagers(home, cluster, engines)
         client = build_client(home)
         for node in cluster.nodes:
