@@ -77,7 +77,7 @@ class Agent:
         self._archive = LogArchive(host.log_archive, clock) if host.log_archive else None
         heartbeat_due = asyncio.Event()
         mesh = host.mesh or RoutingMeshNode()
-        ingress = IngressNode(executor.networks, host.access_log, heartbeat_due.set, host.proxy_sockets)
+        ingress = IngressNode(executor.networks, host.access_log, heartbeat_due.set, host.proxy_sockets, host.exclusion)
         self._networking = NodeNetworking(executor.networks, mesh, ingress, host.monitor)
         self._describer = NodeDescriber(
             node_id,

@@ -36,7 +36,7 @@ class IngressNode:
     """Manages this node's HTTP reverse proxy (ingress), which reaches tasks over the overlay networks in `networks`.
 
     `report_now` is called when there are new counts of server errors or of a canary's responses, which must reach the manager
-    before the next heartbeat, and when `is_down` changes.
+    before the next heartbeat, and when `is_down` changes. The health path fails while the file `exclusion` exists.
     """
 
     def __init__(
@@ -45,9 +45,10 @@ class IngressNode:
         access_log: Path | None = None,
         report_now: Callable[[], None] = lambda: None,
         sockets: DaemonSockets | None = None,
+        exclusion: Path | None = None,
     ) -> None:
         self._report_now = report_now
-        self._host = _ProxyHost(networks, sockets)
+        self._host = _ProxyHost(networks, sockets, exclusion)
         self._access_log = access_log or Path(os.devnull)
         self._proxy: IngressReconciler | None = None
 
@@ -111,9 +112,10 @@ class IngressNode:
 class _ProxyHost:
     """The network namespace and port operations that the supervisor of the ingress proxy needs from this host."""
 
-    def __init__(self, networks: NetworkBackend, sockets: DaemonSockets | None) -> None:
+    def __init__(self, networks: NetworkBackend, sockets: DaemonSockets | None, exclusion: Path | None) -> None:
         self._networks = networks
         self._sockets = sockets
+        self._exclusion = exclusion
 
     def connect(self, attachments: Sequence[Attachment]) -> Path | None:
         return self._networks.connect_proxy(attachments)
@@ -139,7 +141,7 @@ class _ProxyHost:
             self._sockets.follow(desired)
 
     def check_health(self, folder: Path, plan: HealthPlan | None) -> None:
-        direct_checker(folder, plan)
+        direct_checker(folder, plan, self._exclusion)
 
     def tasks_on_networks(self) -> set[TaskId] | None:
         return self._networks.tasks_on_networks()

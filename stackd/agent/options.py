@@ -49,6 +49,8 @@ class HostOptions(NamedTuple):
     proxy_sockets: DaemonSockets | None = None
     data_dir: Path | None = None
     """The daemon's own directory, which no backup of a host folder may touch."""
+    exclusion: Path | None = None
+    """The file that exists while the node is a manager from before a recovery. Its health path fails then."""
     builds: Path | None = None
     """The directory for the files of builds."""
 

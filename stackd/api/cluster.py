@@ -170,6 +170,24 @@ class MembershipResponse(Message, frozen=True, kw_only=True):
     is_removed: bool
 
 
+class EpochResponse(Message, frozen=True, kw_only=True):
+    """The `epoch` of the membership in the log of the manager `node`."""
+
+    node: str
+    epoch: int
+    has_leader: bool
+
+
+class QuorumResponse(Message, frozen=True, kw_only=True):
+    """What one manager knows without a leader. `unreachable` names those of the `voters` that it has no connection to, and
+    `fenced_services` stop on nodes that reach no leader.
+    """
+
+    voters: int
+    unreachable: tuple[str, ...]
+    fenced_services: tuple[str, ...]
+
+
 class NameSourceRequest(Message, frozen=True, kw_only=True):
     """Request to register the git repository or directory given on a manager's command line, so that the cluster deploys stacks
     from it. `kind` is directory | git. `allowed` lists the host paths and privileges that its stack files may use, or is None
@@ -253,6 +271,7 @@ class BackupPiece(Message, frozen=True, kw_only=True):
 
 
 CLUSTER_INFO = Unary("Cluster.Info", Empty, ClusterInfoView, needs=UserRole.VIEWER)
+QUORUM = Unary("Cluster.Quorum", Empty, QuorumResponse, needs=UserRole.VIEWER, local=True)
 JOIN_TOKEN = Unary("Cluster.JoinToken", JoinTokenRequest, JoinTokenResponse)
 ROTATE_TOKEN = Unary("Cluster.RotateToken", JoinTokenRequest, JoinTokenResponse)
 UPDATE_NODE = Unary("Cluster.UpdateNode", UpdateNodeRequest, NodeView)
@@ -270,6 +289,7 @@ RENEW = Unary("Cluster.Renew", RenewRequest, RenewResponse, nodes=Role.WORKER)
 BECOME_MANAGER = Unary("Cluster.BecomeManager", BecomeManagerRequest, BecomeManagerResponse, nodes=Role.MANAGER)
 MOVE_MANAGER = Unary("Cluster.MoveManager", MoveManagerRequest, Empty, nodes=Role.MANAGER)
 CHECK_MEMBERSHIP = Unary("Cluster.CheckMembership", MembershipRequest, MembershipResponse, nodes=Role.MANAGER)
+EPOCH = Unary("Cluster.Epoch", Empty, EpochResponse, nodes=Role.MANAGER, local=True)
 NAME_SOURCE = Unary("Cluster.NameSource", NameSourceRequest, Empty, nodes=Role.MANAGER)
 FIND_NETWORK = Unary("Cluster.FindNetwork", FindNetworkRequest, FoundNetwork, nodes=Role.WORKER)
 ATTACH_CONTAINER = Unary("Cluster.AttachContainer", AttachContainerRequest, AttachmentView, nodes=Role.WORKER)

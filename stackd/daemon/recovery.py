@@ -79,6 +79,7 @@ def force_new(data_dir: Path, unlock_key: str = "") -> Identity:
     with _manager_at(data_dir) as directory:
         keys = directory.open_keys(unlock_key)
         recover(directory.log, keys.log, _first_membership(directory.identity))
+        directory.exclusion.unlink(missing_ok=True)
         return directory.identity
 
 

@@ -18,6 +18,7 @@ _STATUS = {
     "daemon.no_cluster": 503,
     "daemon.not_a_manager": 503,
     "daemon.removed": 503,
+    "daemon.excluded": 503,
     "daemon.in_cluster": 503,
     "daemon.not_locked": 409,
     "security.key.wrong_unlock_key": 401,

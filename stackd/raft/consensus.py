@@ -131,6 +131,13 @@ class Cluster(Consensus, Protocol):
         ...
 
     @property
+    def has_live_leader(self) -> bool:
+        """Return True if this member leads, or has just heard from its leader. A `known_leader` may be connected, and yet have
+        moved on to another epoch. Does not block.
+        """
+        ...
+
+    @property
     def known_addresses(self) -> Mapping[str, str]:
         """Return each member's address by node ID, from local state. Does not block."""
         ...

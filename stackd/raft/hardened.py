@@ -461,6 +461,10 @@ class HardenedSyncObj(SyncObj):  # type: ignore[misc]
         """Return True if there is a live leader, in which case this member refuses to vote for other candidates."""
         if self.is_leading():
             return self._journal.membership.is_quorum(self.recently_active())
+        return self.hears_leader()
+
+    def hears_leader(self) -> bool:
+        """Return True if this follower has heard from its leader within the last election timeout."""
         return (
             bool(self.leader())
             and self._context.clock() - self._leader_contact_at < self._context.settings.election_min_seconds

@@ -112,11 +112,11 @@ class ClusterMember:
         self._watchdog = Watchdog(settings, self._to_loop, self._abandon_term)
         self._abandoned_term = 0
 
-    async def start(self) -> bytes | None:
+    async def start(self, *, is_paused: bool = False) -> bytes | None:
         """Open the Raft log, start the Raft thread, and return the latest snapshot's bytes, or None if there is none.
 
         If this member is the only voter, it is the leader on return, unless it cannot write to its disk. Raises StackdError if
-        the stored files cannot be loaded.
+        the stored files cannot be loaded. With `is_paused`, a member that has other voters talks to none until `resume`.
         """
         self._loop = asyncio.get_running_loop()
         try:
@@ -126,8 +126,14 @@ class ClusterMember:
             raise
         self._deliver(self._node.take_output(), [])
         self._is_open = True
-        self._thread.start()
+        if self._node.is_sole_voter or not is_paused:
+            self.resume()
         return content
+
+    def resume(self) -> None:
+        """Start the Raft thread, unless it is running."""
+        if self._thread.ident is None:
+            self._thread.start()
 
     async def propose(self, data: bytes, term: int) -> int:
         """Commit `data` to the Raft log if this member is still the leader of `term`, and return its index once it is durable.
@@ -184,6 +190,10 @@ class ClusterMember:
             return ""
         leader = self._node.leader
         return leader if leader == self._me or leader in self._node.connected else ""
+
+    @property
+    def has_live_leader(self) -> bool:
+        return bool(self.known_leader) and self._node.has_live_leader
 
     @property
     def known_addresses(self) -> Mapping[str, str]:

@@ -165,6 +165,10 @@ class Node:
         return self._raft.leader()
 
     @property
+    def has_live_leader(self) -> bool:
+        return self._raft.is_leading() or self._raft.hears_leader()
+
+    @property
     def last(self) -> EntryPosition:
         return self._journal.last
 

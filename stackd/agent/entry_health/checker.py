@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import socket
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
@@ -42,6 +43,8 @@ class Orders(NamedTuple):
     endpoints: tuple[str, ...]
     hosts: tuple[str, ...]
     active_proxies: tuple[str, ...]
+    exclusion: str = ""
+    """A file that makes the node count as cut off. The daemon of a removed node gets no new plan to pass on."""
 
 
 class Contact:
@@ -86,6 +89,8 @@ class Checker:
                 pass
 
     async def _is_cut_off(self, orders: Orders) -> bool | None:
+        if os.path.exists(orders.exclusion):
+            return True
         probes: dict[str, Probe] = {address: partial(_exists, orders.namespace, address) for address in orders.endpoints}
         probes |= {f"host {host}": partial(liveness.answers, host) for host in orders.hosts}
         if not probes:

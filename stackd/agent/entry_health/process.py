@@ -21,13 +21,15 @@ _SCRIPT = str(Path(__file__).with_name("__main__.py"))
 _LOG = "health.log"
 
 
-def direct_checker(folder: Path, plan: HealthPlan | None) -> None:
+def direct_checker(folder: Path, plan: HealthPlan | None, exclusion: Path | None = None) -> None:
     """Make the checker of the proxy in `folder` follow `plan`, or exit if that is None. Raises OSError."""
     path = folder / ORDERS_FILE
     if plan is None:
         path.unlink(missing_ok=True)
         return
     orders = Orders(__version__, NAMESPACE, SOCKET, plan.endpoints, plan.hosts, plan.active_proxies)
+    if exclusion is not None:
+        orders = orders._replace(exclusion=str(exclusion.absolute()))
     content = json.dumps(orders._asdict()).encode()
     if not path.exists() or path.read_bytes() != content:
         write_atomic(path, content, mode=0o600, durable=False)

@@ -18,6 +18,7 @@ from stackd.engine.state.values import IngressSettings
 _STATES = {
     "idle": "not in a cluster; run `stackd cluster init` or `stackd cluster join`",
     "locked": "locked manager, waiting for its unlock key",
+    "excluded": "former manager, excluded by a recovery",
     "alone": "single-node cluster",
     "worker": "worker",
     "manager": "manager",

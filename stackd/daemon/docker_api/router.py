@@ -39,7 +39,7 @@ from stackd.daemon.docker_api.swarm import SwarmHandlers
 from stackd.daemon.docker_api.system import SystemHandlers
 from stackd.daemon.engine_proxy import EngineProxy
 from stackd.daemon.roles.attached_containers import NodeAttachments
-from stackd.daemon.roles.base import IDLE, LOCKED, WORKER, Role
+from stackd.daemon.roles.base import EXCLUDED, IDLE, LOCKED, WORKER, Role
 from stackd.docker_api.containers import TASK_LABEL
 from stackd.docker_api.errors import http_error
 from stackd.docker_api.events import EventQuery
@@ -61,7 +61,7 @@ task's node (`api.agent.task_request`).
 """
 
 MANAGER_STATE, WORKER_STATE = "active/manager", "active/worker"
-_STATES = {IDLE: "inactive", LOCKED: "locked", WORKER: WORKER_STATE}
+_STATES = {IDLE: "inactive", LOCKED: "locked", WORKER: WORKER_STATE, EXCLUDED: WORKER_STATE}
 
 _BROWSER_HEADERS = frozenset({"origin", "sec-fetch-mode", "sec-fetch-site"})
 """Headers that identify a request as coming from a browser."""

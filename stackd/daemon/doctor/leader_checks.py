@@ -22,6 +22,8 @@ _BY_STATE = {
 
 def check_leader(node: LocalNodeView, tasks: LocalTasks) -> Iterator[Finding]:
     """Yield a warning if the node has no leader, and one for each task that can't start without one."""
+    if node.state == "excluded":
+        yield Finding(name="leader", level=Level.WARNING, message=node.message)
     if tasks.connected or node.state not in _BY_STATE:
         return
     message, remedy = _BY_STATE[node.state]

@@ -1,7 +1,8 @@
 """The `Role` interface used by the supervisor and the local API, and the parts shared by non-manager roles.
 
 An idle node is in no cluster, a locked node is a manager that is waiting for its unlock key, and a worker runs the tasks that a
-manager assigns. In these roles the local API handles only calls about this machine, and rejects the rest with a hint.
+manager assigns. An excluded node was a manager until the cluster was recovered without it.
+In these roles the local API handles only calls about this machine, and rejects the rest with a hint.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from stackd.daemon.roles.manager_client import ManagerClient
 
 IDLE = "idle"
 LOCKED = "locked"
+EXCLUDED = "excluded"
 ALONE = "alone"
 WORKER = "worker"
 MANAGER = "manager"
@@ -31,7 +33,7 @@ class Role(Protocol):
     @property
     def state(self) -> str:
         """Return the name of the node's role: IDLE (in no cluster), LOCKED (waiting for its unlock key), ALONE (a single-node
-        cluster), WORKER or MANAGER.
+        cluster), WORKER, MANAGER or EXCLUDED (a manager from before a recovery).
         """
         ...
 
@@ -100,9 +102,19 @@ REMOVED = Refused(
 IS_LOCKED = Refused("daemon.locked", "this manager is locked", hint="run `stackd cluster unlock`")
 
 
+def excluded_error(node_id: str, survivor: str) -> Refused:
+    """Return the error of a former manager, after the manager at the address `survivor` has continued without it."""
+    return Refused(
+        "daemon.excluded",
+        f"this node is no longer a manager, because the manager at {survivor} has continued the cluster without it",
+        hint=f"to make it a worker, run `stackd node demote {node_id}` on that manager; if the node was removed there, "
+        "run `stackd cluster leave --force` here, and join again",
+    )
+
+
 class WaitingRole:
-    """The daemon's mode while the node is in no cluster, or is a manager waiting for its unlock key. It lasts until a user runs
-    init, join or unlock. A locked manager's agent keeps running tasks.
+    """The daemon's mode while the node is in no cluster, or is a locked or excluded manager. It lasts until a user runs a
+    command such as init, join, unlock or demote. The agent of such a manager keeps running tasks.
     """
 
     def __init__(self, state: str, why: Refused, calls: RpcRouter, manager_client: ManagerClient | None = None) -> None:

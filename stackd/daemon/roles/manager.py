@@ -17,12 +17,12 @@ from typing import Any
 
 from stackd.agent.disk_usage import measure_disks
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
-from stackd.api.cluster import CHECK_MEMBERSHIP, CLUSTER_METHODS
+from stackd.api.cluster import CHECK_MEMBERSHIP, CLUSTER_METHODS, EPOCH
 from stackd.api.content import CONTENT_METHODS, FREE_CONTENTS, HOLD_CONTENTS
 from stackd.api.control.methods import METHODS
 from stackd.api.dashboard_relay import RELAY_DASHBOARD
 from stackd.api.directories import DIRECTORY_METHODS
-from stackd.api.rpc.method import A, Q, Unary
+from stackd.api.rpc.method import A, Empty, Q, Unary
 from stackd.api.rpc.metrics import CallObserver
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.rpc.stream import Stream, memory_pair
@@ -48,7 +48,7 @@ from stackd.daemon.roles.dashboard_url import dashboard_url
 from stackd.daemon.roles.directories.peer_calls import PeerCalls
 from stackd.daemon.roles.directories.supplier import DirectorySupplier
 from stackd.daemon.roles.manager_client import ManagerClient
-from stackd.daemon.roles.removal_watch import wait_removed
+from stackd.daemon.roles.removal_watch import wait_excluded, wait_removed
 from stackd.daemon.roles.source_previews import MirrorPreviews
 from stackd.daemon.roles.sources import SourceController
 from stackd.daemon.roles.tag_lookup import RegistryTagLookup, are_lookups_disabled
@@ -102,7 +102,7 @@ class ManagerNetwork:
 
 
 class ManagerRole:
-    """The daemon's role while this node is a manager. The role ends when the node is removed from Raft."""
+    """The daemon's role while this node is a manager. The role ends when the node is removed from Raft, or excluded."""
 
     def __init__(
         self,
@@ -123,6 +123,8 @@ class ManagerRole:
         self.member = member
         self.renew_expired = renew_expired
         self.message = ""
+        self.excluded_by = ""
+        """The address of the manager that has continued the cluster without this one, if that has ended the role."""
         self.state = ALONE if network is None else MANAGER
         self._group = group
         self._network = network
@@ -229,12 +231,20 @@ class ManagerRole:
         waits = [asyncio.ensure_future(self._wait_removal_applied())]
         if self._network is not None:
             waits.append(asyncio.ensure_future(wait_removed(self.member, partial(self._network.reach.call, CHECK_MEMBERSHIP))))
+            waits.append(asyncio.ensure_future(self._wait_excluded()))
         try:
             await next(asyncio.as_completed(waits))
         finally:
             for wait in waits:
                 wait.cancel()
-        log.warning("this node is no longer a manager: it was removed from the managers")
+        if self.excluded_by:
+            log.warning("this node is no longer a manager: the cluster was recovered without it: manager=%s", self.excluded_by)
+        else:
+            log.warning("this node is no longer a manager: it was removed from the managers")
+
+    async def _wait_excluded(self) -> None:
+        call = _make_peer_client(self._network, EPOCH)
+        self.excluded_by = await wait_excluded(self.member, self.manager.managers.me, lambda address: call(address, Empty()))
 
     async def _wait_removal_applied(self) -> None:
         """Wait until the Raft member has stopped because of its removal. Raises the error if it stops for another reason."""
@@ -287,7 +297,7 @@ async def run_manager(
     renew_expired()
     state = _StoreHolder()
     member = _create_member(home, keys, network, state, controls.options.managers)
-    snapshot = await member.start()
+    snapshot = await member.start(is_paused=network is not None)  # `ManagerRole.wait_ended` resumes it
     try:
         state.store = Store() if snapshot is None else Store.restore(snapshot)
         deps = ManagerDeps(

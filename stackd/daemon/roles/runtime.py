@@ -186,6 +186,7 @@ class NodeRuntime:
                     proxy_sockets=sockets,
                     log_archive=self._data_dir.task_logs,
                     contents=self._data_dir.contents,
+                    exclusion=self._data_dir.exclusion,
                     builds=self._data_dir.builds,
                     offline=OfflineSettings(self._data_dir.offline_state, self._offline_veto),
                 ),

@@ -31,6 +31,7 @@ from stackd.daemon.executors import (
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.base import (
     ALONE,
+    EXCLUDED,
     IDLE,
     IS_LOCKED,
     LOCKED,
@@ -39,6 +40,7 @@ from stackd.daemon.roles.base import (
     NonManagerHandlers,
     Role,
     WaitingRole,
+    excluded_error,
 )
 from stackd.daemon.roles.listen_addresses import (
     Addresses,
@@ -198,7 +200,9 @@ class Supervisor:
                     self.current_role = None
                 if isinstance(role, WorkerRole) or is_manager(role):
                     self.unlock_key = role.unlock_key
-                if over and is_manager(role):
+                if is_manager(role) and role.excluded_by:
+                    self.data_dir.exclude(role.excluded_by)
+                elif over and is_manager(role):
                     self.data_dir.remove_manager_state()
             await self.runtime.close()
 
@@ -246,6 +250,11 @@ class Supervisor:
                 data_dir.save(self.runtime.with_executor(data_dir.identity))
                 calls = self._non_manager_router(NOT_A_MANAGER, data_dir.identity.node_id)
                 yield WorkerRole(data_dir, self.runtime.ensure_membership().manager_client, calls)
+            case NodeMode.MANAGER if data_dir.excluded_by:
+                data_dir.save(self.runtime.with_executor(data_dir.identity))
+                why = excluded_error(data_dir.identity.node_id, data_dir.excluded_by)
+                calls = self._non_manager_router(why, data_dir.identity.node_id)
+                yield WaitingRole(EXCLUDED, why, calls, self.runtime.ensure_membership().manager_client)
             case NodeMode.ALONE | NodeMode.MANAGER:
                 data_dir.save(self.runtime.with_executor(data_dir.identity))
                 if (keys := self._keys()) is None:
@@ -329,7 +338,8 @@ class Supervisor:
         """Change the role if a renewed certificate promotes or demotes the node."""
         if isinstance(self.current_role, WorkerRole):
             self.current_role.certificate_renewed()
-        if is_manager(self.current_role) and self._is_demoted():
+        has_log_to_remove = is_manager(self.current_role) or bool(self.data_dir.excluded_by)
+        if has_log_to_remove and self._is_demoted():
             self._switch_requested.set()
 
 

@@ -3,7 +3,7 @@
     node.json   raft/     tls/      role
     -           -         -         none yet: the node waits, or creates a single-node cluster
     present     present   -         the manager of a single-node cluster, without listeners
-    present     present   present   a manager
+    present     present   present   a manager, or with raft/excluded a former one
     present     -         present   a worker, or about to become a manager if it has a manager certificate
 
 Each role change atomically creates or removes one file, so a crash leaves either the old or the new role. `agent/` and the
@@ -13,6 +13,7 @@ executors' directories hold task state, and don't affect the role.
 from __future__ import annotations
 
 import enum
+import logging
 import shutil
 from pathlib import Path
 
@@ -29,6 +30,9 @@ from stackd.security.identity import NodeKey
 from stackd.security.keyfile import REPLACE_NODE_HINT
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import RootKey
+from stackd.util.files import write_atomic
+
+log = logging.getLogger(__name__)
 
 _JOINING_KEY = "joining.pem"
 
@@ -63,6 +67,8 @@ class DataDir:
                 hint=REPLACE_NODE_HINT,
             )
         self.credentials = Credentials.load(path) if self._identity is not None and Credentials.exist(path) else None
+        self.excluded_by = self.exclusion.read_text(errors="replace") if self.exclusion.exists() else ""
+        """The address of the manager that has continued the cluster without this one, or ""."""
 
     @property
     def saved_identity(self) -> Identity | None:
@@ -119,6 +125,16 @@ class DataDir:
         self.save(msgspec.structs.replace(self.identity, membership=membership))
         self.open_log(keys)
 
+    def exclude(self, survivor: str) -> None:
+        """Record that the manager at the address `survivor` has continued the cluster without this one. The log stays, because
+        it may have entries that exist nowhere else.
+        """
+        self.excluded_by = survivor
+        try:
+            write_atomic(self.exclusion, survivor.encode(), mode=0o600)
+        except OSError as error:  # the next daemon asks its peers again
+            log.warning("failed to record that this manager is excluded: reason=%s", error)
+
     def remove_manager_state(self) -> None:
         """Delete the Raft log and the key file. The log is renamed first, which atomically ends the manager role."""
         if is_created(self.log):
@@ -127,6 +143,7 @@ class DataDir:
             self.log.rename(gone)
         shutil.rmtree(self.log.with_name("raft.gone"), ignore_errors=True)
         self.key.unlink(missing_ok=True)
+        self.excluded_by = ""
 
     # Cluster membership
 
@@ -166,6 +183,11 @@ class DataDir:
     def log(self) -> Path:
         """Return the path of the Raft log directory."""
         return self.path / "raft"
+
+    @property
+    def exclusion(self) -> Path:
+        """Return the file that stores `excluded_by`. It is in the log's directory, so that both are removed together."""
+        return self.log / "excluded"
 
     @property
     def contents(self) -> Path:

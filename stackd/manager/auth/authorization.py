@@ -19,6 +19,7 @@ from typing import Any, assert_never
 
 import msgspec
 
+from stackd.api.cluster import EPOCH
 from stackd.api.control.sign_ins import CREATE_SIGN_IN
 from stackd.api.rpc.method import AnyMethod, Caller
 from stackd.api.rpc.scope import Targets
@@ -263,6 +264,8 @@ class Authorizer:
                 if user.limit is not None and method.scope is None:
                     raise outside_limit(principal.name, user.limit, "do this, because it is not specific to a stack")
             case PrincipalKind.NODE:
+                if method is EPOCH and caller.node_role is Role.MANAGER:
+                    return  # a former manager must learn of a recovery even after `node rm`
                 node = self._view().nodes.get(principal.name)
                 if node is None:
                     raise _denied(f"node {principal.name} is not a node of this cluster")

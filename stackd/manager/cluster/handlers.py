@@ -44,6 +44,7 @@ from stackd.manager import views
 from stackd.manager.auth.expiries import stores_user_certificates
 from stackd.manager.auth.issuer import Issuer, effective_role
 from stackd.manager.auth.revocation import generation_of
+from stackd.manager.cluster.quorum import describe_quorum
 from stackd.manager.cluster.role_manager import check_demotion
 from stackd.manager.cluster.state_backup import StateBackupReader
 from stackd.manager.core.lookup import find_node, node_name
@@ -108,6 +109,10 @@ class ClusterHandlers:
             root_digest=RootCertificate(authority.root_pem).digest if authority is not None else "",
             next_root_digest=RootCertificate(authority.rotation.root_pem).digest if authority and authority.rotation else "",
         )
+
+    @handles(cluster.QUORUM)
+    async def quorum(self, request: Empty, caller: Caller) -> cluster.QuorumResponse:
+        return describe_quorum(self._view, await self._consensus.members())
 
     # Node administration.
 
@@ -277,6 +282,12 @@ class ClusterHandlers:
         status = self._view.node_statuses.get(node_id)
         is_member = node_id in self._consensus.known_addresses or (status is not None and status.manager is not None)
         return cluster.MembershipResponse(is_removed=not is_member and request.epoch == self._consensus.epoch)
+
+    @handles(cluster.EPOCH)
+    async def epoch(self, request: Empty, caller: Caller) -> cluster.EpochResponse:
+        return cluster.EpochResponse(
+            node=self._managers.me, epoch=self._consensus.epoch, has_leader=self._consensus.has_live_leader
+        )
 
     @handles(cluster.NAME_SOURCE)
     async def name_source(self, request: cluster.NameSourceRequest, caller: Caller) -> Empty:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from stackd.agent.entry_health.process import direct_checker
 from stackd.engine.state.values import IngressSettings
 from stackd.ingress.desired_state import HealthPlan, NodeIngress
 from stackd.spec.routing.rules import Rules
@@ -80,4 +81,16 @@ def test_killed_checker_is_replaced_and_follows_the_peers_without_a_daemon(proxy
 
     # A refusal shows that the peer's host is there, but its proxy doesn't serve.
     subprocess.run([*proxy.enter, "nft", "insert rule ip cut c tcp dport 9 reject with tcp reset"], check=True)
+    until_answer(proxy, 200, "ok")
+
+
+def test_path_fails_while_the_node_is_an_excluded_manager_even_if_it_needs_no_other(proxy, tmp_path):
+    serve(proxy)
+    proxy.reconciler.close()
+    exclusion = tmp_path / "excluded"
+    direct_checker(proxy.folder, HealthPlan(), exclusion)
+    until_answer(proxy, 200, "ok")
+    exclusion.touch()
+    until_answer(proxy, 503, "cut off")
+    exclusion.unlink()
     until_answer(proxy, 200, "ok")

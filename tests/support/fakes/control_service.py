@@ -14,6 +14,7 @@ from stackd.api.cluster import (
     CLUSTER_INFO,
     ISSUE_USER,
     JOIN_TOKEN,
+    QUORUM,
     ROTATE_ROOT,
     ROTATE_TOKEN,
     SET_AUTOLOCK,
@@ -571,7 +572,7 @@ class MemoryDaemon:
             raise self.failure
         if method in self.handlers:
             return self.handlers[method](request)
-        if method in (APPLICATIONS, *PLAN_METHODS, COMMIT_RESULT, SOURCE_WAITS):
+        if method in (APPLICATIONS, *PLAN_METHODS, COMMIT_RESULT, SOURCE_WAITS, QUORUM):
             raise NotFound("api.method.unknown", f"unknown method {method.name}")
         return self.local_node if method.response is LocalNodeView else Empty()
 

@@ -267,6 +267,10 @@ class EnsembleMember:
         return self.is_open and self._role.current.is_leader
 
     @property
+    def has_live_leader(self) -> bool:
+        return bool(self.known_leader)
+
+    @property
     def known_leader(self) -> str:
         """Return the leader's name, or "" if the leader is unknown or unreachable from this member."""
         return self._ensemble.leader_of(self.name) if self.is_open else ""

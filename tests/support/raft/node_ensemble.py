@@ -156,6 +156,10 @@ class NodeMember:
         return self.node.term
 
     @property
+    def has_live_leader(self) -> bool:
+        return bool(self.known_leader)
+
+    @property
     def known_leader(self) -> str:
         return self.node.leader if self.is_open else ""
 

@@ -17,6 +17,7 @@ from stackd.base.time import SECOND, Duration
 from stackd.cli.commands.cluster.encryption import wait_for_encryption
 from stackd.cli.commands.cluster.ingress_options import ingress_options
 from stackd.cli.commands.cluster.older_leader import ignored_setting
+from stackd.cli.commands.host.lost_quorum import LOST_QUORUM_HINT, NO_LEADER, explain_lost_quorum
 from stackd.cli.commands.key_options import key_option
 from stackd.cli.core.groups import LazyGroup
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -26,13 +27,8 @@ from stackd.cli.render.formats import document
 from stackd.spec.cluster_file.keys import SETTINGS
 from stackd.util.input_files import read_limited
 
-_NO_LEADER = "manager.no_leader"
-_LOST_QUORUM_HINT = (
-    "if this persists, restore the unreachable managers; only if they are permanently lost, see `stackd cluster "
-    "force-new --help`"
-)
-_REMOVED = "daemon.removed"
-_NO_CLUSTER_INFO_CODES = ("daemon.no_cluster", "daemon.not_a_manager", "daemon.locked", _REMOVED)
+_LEFT_OUT_CODES = ("daemon.removed", "daemon.excluded")
+_NO_CLUSTER_INFO_CODES = ("daemon.no_cluster", "daemon.not_a_manager", "daemon.locked", *_LEFT_OUT_CODES)
 
 
 @click.group(
@@ -74,19 +70,20 @@ def info(invocation: Invocation) -> None:
         found: ClusterInfoView | None = None
         failure: StackdError | None = None
         try:
-            found = daemon.call(CLUSTER_INFO, Empty())
+            with explain_lost_quorum(daemon):
+                found = daemon.call(CLUSTER_INFO, Empty())
         except (Refused, Unavailable) as error:
-            if local_node is None or error.code not in (*_NO_CLUSTER_INFO_CODES, _NO_LEADER):
+            if local_node is None or error.code not in (*_NO_CLUSTER_INFO_CODES, NO_LEADER):
                 raise
             failure = error
     if invocation.as_json:
         click.echo(document("ClusterInfo", {"node": local_node, "cluster": found}))
     else:
         click.echo(format_cluster_info(local_node, found, invocation.now()))
-    if failure is not None and failure.code == _REMOVED:
+    if failure is not None and failure.code in _LEFT_OUT_CODES:
         raise failure
-    if failure is not None and failure.code == _NO_LEADER:
-        raise Unavailable(_NO_LEADER, failure.message, hint=_LOST_QUORUM_HINT)
+    if failure is not None and failure.code == NO_LEADER:
+        raise Unavailable(NO_LEADER, failure.message, hint=LOST_QUORUM_HINT)
 
 
 @click.command(

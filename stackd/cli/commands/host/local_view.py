@@ -15,7 +15,7 @@ from stackd.cli.core.invocation import Invocation
 from stackd.cli.render.formats import document, format_details, table
 from stackd.cli.render.humanize import ago
 
-_NO_ANSWER = ("manager.no_leader", "manager.leader_lost", "daemon.not_a_manager", "daemon.locked")
+_NO_ANSWER = ("manager.no_leader", "manager.leader_lost", "daemon.not_a_manager", "daemon.locked", "daemon.excluded")
 
 local_option = click.option(
     "--local", is_flag=True, help="Show only what this node knows. Works on workers, and without a leader."

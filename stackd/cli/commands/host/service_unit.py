@@ -240,7 +240,7 @@ def _wait_for_daemon(invocation: Invocation, data_dir: Path, manager: ServiceMan
 
 def _is_settled(node: LocalNodeView) -> bool:
     """Return True if a node has finished starting: it is working, or it waits for the user, for example for an unlock key."""
-    return not node.message or node.state in ("idle", "locked")
+    return not node.message or node.state in ("idle", "locked", "excluded")
 
 
 def _running_daemon(invocation: Invocation, data_dir: Path) -> VersionResponse | None:

@@ -14,6 +14,7 @@ from stackd.api.views import BackupView, NameView, NewerImageView, SourceView, S
 from stackd.base.errors import StackdError
 from stackd.base.time import Instant
 from stackd.cli.commands.host.local_view import local_option, or_local_view, print_local_status
+from stackd.cli.commands.host.lost_quorum import explain_lost_quorum
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.core.width import wrap
@@ -43,7 +44,7 @@ def status(invocation: Invocation, name: str | None, local: bool) -> None:
             raise click.UsageError(f"--local shows the whole node; use `stackd ps --local {name}`")
         show_local()
         return
-    with or_local_view(invocation, show_local), invocation.daemon() as daemon:
+    with or_local_view(invocation, show_local), invocation.daemon() as daemon, explain_lost_quorum(daemon):
         found = fetch_status(daemon)
         if name is not None:
             found = _select(found, Resolver(daemon).require(name))

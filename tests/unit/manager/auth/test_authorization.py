@@ -46,7 +46,7 @@ def named_by(peer: Peer) -> Caller:
     """Return the caller that another manager would name when it forwards this peer's call."""
     identity = peer.presented.identity
     if isinstance(identity, NodeIdentity):
-        return called_by(PrincipalKind.NODE, identity.node_id)
+        return msgspec.structs.replace(called_by(PrincipalKind.NODE, identity.node_id), node_role=identity.role)
     return called_by(PrincipalKind.CERTIFICATE, identity.name)
 
 
@@ -60,7 +60,7 @@ VIEWER = """
     Control: NamesRoot PreviewDataRollback DataRollback Rehearsal
     Control: PreviewRollback PlanSource PlanNodeLoss PlanAnyLoss Releases PreviewStackRollback PreviewStackDataRollback
     Control: LastPicture CreateSignIn SignIns RevokeSignIns Drift HostStats
-    Cluster: Info
+    Cluster: Info Quorum
 """
 DEPLOYER = f"""{VIEWER}
     Control: StartRun StopRun FollowRun
@@ -101,7 +101,7 @@ A_WORKER = """
     Content: Fetch
 """
 A_MANAGER = f"""{A_WORKER}
-    Cluster: BecomeManager CheckMembership MoveManager NameSource
+    Cluster: BecomeManager CheckMembership Epoch MoveManager NameSource
     Control: UseSignIn
     Content: Hold Free
     Directory: Read Wait Replaced
@@ -114,7 +114,8 @@ CALLERS = {
     "worker": (node("w1", Role.WORKER), A_WORKER),
     "manager": (node("m1", Role.MANAGER), A_MANAGER),
     "removed user": (user("gone", UserRole.ADMIN), ""),
-    "removed node": (node("gone", Role.MANAGER), ""),
+    "removed worker": (node("gone", Role.WORKER), ""),
+    "removed manager": (node("gone", Role.MANAGER), "Cluster: Epoch"),
 }
 
 
@@ -176,6 +177,7 @@ def test_nodes_may_call_only_the_rpcs_for_their_role() -> None:
         ("manager", "UseSignIn"),
         ("manager", "BecomeManager"),
         ("manager", "CheckMembership"),
+        ("manager", "Epoch"),
         ("manager", "MoveManager"),
         ("manager", "NameSource"),
     }

@@ -13,15 +13,17 @@ import pytest
 
 from stackd.api.cluster import (
     CLUSTER_INFO,
+    QUORUM,
     ROTATE_TOKEN,
     AutolockRequest,
     ChangeCertificatesRequest,
     IssueUserRequest,
+    QuorumResponse,
     RotateRootRequest,
     UserRequest,
 )
 from stackd.api.control.cluster_settings import ClusterRequest
-from stackd.api.control.service import EventsRequest
+from stackd.api.control.service import STATUS, EventsRequest
 from stackd.api.node import (
     JOIN_CLUSTER,
     LEAVE_CLUSTER,
@@ -178,6 +180,29 @@ def test_cluster_info_without_a_leader_shows_the_node_and_fails(stackd: CliRunne
     assert ended.code == 1
     assert ended.out.startswith("This node:       manager\n")
     assert ended.err.startswith("error[manager.no_leader]: no manager leads at the moment\n  hint: if this persists, restore")
+
+
+@pytest.mark.parametrize("command", [("status", "-o", "json"), ("cluster", "info")], ids=["status", "info"])
+@pytest.mark.parametrize(
+    ("voters", "unreachable", "fenced", "said"),
+    [
+        (3, ("b", "c"), ("shop_db",), "reaches 1 of 3 managers, but not b, c; nodes without a leader stop shop_db"),
+        (2, ("b",), (), "no quorum: this manager reaches 1 of 2 managers, but not b; tasks keep running"),
+        (3, ("b",), ("shop_db",), "an election is in progress"),
+    ],
+)
+def test_missing_leader_is_explained_if_the_quorum_is_lost(
+    stackd: CliRunner, command: tuple[str, ...], voters: int, unreachable: tuple[str, ...], fenced: tuple[str, ...], said: str
+) -> None:
+    def fail(_request: Empty) -> None:
+        raise Unavailable("manager.no_leader", "an election is in progress")
+
+    quorum = QuorumResponse(voters=voters, unreachable=unreachable, fenced_services=fenced)
+    stackd.control.handlers |= {STATUS: fail, CLUSTER_INFO: fail, QUORUM: lambda _request: quorum}
+    ended = stackd(*command)
+    assert ended.code == 1
+    assert "manager.no_leader" in ended.err
+    assert said in ended.err
 
 
 def test_cluster_info_exits_with_3_when_access_is_denied(stackd: CliRunner) -> None:
