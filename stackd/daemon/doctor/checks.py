@@ -10,11 +10,11 @@ from collections.abc import Iterator, Sequence
 
 from stackd.agent.executor.process.plan.apparmor import NO_PARSER
 from stackd.api.views import NetworkNodeView
+from stackd.base.disks import FILLING_PERCENT
 from stackd.base.errors import StackdError
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortMode
 from stackd.daemon.doctor.finding import Finding, Level
 from stackd.daemon.doctor.network_checks import check_firewall, check_ipv6
-from stackd.engine.state.values.disks import FILLING_PERCENT
 from stackd.gitops.git.mirror import check_version
 from stackd.ingress.haproxy_process import OLDEST_VERSION
 

@@ -16,9 +16,9 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
+from stackd.base.disks import FILLING_PERCENT
 from stackd.base.errors import Retry, StackdError
 from stackd.base.truncation import truncate_middle
-from stackd.engine.state.values.disks import DiskUsage
 from stackd.gitops.git.credentials import CredentialFiles, Credentials
 from stackd.gitops.git.remote import Remote
 from stackd.util import oom_score
@@ -120,7 +120,7 @@ class GitCommand:
         lines = [line for line in stderr.splitlines() if not line.startswith("remote:")]
         is_full = any(_DISK_FULL in line for line in lines)
         is_over_limit = any(_FILE_TOO_LARGE in line for line in lines)
-        if is_full or (is_over_limit and _measure_disk(self._home).is_filling):
+        if is_full or (is_over_limit and _is_filling(self._home)):
             raise no_space_error(self._home)
 
     def pipe(self, *arguments: str) -> subprocess.Popen[bytes]:
@@ -185,9 +185,9 @@ def no_space_error(path: Path) -> StackdError:
     return StackdError(NO_SPACE, message, hint="free some space on that disk", retry=Retry.LATER)
 
 
-def _measure_disk(path: Path) -> DiskUsage:
+def _is_filling(path: Path) -> bool:
     usage = shutil.disk_usage(path)
-    return DiskUsage(path=str(path), used_bytes=usage.used, free_bytes=usage.free)
+    return 100 * usage.used >= FILLING_PERCENT * (usage.used + usage.free)
 
 
 def _failure(verb: str, status: int, stderr: str, file_limit_bytes: int | None) -> StackdError:

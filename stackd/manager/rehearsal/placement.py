@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.api.agent.volumes import BACKUP_FEATURE
+from stackd.base.disks import FILLING_PERCENT
 from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.fit import Demand, why_unmet
@@ -15,7 +16,6 @@ from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.engine.state.status import NodeStatus, Volume
 from stackd.engine.state.values import NodeState
-from stackd.engine.state.values.disks import FILLING_PERCENT
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.engine.state.volumes.stack_data import copies_in_use

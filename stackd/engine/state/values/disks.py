@@ -5,11 +5,9 @@ from __future__ import annotations
 import enum
 from typing import Annotated, ClassVar
 
+from stackd.base.disks import FILLING_PERCENT
 from stackd.base.levels import since
 from stackd.base.records import Record
-
-FILLING_PERCENT = 85
-"""Usage of a disk's space or inodes from which it is reported as a problem."""
 
 NEARLY_FULL_PERCENT = 95
 
