@@ -121,7 +121,8 @@ class NodeSessionHandler:
         The leader delays a stop until the nodes have applied the new routing, but it doesn't wait for a node that is down.
         """
         try:
-            await asyncio.wait_for(self.networking.wait_applied(), ROUTING_SECONDS)
+            async with asyncio.timeout(ROUTING_SECONDS):
+                await self.networking.wait_applied()
         except TimeoutError:
             log.warning("timed out applying the routing, stopping tasks anyway: seconds=%s", ROUTING_SECONDS)
 
