@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from stackd.util.source_files import build_files
 from tests.integration.install.conftest import run
 from tests.support.hosts.node import free_port
 
@@ -19,6 +20,10 @@ SCHEMAS = {"spec/stack.schema.json", "spec/settings.schema.json"}
 
 def _files(package: Path) -> set[str]:
     return {str(path.relative_to(package)) for path in package.rglob("*") if path.is_file() and "__pycache__" not in path.parts}
+
+
+def _expected_files(repository: Path) -> set[str]:
+    return _files(repository / "stackd") | SCHEMAS | {f"build_files/{name}" for name in build_files(repository)}
 
 
 def _package(programs: Path) -> Path:
@@ -35,7 +40,7 @@ def _head(repository: Path) -> str:
 
 def test_pip_install_from_a_git_url_includes_all_package_files_and_the_commit(repository: Path, programs: Path) -> None:
     assert programs.parent in _package(programs).parents
-    assert _files(_package(programs)) == _files(repository / "stackd") | SCHEMAS
+    assert _files(_package(programs)) == _expected_files(repository)
     assert _commit(programs) == _head(repository)
 
 
@@ -46,7 +51,7 @@ def test_pip_install_from_an_sdist_includes_all_package_files_and_the_commit(
     run(sys.executable, "-c", build, tmp_path, cwd=repository)
     (package,) = tmp_path.glob("stackd-*.tar.gz")
     programs = install(str(package))
-    assert _files(_package(programs)) == _files(repository / "stackd") | SCHEMAS
+    assert _files(_package(programs)) == _expected_files(repository)
     assert _commit(programs) == _head(repository)
     assert run("git", "-C", repository, "status", "--porcelain") == ""
 
