@@ -39,6 +39,24 @@ AFTER_STACK_ROLLBACK = "waiting for a change after its rollback"
 AFTER_FAULT = "waiting for a new deployment after an internal error"
 
 
+_AWAITED_BY_KIND = {
+    "approval": APPROVAL.reason,
+    "window": WINDOW.reason,
+    "image": "the image {}",
+    "build": "the build of {}",
+    "promotion": "its promotion ({})",
+}
+
+
+def name_awaited(kind: str, detail: str) -> str:
+    """Return the words that complete "is waiting for". `kind` is a `WaitReason`, and `detail` the image, services or trial."""
+    return _AWAITED_BY_KIND[kind].format(detail)
+
+
+def describe_wait(subject: str, kind: str, detail: str) -> str:
+    return f"{subject} is waiting for {name_awaited(kind, detail)}"
+
+
 def awaited_after_rollback(*, is_automatic: bool) -> Awaited:
     """Return what a rolled back source waits for.
 

@@ -11,7 +11,7 @@ from stackd.api.views import SourceView, WaitView
 from stackd.base.errors import Refused
 from stackd.base.remedies import Remedy, RemedyKind
 from stackd.base.time import Duration
-from stackd.base.waiting import build_log_command
+from stackd.base.waiting import build_log_command, describe_wait
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.build_output import BuildOutputs
@@ -20,6 +20,7 @@ from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.service_results import add_service_results
 from stackd.cli.wait.source_waits import WaitingSource, fetch_waits
 from stackd.cli.wait.waiter import Report, follow
+from stackd.engine.state.values import WaitReason
 
 
 def builds_underway(source: WaitingSource) -> list[WaitView]:
@@ -80,7 +81,7 @@ def _build_progress(waits: Sequence[WaitView], outputs: BuildOutputs) -> PollRes
 
 
 def _describe(wait: WaitView) -> str:
-    line = f"{wait.stack} is waiting for the build of {wait.message}"
+    line = describe_wait(wait.stack, WaitReason.BUILD, wait.message)
     return f"{line}: {wait.progress}" if wait.progress else line
 
 
@@ -101,5 +102,5 @@ def check_built(source: SourceView, waits: Iterable[WaitView]) -> None:
             message = f"source {source.name}: the build of {wait.message} has failed"
             raise RolloutFailed("build.failed", message, hint=f"run `{build_log_command(wait.stack, source.seen)}` for its log")
         if wait.build:
-            message = f"source {source.name}: {wait.stack} is waiting for the build of {wait.message}"
+            message = f"source {source.name}: {describe_wait(wait.stack, WaitReason.BUILD, wait.message)}"
             raise Refused("source.waits", message, hint=f"run `stackd sync {source.name} --build --wait` in a checkout")

@@ -1,4 +1,4 @@
-"""Syncs a source, and waits for the result of one commit, or of some stacks."""
+"""Waits for the result of one commit, or of some stacks."""
 
 from __future__ import annotations
 
@@ -17,9 +17,8 @@ from stackd.api.control.commits import (
     describe_removals,
 )
 from stackd.api.control.revisions import UNKNOWN_DECISION, EndingView, Remaining
-from stackd.api.control.service import HISTORY, SERVICES, STATUS, SYNC, HistoryRequest, ListRequest, SyncRequest
-from stackd.api.rpc.method import Empty
-from stackd.api.views import StatusView, WaitView
+from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRequest
+from stackd.api.views import WaitView
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.remedies import Remedy, RemedyKind
 from stackd.base.time import Duration
@@ -170,30 +169,3 @@ def print_costs(result: CommitResultView) -> None:
     if result.removed:
         click.echo(wrap(f"Removed {describe_removals(result.removed)}."), err=True)
     print_warnings(result.warnings)
-
-
-def upstream_sources(status: StatusView, name: str) -> list[str]:
-    """Return the sources that a commit passes before the named one, in that order."""
-    upstream = {source.name: source.after for source in status.sources}
-    chain: list[str] = []
-    while (name := upstream.get(name, "")) in upstream:
-        chain.insert(0, name)
-    return chain
-
-
-def sync_chain(daemon: Daemon, request: SyncRequest) -> None:
-    """Sync the sources that the requested one follows, then that one."""
-    for name in upstream_sources(daemon.call(STATUS, Empty()), request.source):
-        sync_or_warn(daemon, SyncRequest(source=name, only_news=True))
-    sync_or_warn(daemon, request)
-
-
-def sync_or_warn(daemon: Daemon, request: SyncRequest) -> None:
-    """Sync a source. An error is only a warning, because it may be that of a newer commit, or of another stack."""
-    try:
-        daemon.call(SYNC, request)
-    except StackdError as error:
-        if error.code in ("source.not_found", "api.access.denied"):
-            raise
-        if not isinstance(error, Unavailable):
-            click.echo(f"warning: source {request.source}: {error.message}", err=True)

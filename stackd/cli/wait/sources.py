@@ -16,6 +16,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, SourceView, StatusView, WaitView, WarningView
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Duration
+from stackd.base.waiting import describe_wait
 from stackd.cli.core.errors import Superseded
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.build_output import BuildOutputs
@@ -118,7 +119,7 @@ def _image_waits(source: WaitingSource) -> list[WaitView]:
 def _poll_images(daemon: Daemon, invocation: Invocation, sources: Sequence[str]) -> PollResult:
     waits = [wait for source in fetch_waits(daemon, sources) for wait in _image_waits(source)]
     is_open = any(one.until and datetime.fromisoformat(one.until).timestamp() * SECOND > invocation.now() for one in waits)
-    return PollResult({one.image: f"{one.stack} is waiting for the image {one.image}" for one in waits}, done=not is_open)
+    return PollResult({one.image: describe_wait(one.stack, one.reason, one.image) for one in waits}, done=not is_open)
 
 
 def selected_sources(status: StatusView, source: str) -> list[SourceView]:

@@ -19,6 +19,7 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.status import fetch_status, format_status
 from stackd.cli.commands.sources.undo_drift import undo_drift
+from stackd.cli.commands.sources.upstream import await_upstream, check_promoted, sync_chain
 from stackd.cli.core.confirm import yes_option
 from stackd.cli.core.errors import RolloutError
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -28,13 +29,12 @@ from stackd.cli.render.humanize import count
 from stackd.cli.render.problems import format_problems
 from stackd.cli.targets import Resolver, hint_with, source_of
 from stackd.cli.wait.builds import check_built
-from stackd.cli.wait.commit import CommitWait, sync_chain
+from stackd.cli.wait.commit import CommitWait
 from stackd.cli.wait.first_answers import await_first_answers
 from stackd.cli.wait.kept_builds import print_kept_builds
 from stackd.cli.wait.old_failures import explaining_old_failure
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.sources import selected_sources, wait_for_sources
-from stackd.cli.wait.upstream import await_upstream, check_promoted
 from stackd.cli.wait.urls import deployment_warnings, fetch_urls, url_lines
 from stackd.engine.state.values import TrialState
 

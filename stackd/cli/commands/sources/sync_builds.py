@@ -37,12 +37,12 @@ from stackd.builds.folder import BuildFolder
 from stackd.builds.image_build import BuildPlan, ImageBuild
 from stackd.cli.apply.uploads import upload_image_archive
 from stackd.cli.build_secrets import as_secret_values, own_value
+from stackd.cli.commands.sources.upstream import sync_chain
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.docker_cli import export_from_docker
 from stackd.cli.local_commit import has_commit, open_commit
 from stackd.cli.local_repository import repositories_of, repository_root
-from stackd.cli.wait.commit import sync_chain
 from stackd.gitops.builds.env_file import with_env_file
 from stackd.gitops.git.remote import repository_of
 from stackd.gitops.trees.directory import DirectoryFiles

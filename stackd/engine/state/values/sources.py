@@ -8,6 +8,7 @@ from typing import Annotated, ClassVar
 from stackd.base.levels import members_since, since
 from stackd.base.records import Record
 from stackd.base.time import Instant
+from stackd.base.waiting import describe_wait, name_awaited
 from stackd.engine.state.values.principals import SYSTEM, Principal
 from stackd.engine.state.values.tag_lookups import TAG_LOOKUPS_LEVEL
 
@@ -140,13 +141,15 @@ class Wait(Record):
     @property
     def awaited(self) -> str:
         """Return the words that complete "is waiting for"."""
-        if self.reason is WaitReason.PROMOTION:
-            return f"its promotion ({self.why})"
-        if self.reason is WaitReason.BUILD:
-            return f"the build of {self.why}"
-        return {WaitReason.APPROVAL: "approval", WaitReason.WINDOW: "its deployment window"}.get(
-            self.reason, f"the image {self.image}"
-        )
+        return name_awaited(self.reason, self._detail)
+
+    def describe(self, whole: str = "the commit") -> str:
+        """Say what waits for what. `whole` is the subject if the wait concerns all stacks."""
+        return describe_wait(self.stack or whole, self.reason, self._detail)
+
+    @property
+    def _detail(self) -> str:
+        return self.image if self.reason is WaitReason.IMAGE else self.why
 
 
 class SkippedFile(Record):

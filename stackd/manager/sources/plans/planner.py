@@ -418,7 +418,7 @@ def _deferrals(view: View, source: Source, decision: Decision, deployment: Prepa
                 yield f"the tag {tag.name} isn't deployed: {tag.skipped}"
     for wait in decision.verdict.waits:
         if wait.reason is WaitReason.BUILD:
-            yield f"{wait.stack} is waiting for {wait.awaited}; once the commit is in the source, {build_hint(source)}"
+            yield f"{wait.describe()}; once the commit is in the source, {build_hint(source)}"
         else:
             yield _describe_wait(wait, source.name)
     unapproved = {wait.stack for wait in decision.verdict.waits if wait.reason is WaitReason.APPROVAL}
@@ -434,5 +434,5 @@ def _describe_wait(wait: Wait, source: str) -> str:
     if wait.reason is WaitReason.APPROVAL:
         return APPROVAL.describe(wait.stack, source)
     if wait.reason is not WaitReason.WINDOW:
-        return f"{wait.stack} is waiting for {wait.awaited}"
+        return wait.describe()
     return f"{wait.stack} is {WINDOW.state} ({rfc3339(wait.until) or 'never open'}); {WINDOW.hint(source)}"

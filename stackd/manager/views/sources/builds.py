@@ -7,12 +7,12 @@ from collections.abc import Iterable, Iterator
 from stackd.api.control.commits import CommitState
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.ids import COMMIT_DIGITS, NodeId
-from stackd.base.waiting import build_log_command
+from stackd.base.waiting import build_log_command, describe_wait
 from stackd.engine.state.images.build_retries import will_retry
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.builds import Build, BuildState
 from stackd.engine.state.sources.builds import awaited_builds, wanted_builds
-from stackd.engine.state.values import FailureEvidence, Wait
+from stackd.engine.state.values import FailureEvidence, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.images.builder_choice import choose_builder
@@ -33,7 +33,7 @@ def build_finding(view: View, source: Source, waits: Iterable[Wait]) -> Finding 
         return Finding(CommitState.FAILED, message, tuple(map(build_evidence, failed)), failed_build=first)
     if source.has_builder and all(choose_builder(view, source, build).node for build in builds):
         return Finding(CommitState.PENDING, f"building {', '.join(wait.why for wait in waits)}")
-    message = "; ".join(f"{wait.stack} is waiting for {wait.awaited}" for wait in waits)
+    message = "; ".join(wait.describe() for wait in waits)
     if source.has_builder or all(build.state is BuildState.BUILT for build in builds):
         return Finding(CommitState.PENDING, message)
     return Finding(CommitState.BLOCKED, f"{message}; {build_hint(source)}")
@@ -85,7 +85,7 @@ def _problem(view: View, source: Source, build: Build) -> ProblemView:
         retry = "--retry" if source.has_builder else "--build"
         others = [fix_of_source(view, source).text, f"if the cause is gone, run `stackd sync {source.name} {retry}`"]
     elif (choice := choose_builder(view, source, build)).obstacle:
-        what = f"{commit} is waiting for the build of {build.subject}"
+        what = describe_wait(commit, WaitReason.BUILD, build.subject)
         why = choice.obstacle
         step = choice.remedy
         if choice.awaited:
@@ -96,7 +96,7 @@ def _problem(view: View, source: Source, build: Build) -> ProblemView:
         why = build_hint(source)
         step = f"run `stackd sync {source.name} --wait` to follow it"
     else:
-        what = f"{commit} is waiting for the build of {build.subject}"
+        what = describe_wait(commit, WaitReason.BUILD, build.subject)
         why = "the source has no builder"
         step = build_hint(source)
         others = [f"run `stackd source update {source.name} --builder NODE`"]

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from stackd.api.control.commits import CommitResultView, CommitState
 from stackd.api.views import ServiceResultView
 from stackd.base.time import SECOND, Instant
-from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, RESUMPTION, WINDOW, awaited_after_rollback
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, RESUMPTION, WINDOW, awaited_after_rollback, describe_wait
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.model.releases import Release
@@ -349,8 +349,8 @@ class _Commit:
         if self._focus.hides_others and wait.stack and wait.stack not in self.stacks:
             return "the commit is waiting for another stack"
         if self._focus.hides_others and wait.trial is not None:  # the reason may quote a linked stack
-            return f"{wait.stack} is waiting for its promotion ({wait.trial})"
-        return f"{wait.stack or 'the commit'} is waiting for {wait.awaited}"
+            return describe_wait(wait.stack, WaitReason.PROMOTION, wait.trial)
+        return wait.describe()
 
     def _unpromoted(self, upstream: Source) -> Finding:
         promotion = promotion_of(self._view, self._source, self._now)

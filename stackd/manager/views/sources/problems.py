@@ -10,7 +10,7 @@ from stackd.api.views import ACT, KNOW, ProblemView, SourceView, WaitView
 from stackd.base.formatting import describe_principal
 from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.remedies import Remedy, RemedyKind
-from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW, describe_wait
 from stackd.engine.state.sources.directories import DORMANT
 from stackd.engine.state.values import SourceKind, TrialState, WaitReason
 from stackd.gitops.git.hints import hint_for_git_error, is_host_outage
@@ -118,7 +118,7 @@ def source_problems(source: SourceView, since: str | None = None, fix: Remedy | 
             found = problem("promotion", KNOW, what, why, _promotion_step(source, wait), since=wait.since)
             yield msgspec.structs.replace(found, stack=wait.stack)
         elif wait.reason == WaitReason.IMAGE:
-            what = f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name} is waiting for the image {wait.image}"
+            what = describe_wait(f"commit {source.seen[:COMMIT_DIGITS]} of source {source.name}", wait.reason, wait.image)
             why = f"its registry doesn't have it yet; the wait ends at {wait.until}"
             then = f"push the image, or run `stackd approve {source.name} --now` if the nodes have it"
             yield problem("image", KNOW, what, why, then, since=wait.since, effect="the current release keeps running")

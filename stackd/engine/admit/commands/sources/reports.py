@@ -145,9 +145,7 @@ def _emit_events(draft: Draft, before: SourceStatus | None, status: SourceStatus
     known = {(wait.stack, wait.reason) for wait in before.waits} if before is not None else set()
     for wait in status.waits:
         if (wait.stack, wait.reason) not in known:
-            draft.event(
-                "source.waits", status.name, f"{wait.stack or 'a commit'} is waiting for {wait.awaited}", stack=wait.stack
-            )
+            draft.event("source.waits", status.name, wait.describe("a commit"), stack=wait.stack)
     held = before.held_prune if before is not None else ()
     if status.held_prune and status.held_prune != held:
         draft.event("source.prune_held", status.name, _prune_approval_message(status))

@@ -1,28 +1,56 @@
-"""Takes a commit through the sources that another one follows, so that `sync --wait` judges the newest push."""
+"""Syncs the sources that another one follows, and waits for them, so that `sync` judges the newest push."""
 
 from __future__ import annotations
 
 from collections.abc import Generator
 from contextlib import closing
 
+import click
 from msgspec.structs import replace
 
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitState
-from stackd.api.control.service import STATUS, SyncRequest
+from stackd.api.control.service import STATUS, SYNC, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView, StatusView
-from stackd.base.errors import Refused
+from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import Duration
 from stackd.base.waiting import RESUMPTION
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.build_output import BuildOutputs
-from stackd.cli.wait.commit import CommitWait, commit_error, sync_or_warn, upstream_sources
+from stackd.cli.wait.commit import CommitWait, commit_error
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.sources import image_reports, selected_sources
 from stackd.cli.wait.waiter import Report, follow
 from stackd.cli.wait.watch import FOLLOW_UP_HINT
 
 _STOPPED = (CommitState.FAILED, CommitState.ROLLED_BACK, CommitState.REFUSED)
+
+
+def upstream_sources(status: StatusView, name: str) -> list[str]:
+    """Return the sources that a commit passes before the named one, in that order."""
+    upstream = {source.name: source.after for source in status.sources}
+    chain: list[str] = []
+    while (name := upstream.get(name, "")) in upstream:
+        chain.insert(0, name)
+    return chain
+
+
+def sync_chain(daemon: Daemon, request: SyncRequest) -> None:
+    """Sync the sources that the requested one follows, then that one."""
+    for name in upstream_sources(daemon.call(STATUS, Empty()), request.source):
+        sync_or_warn(daemon, SyncRequest(source=name, only_news=True))
+    sync_or_warn(daemon, request)
+
+
+def sync_or_warn(daemon: Daemon, request: SyncRequest) -> None:
+    """Sync a source. An error is only a warning, because it may be that of a newer commit, or of another stack."""
+    try:
+        daemon.call(SYNC, request)
+    except StackdError as error:
+        if error.code in ("source.not_found", "api.access.denied"):
+            raise
+        if not isinstance(error, Unavailable):
+            click.echo(f"warning: source {request.source}: {error.message}", err=True)
 
 
 def await_upstream(daemon: Daemon, invocation: Invocation, name: str, timeout: Duration) -> dict[str, str]:
