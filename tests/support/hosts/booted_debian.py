@@ -25,6 +25,13 @@ CACHE = Path(__file__).parents[3] / "build/debian"
 MEMORY_BYTES = 1 << 30
 
 _MIRRORS = {"deb.debian.org": 80, "pypi.org": 443, "files.pythonhosted.org": 443}
+_RELAY_PORT = 3128
+_TO_RELAYS = f"""
+table ip mirrors {{
+  chain output {{ type nat hook output priority -100; ip daddr 127.0.9.0/24 meta l4proto tcp dnat to :{_RELAY_PORT}; }}
+}}
+"""
+"""Leaves the ports 80 and 443 free for the proxy."""
 _CGROUPS = Path("/sys/fs/cgroup")
 _MASKED = ("systemd-sysctl", "systemd-binfmt", "systemd-modules-load", "apparmor", "console-getty", "getty-static")
 _BOOT = """
@@ -74,7 +81,7 @@ class _Relay(socketserver.ThreadingTCPServer):
     daemon_threads = True
 
     def __init__(self, address: str, mirror: tuple[str, int]) -> None:
-        super().__init__((address, mirror[1]), socketserver.BaseRequestHandler)
+        super().__init__((address, _RELAY_PORT), socketserver.BaseRequestHandler)
         self.mirror = mirror
 
     def finish_request(self, request, client_address) -> None:
@@ -94,6 +101,7 @@ def _copy(source: socket.socket, target: socket.socket) -> None:
 def package_mirrors(host: Host, root: Path) -> Iterator[None]:
     """Let the apt and pip of the tree in `root` reach their mirrors from a test host, with this machine's CAs."""
     lines = ["127.0.0.1 localhost"]
+    host.run("nft", _TO_RELAYS)
     with contextlib.ExitStack() as exits:
         for number, mirror in enumerate(_MIRRORS.items(), 1):
             address = f"127.0.9.{number}"
