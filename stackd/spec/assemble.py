@@ -27,6 +27,7 @@ from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, 
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node, Scalar
+from stackd.spec.overlays.based_on import with_bases
 from stackd.spec.overlays.merge import merge_services, merge_stacks, with_defaults
 from stackd.spec.overlays.merge_tags import remove_path, tagged_paths
 from stackd.spec.overlays.omissions import warn_of_hidden_mounts, without_omitted
@@ -129,7 +130,7 @@ class _Assembler:
         stack = self._stack_of(*first, place)
         for root, display_path in others:
             stack = self._overridden(stack, root, self._stack_of(root, display_path, place))
-        return with_defaults(without_omitted(stack, self._problems))
+        return with_defaults(with_bases(without_omitted(stack, self._problems), self.sources, self._problems))
 
     @property
     def _as_compose(self) -> bool:

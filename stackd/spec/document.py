@@ -300,6 +300,7 @@ class Extension(msgspec.Struct, frozen=True, kw_only=True):
     public_ports: tuple[Located[ServicePorts], ...] | None = None
     closed_ports: tuple[Located[PortDocument], ...] = ()
     """Not a key of the file: the entries that `public_ports` has taken out of `ports`."""
+    based_on: str = ""
 
     @property
     def trigger(self) -> RunSettings | None:

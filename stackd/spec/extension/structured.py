@@ -235,6 +235,7 @@ def _render_shared(shared: bool | tuple[str, ...]) -> bool | list[str]:
 
 ABSOLUTE_PATHS = replace(NAMES, read=_read_absolute_paths, schema=list_schema({"type": "string", "pattern": r"^/|\$"}))
 BACKUP = Kind(read_backup, render=_render_backup)
+BASED_ON = Kind(Value.text, {"type": "string"}, absent="", render=None)
 BUILD_ENV_FILE = Kind(lambda value: value.parsed(env_file_path, ""), absent="")
 CANARY = Kind(read_canary, store=_store_canary, render=_render_canary)
 CONFIRM = replace(subset_of(CONFIRMABLE), schema=list_schema(choice(*CONFIRMABLE).schema), render=list)

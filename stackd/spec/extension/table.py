@@ -317,6 +317,11 @@ EXTENSION_KEYS = (
         default=[],
     ),
     ExtensionKey(
+        "based_on",
+        structured.BASED_ON,
+        "The service whose [image, variables and mounts](#base-a-job-on-a-service) a job gets.",
+    ),
+    ExtensionKey(
         "omit",
         structured.OMIT,
         "Single [`ports` and `volumes`](#omit-a-port-or-a-mount) that are left out of the deployment.",

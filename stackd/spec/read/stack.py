@@ -52,7 +52,7 @@ def read_stack(root: Node, problems: Problems, *, as_compose: bool = False) -> W
     fields = Value(root, "", problems).fields(keys.STACK)
     return WrittenStack(
         name=fields.read("name", lambda field: field.sound_text(shorthand.stack_name), ""),
-        version=fields.read("version", _version, DEFAULT_VERSION),
+        version=fields.read("version", partial(_version, as_compose=as_compose), DEFAULT_VERSION),
         services=fields.read("services", partial(_services, as_compose=as_compose), {}),
         networks=fields.read("networks", read_networks, {}),
         volumes=fields.read("volumes", read_volumes, {}),
@@ -72,10 +72,12 @@ def read_base_service(root: Node, name: str, problems: Problems) -> dict[str, Wr
     return dict(_read_services({name: Value(section, "services", problems).entries()[name]}))
 
 
-def _version(value: Value) -> str:
+def _version(value: Value, *, as_compose: bool) -> str:
     """Read the obsolete `version` key, which is only used to reject other Compose file formats."""
     text = value.scalar_text() or ""
     if text and not _VERSION.fullmatch(text):
+        if as_compose:  # Compose ignores the key, so people write their program's version there
+            return DEFAULT_VERSION
         message = f'unsupported Compose file version "{shortened(text)}"'
         value.error("spec.version.unsupported", message, "remove the line, or use a version from 2.0 to 3.13")
     return DEFAULT_VERSION if text in ("", "3") else text

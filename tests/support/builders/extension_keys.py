@@ -16,6 +16,7 @@ from tests.support.builders.spec import as_yaml
 
 SAMPLES: dict[str, Any] = {
     "backup": {"schedule": "@daily", "keep": {"last": 2}, "hold": "stop"},
+    "based_on": "base",
     "build_env_file": ".env",
     "confirm": ["links"],
     "docker_socket": "engine",
@@ -65,7 +66,10 @@ def samples_of(*keys: ExtensionKey) -> dict[str, Any]:
 
 
 def file_with(*keys: ExtensionKey) -> bytes:
-    return as_yaml({"services": {"web": {"image": "nginx", "ports": ["80:80"], "x-stackd": samples_of(*keys)}}})
+    services = {"web": {"image": "nginx", "ports": ["80:80"], "x-stackd": samples_of(*keys)}}
+    if any(key.path == "based_on" for key in keys):
+        services["base"] = {"image": "nginx", "user": "www"}
+    return as_yaml({"services": services})
 
 
 def merged(base: bytes, *overrides: bytes) -> StackDocument:

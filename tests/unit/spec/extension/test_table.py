@@ -54,7 +54,7 @@ def test_each_field_belongs_to_one_key():
 
 def test_only_the_keys_that_the_loader_applies_itself_are_not_stored():
     unstored = {key.path for key in SERVICE_KEYS if not key.stored}
-    assert unstored == {"build_env_file", "confirm", "omit"}, "add Stored(FIELD) to the key's row"
+    assert unstored == {"based_on", "build_env_file", "confirm", "omit"}, "add Stored(FIELD) to the key's row"
 
 
 @for_each(key for key in SERVICE_KEYS if key.kind.render)
