@@ -14,6 +14,8 @@ from stackd.launch.yaml_edits import inline
 def advice_for(application: Application, encrypted: Iterable[str]) -> Iterator[tuple[str, str]]:
     """Yield the key of each finding, and its text with the remedy. `encrypted` are the env files that will be committed."""
     for finding in analyze(application, {}):
+        if finding.topic == "unmigrated":  # many built services have no migrations, and nobody is asked here
+            continue
         if finding.edits:
             yield finding.key, f"{finding.text}. {' '.join(map(_instruction, finding.edits))}"
         elif finding.kind in (Kind.OBSTACLE, Kind.NOTE):

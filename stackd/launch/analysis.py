@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stackd.launch import (
-    frameworks,
     laptop_override,
     lifecycle,
     local_addresses,
+    migrations,
     mounts,
     ports,
     programs,
@@ -21,7 +21,6 @@ from stackd.launch import (
 )
 from stackd.launch.application import Application, Service
 from stackd.launch.findings import Finding, Findings
-from stackd.launch.repository import joined
 
 
 def analyze(application: Application, answers: Mapping[str, str]) -> list[Finding]:
@@ -43,25 +42,25 @@ def analyze(application: Application, answers: Mapping[str, str]) -> list[Findin
     serving = routes.serving_services(draft)
     overlapping = []
     for service in serving:
-        frameworks.trust_route(draft, service, findings)
+        proxies.trust_route(draft, service, findings)
         routes.choose_ready_path(draft, service, findings)
         if sharing.settle_overlap(draft, service, findings):
             overlapping.append(service.name)
     sharing.settle_volumes(draft, overlapping, findings)
     lifecycle.choose_restarts(draft, findings)
-    frameworks.review_migrations(draft, serving, findings)
+    migrations.ask_for_migrations(draft, serving, findings)
     variables.review_values(draft, findings)
-    _note_unused_dockerfile(draft, findings)
+    variables.review_files(draft, findings)
+    _note_lone_databases(draft, findings)
     return findings.items
 
 
-def _note_unused_dockerfile(application: Application, findings: Findings) -> None:
+def _note_lone_databases(application: Application, findings: Findings) -> None:
     """Notice a Compose file that only provides the databases for a program on the laptop."""
     is_only_stores = all(service.is_store and not service.build for service in application.services.values())
-    dockerfile = joined(application.file.folder, "Dockerfile")
-    if is_only_stores and not application.loaded.document.inactive and application.repository.has_file(dockerfile):
-        remedy = f"add a service such as `web: {{build: ., env_file: .env}}` to {application.file.path}"
-        findings.note("unbuilt", f"no service builds {dockerfile}, so your own program won't run; {remedy}")
+    if is_only_stores and application.services and not application.loaded.document.inactive:
+        remedy = f"to run it too, add a service with a Dockerfile, such as `web: {{build: .}}`, to {application.file.path}"
+        findings.note("unbuilt", f"only {', '.join(application.services)} will run, and no program of yours; {remedy}")
 
 
 def _copy(service: Service) -> Service:

@@ -189,6 +189,7 @@ def load_application(
     services = {
         name: Service(document, builds.get(name) or by_image.get(document.image), [mount.value for mount in document.volumes])
         for name, document in documents.items()
+        if not loaded.sources.scalar(f"{document.path}.x-stackd.based_on")  # the decisions about its service cover it
     }
     return Application(repository, file, loaded, services)
 

@@ -11,13 +11,12 @@ from stackd.launch.findings import NONE, Edit, Findings, bad_answer, service_edi
 from stackd.launch.repository import contains, joined, relative
 from stackd.spec.document import BuildDocument
 from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 
 FOR_BROWSERS = ("GATSBY_", "NEXT_PUBLIC_", "PUBLIC_", "REACT_APP_", "VITE_", "VUE_APP_")
 """The prefixes of the variables that bundlers put into the files for browsers."""
 
 _BUNDLES = re.compile(r"\b(npm|yarn|pnpm|bun|vite|next)( run)? build\b|\.env\b")
-_REQUIRED = re.compile(r"^if \(!process\.env\.(\w+)\)[\s{]*throw\b", re.MULTILINE)
-_MAX_MODULES = 2000
 _ENV_FILE_KEY = f".build:{VARIABLES_FILE}"
 
 
@@ -35,15 +34,13 @@ def supply_build(application: Application, service: Service, written: str, own: 
         return
     values = env_files.values_in(repository.read(own) or b"")
     public = _public_values(application, service, path, values)
-    supplied = []
     if written == VARIABLES_FILE:
-        supplied = _propose_env_file(application, service, values, public, findings, is_required=is_required)
+        _propose_env_file(application, service, values, public, findings, is_required=is_required)
     else:
         _propose_arguments(application, service, written, public, findings)
         if is_required:
             text = f"{build.dockerfile} copies {path}, which git doesn't have. Append `*` to that name in its COPY."
             findings.obstruct(f"{service.name}.copy:{written}", text)
-    _check_required_variables(application, service, supplied, findings)
 
 
 def has_bundler(application: Application, service: Service) -> bool:
@@ -80,8 +77,8 @@ def _propose_env_file(
     findings: Findings,
     *,
     is_required: bool,
-) -> list[str]:
-    """Propose `build_env_file`, and return the variables that stay readable for it."""
+) -> None:
+    """Propose `build_env_file`, and the variables that stay readable for it."""
     assert service.build is not None
     name = service.name
     key = name + _ENV_FILE_KEY
@@ -91,10 +88,8 @@ def _propose_env_file(
         if not service.document.extension.build_env_file:
             text = f"give the build of {name} a {place} with the variables that `secret encrypt --plain` has left readable"
             is_read = is_required or any(map(_BUNDLES.search, service.image.steps))
-            if not findings.propose(key, text, edit, default=is_read and not application.is_deployed):
-                text = f"the build of {name} won't have {place}; if a step reads it, set `x-stackd.build_env_file: {place}`"
-                findings.note(f"{name}.unsupplied:{VARIABLES_FILE}", text)
-        return []
+            findings.propose(key, text, edit, default=is_read and not application.is_deployed)
+        return
     text = f"the variables that the build of {name} reads from {place}, which stay unencrypted"
     choice = findings.propose_value(key, text, ",".join(public) or NONE)
     if choice.answer and choice.answer != NONE:
@@ -105,7 +100,6 @@ def _propose_env_file(
         choice.edits.append(edit)
     for variable in sorted(_declared_names(service).intersection(choice.readable)):  # an ARG's default would beat the file
         choice.edits.append(_argument(service, variable, f"${{{variable}}}"))
-    return choice.readable
 
 
 def _propose_arguments(
@@ -115,14 +109,48 @@ def _propose_arguments(
     assert service.build is not None
     name = service.name
     if missing := ", ".join(f"`ARG {key}`" for key in public if key not in _declared_names(service)):
+        local = env_files.local_name(application, written)
         remedy = f"Add {missing} to {service.build.dockerfile}, before it builds."
-        findings.obstruct(f"{name}.build:{written}", f"The build of {name} won't have production's {written}. {remedy}")
+        findings.obstruct(f"{name}.build:{written}", f"The build of {name} won't have production's {local}. {remedy}")
+    elif public and _may_add_variables(application):
+        _propose_moving(application, service, written, public, findings)
     elif public:
         edits = [_argument(service, key, value.replace("$", "$$")) for key, value in public.items()]
-        findings.propose(f"{name}.arguments", f"pass {', '.join(public)} to the build of {name}, unencrypted", *edits)
-    elif not application.repository.has_file(joined(application.file.folder, written)):
-        text = f"the build of {name} won't have {written}; if a step needs a value, declare an ARG and set `build.args`"
-        findings.note(f"{name}.build:{written}", text)
+        text = f"pass {', '.join(public)} to the build of {name}, unencrypted. To change them later, edit `build.args`"
+        findings.propose(f"{name}.arguments", text, *edits)
+
+
+def _may_add_variables(application: Application) -> bool:
+    """Return True if a launch is about to write the stack's variables. It never replaces an encrypted file."""
+    names = (VARIABLES_FILE, application.loaded.around.named_environment.variables_file)
+    encrypted = (joined(application.file.folder, name + ENCRYPTED_SUFFIX) for name in names)
+    return bool(application.own_files) and not any(map(application.repository.has_file, encrypted))
+
+
+def _propose_moving(
+    application: Application, service: Service, written: str, public: dict[str, str], findings: Findings
+) -> None:
+    """Move values to the stack's variables, which both arguments and programs can use."""
+    text = f"pass {', '.join(public)} to the build of {service.name}, and keep them unencrypted with the stack's variables"
+    if not findings.propose(f"{service.name}.arguments", text):
+        return
+    choice = findings.items[-1]
+    taken: dict[str, str | None] = {name: env_files.quoted(value) for name, value in application.loaded.environment.own.items()}
+    taken |= {
+        name: value for other in findings.items for (path, name), value in other.variables.items() if path == VARIABLES_FILE
+    }
+    for argument, value in public.items():
+        name = argument
+        if taken.get(name) not in (None, env_files.quoted(value)):
+            name += "_" + re.sub(r"\W", "_", service.name.upper())
+        choice.variables[VARIABLES_FILE, name] = env_files.quoted(value)
+        choice.variables[written, argument] = None
+        choice.edits.append(_argument(service, argument, f"${{{name}}}"))
+        for reader in application.services.values():
+            is_set = application.loaded.sources.scalar(f"{reader.document.path}.environment.{argument}")
+            has_had_it = reader is service or reader.document.environment.get(argument) == value
+            if has_had_it and not (is_set or reader.is_proxy):
+                choice.edits.append(service_edit(reader.name, f"environment.{argument}", f"${{{name}}}", "as in the build"))
 
 
 def _argument(service: Service, variable: str, value: str) -> Edit:
@@ -132,22 +160,3 @@ def _argument(service: Service, variable: str, value: str) -> Edit:
 def _declared_names(service: Service) -> set[str]:
     assert service.build is not None
     return {key for stage in service.build.stages for key in stage.variables}
-
-
-def _check_required_variables(application: Application, service: Service, supplied: list[str], findings: Findings) -> None:
-    """Find the variables without which a module refuses to load, if the build loads the modules, as that of Next.js does."""
-    build = service.build
-    assert build is not None
-    repository = application.repository
-    if "next build" not in repository.text(joined(build.context, "package.json")):
-        return
-    known = _declared_names(service).union(supplied)
-    known.update(env_files.values_in(repository.read(joined(build.context, VARIABLES_FILE)) or b""))
-    modules = [path for path in repository.files_in(build.context) if path.endswith((".js", ".mjs", ".ts"))]
-    required = {key for path in modules[:_MAX_MODULES] for key in _REQUIRED.findall(repository.text(path))}
-    if missing := ", ".join(f"`ARG {key}=http://unused`" for key in sorted(required - known)):
-        text = (
-            f"The build of {service.name} loads code that fails without some variables, and gets no secret ones. Add "
-            f"{missing} to {build.dockerfile}, before it builds. The running program gets production's values."
-        )
-        findings.obstruct(f"{service.name}.required", text)

@@ -25,6 +25,7 @@ PROFILES = "COMPOSE_PROFILES"
 UNSET = ("spec.variable.unset", "spec.variable.required")
 
 _EXPANDED_LINE = re.compile(r"^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*[=:][ \t]*([^'\s].*)", re.MULTILINE)
+_BARE_VALUE = re.compile(r"[\w./:@%+,=-]*")
 _REFERENCE = re.compile(r"\$\$|\$\{?([A-Za-z_]\w*)")
 
 
@@ -130,7 +131,7 @@ def with_required_values(application: Application, text: str, value: str) -> str
     required.update(secret.variable for secret in secret_files(application) if secret.committed is None)
     for name, present in values_in(text.encode()).items():
         if name in required and not present:
-            text = _with_value(text, name, value)
+            text = with_value(text, name, value)
     return text
 
 
@@ -138,12 +139,24 @@ def with_profiles(text: str, profiles: Sequence[str], *, replaces: bool) -> str:
     """Set the active profiles in the text of an env file. Its own choice stays, unless `replaces`."""
     if PROFILES in values_in(text.encode()) and not replaces:
         return text
-    return _with_value(text, PROFILES, ",".join(profiles))
+    return with_value(text, PROFILES, ",".join(profiles))
 
 
-def _with_value(text: str, name: str, value: str) -> str:
-    others = re.sub(rf"(?m)^\s*(export\s+)?{re.escape(name)}\s*=.*", "", text)
-    return f"{others}\n{name}={value}\n"
+def with_value(text: str, name: str, value: str | None) -> str:
+    """Set a variable in the text of an env file, at its place if it has one, since later lines may use it."""
+    lines = dotenv.statements(text)
+    if value is None:
+        return with_any_variable("\n".join(line for other, line in lines if other != name))
+    if all(other != name for other, _ in lines):
+        return f"{text}\n{name}={value}\n"
+    return "\n".join(f"{name}={value}" if other == name else line for other, line in lines)
+
+
+def quoted(value: str) -> str:
+    """Write a value so that Compose reads it as it is."""
+    if _BARE_VALUE.fullmatch(value):
+        return value
+    return '"' + re.sub(r'["\\]', r"\\\g<0>", value).replace("$", "$$").replace("\n", r"\n") + '"'
 
 
 def with_any_variable(text: str) -> str:
@@ -176,8 +189,6 @@ def with_layers(path: str) -> list[str]:
 
 def merge_layers(texts: Sequence[str]) -> str:
     """Join env files, of which the later ones take precedence. Each variable stays once, since SOPS refuses a repeated key."""
-    if len(texts) == 1:
-        return texts[0]
     lines: list[str] = []
     places: dict[str, int] = {}
     for name, line in dotenv.statements("\n".join(texts)):
@@ -191,6 +202,12 @@ def merge_layers(texts: Sequence[str]) -> str:
         places[name] = len(lines)
         lines.append(line)
     return "\n".join(lines)
+
+
+def local_name(application: Application, path: str) -> str:
+    """Return the name under which the checkout has an env file, such as `ui/.env.production` for `ui/.env`."""
+    untracked = application.repository.untracked
+    return next((file for file in with_layers(path) if joined(application.file.folder, file) in untracked), path)
 
 
 def is_in_checkout(repository: Repository, path: str) -> bool:

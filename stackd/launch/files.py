@@ -16,7 +16,7 @@ from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.gitops.settings.patterns import pattern_for
 from stackd.launch.application import Application
 from stackd.launch.env_files import own_version
-from stackd.launch.findings import Edit, Finding, Kind
+from stackd.launch.findings import NONE, Edit, Finding, Kind
 from stackd.launch.overlay import OVERLAY
 from stackd.launch.repository import Repository, contains, joined, relative
 from stackd.launch.yaml_edits import inline, value_at, with_lines, with_value
@@ -24,6 +24,7 @@ from stackd.spec.extension.defaults import PROPOSED_DEFAULTS
 from stackd.spec.load_context import COMPOSE_DIALECT
 from stackd.spec.yaml.writer import scalar_text
 
+MIGRATE = "migrate"
 GIT_COMMENT = "# stackd deploys these files. Their secrets are encrypted."
 DOCKER_COMMENT = "# stackd reads these files, and a change of them needs no build."
 
@@ -45,17 +46,26 @@ def overlay_path(file: StackFile) -> str:
     return joined(file.folder, OVERLAY)
 
 
-def overlay_text(findings: Iterable[Finding], env_files: Collection[str]) -> str:
+def overlay_text(findings: Collection[Finding], env_files: Collection[str]) -> str:
     """Write the overlay that has the findings' edits, and gives each environment its own version of the `env_files`."""
     edits = _edits_of(findings, env_files)
     if not any(edit.path[0] == "services" for edit in edits):
         edits.append(Edit(("services",), {}, _NO_SERVICES))
-    return edits_text(_HEADER, edits)
+    return with_lines(edits_text(_HEADER, edits), _declined_jobs(findings))
+
+
+def no_job_comment(key: str) -> str:
+    """Return the overlay's line that keeps a later launch from asking for a migration again."""
+    return escape_line(f"# No command runs before a release. Delete this line to be asked again ({key}).")
+
+
+def _declined_jobs(findings: Iterable[Finding]) -> list[str]:
+    return [no_job_comment(finding.key) for finding in findings if finding.topic == MIGRATE and finding.answer == NONE]
 
 
 def amended_overlay(text: str, path: str, findings: Sequence[Finding], env_files: Collection[str]) -> str:
     """Add to an existing overlay. If all was declined, it gets a comment, since a commit of it marks what is settled."""
-    amended = text
+    amended = with_lines(text, _declined_jobs(findings))
     for edit in _edits_of(findings, env_files):
         present = value_at(amended, edit.path)
         value = edit.value

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 
 from stackd.base.errors import StackdError
@@ -65,6 +65,10 @@ class Finding:
     """The variables of `.env` that its answer needs unencrypted."""
     remedy: str = ""
     """The way to remove an obstacle, in a few words."""
+    is_risky: bool = False
+    """The proposal may break or expose the site. So it isn't folded, and Enter doesn't answer the question."""
+    variables: dict[tuple[str, str], str | None] = field(default_factory=dict, repr=False)
+    """The values that its answer writes into production's env files, by file and name, in their syntax. None removes one."""
 
     @property
     def blocks(self) -> bool:
@@ -86,6 +90,7 @@ class Findings:
     def __init__(self, answers: Mapping[str, str]) -> None:
         self.items: list[Finding] = []
         self._answers = answers
+        self._shared: dict[Hashable, str | None] = {}
 
     def is_answered(self, key: str) -> bool:
         return key in self._answers
@@ -93,6 +98,13 @@ class Findings:
     def ask(self, key: str, text: str, proposal: str = "", *, is_required: bool = True) -> Finding:
         """Add a question, whose proposal counts only once a person has confirmed it."""
         return self._add(Finding(Kind.QUESTION, key, text, proposal, self._answers.get(key), is_required))
+
+    def ask_once(self, subject: Hashable, key: str, text: str, proposal: str, *, is_required: bool = True) -> Finding:
+        """Add a question that takes the answer to the first one about the same `subject`, unless it has its own."""
+        question = self.ask(key, text, proposal, is_required=is_required)
+        first = self._shared.setdefault((subject, proposal), question.answer)
+        question.answer = question.answer or first
+        return question
 
     def propose_value(self, key: str, text: str, proposal: str) -> Finding:
         return self._add(Finding(Kind.PROPOSAL, key, text, proposal, self._answers.get(key, proposal)))

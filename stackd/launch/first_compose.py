@@ -14,6 +14,7 @@ from stackd.launch.application import Application, Service, load_application, wo
 from stackd.launch.files import edits_text
 from stackd.launch.findings import NONE, Edit, Finding, Findings, bad_answer, service_edit
 from stackd.launch.mounts import check_owner
+from stackd.launch.programs import choose_stage
 from stackd.launch.repository import Repository, contains, joined, relative
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.syntax.ports import LARGEST_PORT
@@ -55,6 +56,7 @@ def review_dockerfile(repository: Repository, answers: Mapping[str, str]) -> lis
     outline = repository.with_files({COMPOSE_FILE: compose_text(findings.items).encode()})
     application = load_application(outline, StackFile(COMPOSE_FILE, _SERVICE))
     service = application.services[_SERVICE]
+    choose_stage(application, service, Findings(answers))  # the later analysis proposes it
     _ask_for_port(service, findings)
     _ask_what_is_kept(application, service, findings)
     _propose_variables(application, service, findings)
@@ -104,7 +106,8 @@ def _ask_what_is_kept(application: Application, service: Service, findings: Find
     databases = written_files.sqlite_files(application, service, context, workdir)
     written = set(written_files.likely_written(application, service, context, workdir)).difference(databases)
     written.update(service.image.volumes, map(posixpath.dirname, databases))
-    likely = sorted(folder for folder in written if not hides_code(folder))
+    kept = {folder for folder in written if not hides_code(folder) and "tmp" not in folder.split("/")}
+    likely = sorted(folder for folder in kept if not any(contains(outer, folder) for outer in kept - {folder}))
     text = f"Folders in which the program writes what must be kept, such as uploads or SQLite files, or {NONE}"
     question = findings.ask(f"{_SERVICE}.keep", text, ",".join(likely) or NONE)
     if question.answer is None or question.answer == NONE:

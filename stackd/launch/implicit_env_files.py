@@ -30,8 +30,8 @@ def is_env_file(path: str) -> bool:
 
 def read_implicitly(application: Application, service: Service) -> list[str]:
     """Return the env files that a checkout could give a service, as the Compose file would name them."""
-    if service.is_store:
-        return []
+    if service.is_store:  # it reads none, but git lacks a file that it mounts
+        return [relative(path, application.file.folder) for path in _named_files(application, service, [])]
     builds = possible_builds(application, service)
     paths = list(_named_files(application, service, builds))
     for path in _uncommitted_files(application):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from stackd.gitops.layout.candidates import find_candidates
@@ -11,7 +11,7 @@ from stackd.gitops.settings.file import load_settings
 from stackd.launch import env_files
 from stackd.launch.analysis import analyze
 from stackd.launch.application import Application, load_application
-from stackd.launch.files import overlay_path
+from stackd.launch.files import MIGRATE, overlay_path
 from stackd.launch.findings import NO, YES, Finding, Findings, Kind
 from stackd.launch.ports import PUBLIC_PORTS
 from stackd.launch.repository import Repository, joined
@@ -60,12 +60,14 @@ def launched_files(repository: Repository, environment: str) -> dict[str, StackF
 
 
 def new_findings(
-    application: Application, baseline: Baseline, answers: Mapping[str, str], *, offers_key: bool = False
+    application: Application, baseline: Baseline, answers: Mapping[str, str], *, offers: Container[str] = ()
 ) -> list[Finding]:
-    """Return the findings that the baseline lacks. With `offers_key`, a stack without `public_ports` also gets that choice."""
-    is_offered = offers_key and application.loaded.document.extension.public_ports is None
+    """Return the findings that the baseline lacks. `offers` may add PUBLIC_PORTS and MIGRATE for a stack without them."""
+    is_offered = PUBLIC_PORTS in offers and application.loaded.document.extension.public_ports is None
 
     def is_new(finding: Finding) -> bool:
+        if finding.topic == MIGRATE:
+            return MIGRATE in offers
         return not baseline.has(finding) or (is_offered and finding.topic in (PUBLIC_PORTS, "close"))
 
     given = dict(answers)

@@ -9,7 +9,6 @@ from stackd.launch import env_files
 from stackd.launch.application import Application, Service, words
 from stackd.launch.build_variables import FOR_BROWSERS
 from stackd.launch.findings import Findings, service_edit
-from stackd.launch.implicit_env_files import committed_files
 from stackd.launch.programs import KEEP
 from stackd.launch.repository import contains
 from stackd.launch.routes import routes_of
@@ -37,7 +36,6 @@ def replace_local_addresses(application: Application, findings: Findings) -> Non
             address = _LOCAL_ADDRESS.fullmatch(value)
             if address and (address["scheme"] or address["port"] or name.startswith(FOR_BROWSERS)):
                 _settle_argument(application, service, name, address, findings)
-        _review_committed_files(application, service, {*arguments, *env_files.own_values(application)}, findings)
     _review_settings(application, findings)
 
 
@@ -75,7 +73,11 @@ def _settle_argument(application: Application, service: Service, name: str, addr
             cause += f", and {owners[0].name} has no host name"
         choice = findings.ask(key, f"{cause}. Public address, or {KEEP}", KEEP, is_required=False)
         choice.advice = f"{cause}; set it under `build.args`"
-    if choice.answer and choice.answer != KEEP:
+    if not choice.answer or choice.answer == KEEP:
+        return
+    if name in env_files.referenced_names(application) and env_files.own_values(application).get(name) == address[0]:
+        choice.variables[VARIABLES_FILE, name] = env_files.quoted(choice.answer)  # a literal would hide each later edit
+    else:
         value = choice.answer.replace("$", "$$")
         choice.edits.append(service_edit(service.name, f"build.args.{name}", value, "visitors can't reach localhost"))
 
@@ -98,19 +100,6 @@ def _public_address(owner: Service, port: int, address: re.Match[str], findings:
         if "*" not in host and path.lstrip("/").startswith(prefix):
             return f"{address['scheme']}s://{host}{path}"
     return None
-
-
-def _review_committed_files(application: Application, service: Service, replaced: set[str], findings: Findings) -> None:
-    repository = application.repository
-    for path in committed_files(application, service):
-        if posixpath.basename(path) != VARIABLES_FILE:
-            continue
-        production = env_files.own_version(path, env_files.PRODUCTION)
-        values = env_files.values_in(repository.read(path) or b"") | env_files.values_in(repository.read(production) or b"")
-        local = {name for name, value in values.items() if name.startswith(FOR_BROWSERS) and _LOCAL_ADDRESS.fullmatch(value)}
-        if names := ", ".join(sorted(local - replaced)):
-            text = f"{names}: {path} sends visitors to localhost; commit the public address in {production}"
-            findings.note(f"{service.name}.address:{path}", text)
 
 
 def _review_settings(application: Application, findings: Findings) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
+from collections.abc import Iterator
 from fnmatch import fnmatchcase
 
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 from stackd.launch import variants, written_files
 from stackd.launch.application import Application, Service, words
 from stackd.launch.findings import NONE, Edit, Finding, Findings, bad_answer, service_edit
+from stackd.launch.overlay import OVERLAY
 from stackd.launch.repository import contains, joined, relative
 from stackd.launch.written_files import SQLITE_FILE
 from stackd.spec.document import MountDocument
@@ -237,10 +239,34 @@ def _follow_git(application: Application, service: Service, mount: MountDocument
         findings.obstruct(f"{name}.frozen:{target}", f"The {frozen}. {remedy}")
         return
     edit = service_edit(name, "volumes", [f"{mount_label(mount)}:ro"], "read-only, so that it follows git")
-    if findings.propose(
-        f"{name}.read-only:{target}", f"mount {mount.source} read-only in {name}, so that it follows git", edit
-    ):
+    text = f"mount {mount.source} read-only in {name}, so that it follows git"
+    is_code = not (is_data or is_configuration)
+    if is_code:
+        text += f". If {name} writes there, even a log, {_copy_advice(service, source, target)}"
+    if findings.propose(f"{name}.read-only:{target}", text, edit):
         service.mounts[service.mounts.index(mount)] = replace(mount, read_only=True)
+    findings.items[-1].is_risky = is_code
+
+
+def read_only_code(application: Application) -> Iterator[str]:
+    """Yield a hint for each mount of code that the overlay has made read-only, since a program may crash for that."""
+    for service in application.services.values():
+        for mount in service.document.volumes:
+            source = application.source_of(mount.value)
+            if source is None or service.is_proxy or not mount.node.source.file.endswith(OVERLAY):
+                continue
+            if mount.value.read_only and written_files.has_code(application, source):
+                label = mount_label(mount.value)
+                copy = _copy_advice(service, source, mount.value.target)
+                omit = f'give it `x-stackd: {{omit: {{volumes: ["{label}"]}}}}` in {OVERLAY}'
+                yield f"{label} is read-only: if {service.name} writes there, {copy}, and {omit}"
+
+
+def _copy_advice(service: Service, source: str, target: str) -> str:
+    build = service.build
+    if build is None or not contains(build.context, source):
+        return f"`COPY` {source or 'the code'} into an image with a Dockerfile instead"
+    return f"add `COPY {relative(source, build.context)} {target}` to {build.dockerfile} instead"
 
 
 def _ask_what_is_written(
@@ -259,7 +285,12 @@ def _ask_what_is_written(
     if may_stay and source is not None and (likely or written_files.has_ignored_files(application, source)):
         likely = [target]
     text = f"{service.name} mounts {mount_label(mount)}. What does it write there that must be kept? Paths, or {NONE}"
-    question = findings.ask(f"{service.name}.keep:{joined(mount.target)}", text, ",".join(likely) or NONE)
+    label = mount_label(mount)
+    users = [other.name for other in application.services.values() if label in _labels_of(other)]
+    if mount.source and len(users) > 1:
+        text = f"{', '.join(users)} mount {label}. What do they write there that must be kept? Paths, or {NONE}"
+    subject = (mount.source or service.name, target, may_stay)
+    question = findings.ask_once(subject, f"{service.name}.keep:{joined(mount.target)}", text, ",".join(likely) or NONE)
     question.advice = f"before you change {mount_label(mount)}, give each folder that {service.name} writes there a volume"
     if likely:
         question.advice += f", such as for {', '.join(likely)}"
@@ -271,6 +302,10 @@ def _ask_what_is_written(
     if any(path == target or not contains(target, path) or ":" in path or " /" in path for path in paths):
         raise bad_answer(question, f"give paths below {target}, separated by commas, or {NONE}")
     return question, paths
+
+
+def _labels_of(service: Service) -> list[str]:
+    return [mount_label(mount.value) for mount in service.document.volumes]
 
 
 def _folder_behind(application: Application, service: Service, mount: MountDocument) -> str | None:

@@ -19,6 +19,7 @@ from stackd.launch.files import edits_text
 from stackd.launch.findings import Edit, Override, service_edit
 from stackd.launch.repository import joined
 from stackd.launch.routes import routes_of
+from stackd.launch.variables import DEBUGGING
 from stackd.spec.env.passwords import URL_PASSWORD, is_password_name
 from stackd.spec.extension.structured import render_route
 from stackd.spec.named_environment import HOST_VARIABLE, NUMBER_VARIABLE
@@ -29,6 +30,7 @@ _HEADER = "# What differs in the preview of a pull request. stackd merges this l
 # The defaults let `stackd validate` load the files without a pull request.
 _HOST = f"${{{HOST_VARIABLE}:-preview.localhost}}"
 _NUMBER = f"${{{NUMBER_VARIABLE}:-0}}"
+_LOCALHOST = re.compile(r"(?<!preview\.)\blocalhost\b|\b127\.0\.0\.1\b")
 _SHARING_KEYS = frozenset({"name", "external", "driver_opts", "ipam"})
 
 
@@ -94,6 +96,16 @@ def _with_hosts(text: str, hosts: Mapping[str, str]) -> str:
     return re.sub(r"[\w.-]+", lambda word: hosts.get(word[0]) or word[0], text)
 
 
+def laptop_notes(path: str, text: str) -> Iterator[str]:
+    """Name the variables in the text of the previews' file `path` that only suit a laptop."""
+    values = env_files.values_in(text.encode())
+    if local := [name for name, value in values.items() if _LOCALHOST.search(value)]:
+        remedy = f"For the preview's own host name, write ${{{HOST_VARIABLE}}} with `stackd secret edit {path}`."
+        yield f"{', '.join(local)}: these variables contain localhost. {remedy}"
+    if debugging := [name for name, value in values.items() if DEBUGGING.match(f"{name}={value}")]:
+        yield f"{', '.join(debugging)}: these variables switch debugging on, and anybody can open a preview."
+
+
 class VariableProposals:
     """Writes env files. Equal passwords of the examples stay equal in all of them, so that a URL still opens its database."""
 
@@ -115,8 +127,7 @@ class VariableProposals:
             value = readable[name] if name in readable else self._with_new_passwords(name, examples.get(name, ""))
             if not value and name not in readable:
                 self.unknown.append(name)
-            escaped = re.sub(r'["\\]', r"\\\g<0>", value).replace("$", "$$").replace("\n", r"\n")
-            lines.append(f'{name}="{_with_hosts(escaped, self._hosts)}"' if value else f"{name}=")
+            lines.append(f"{name}={_with_hosts(env_files.quoted(value), self._hosts)}")
         return "\n".join(lines) + "\n"
 
     def _with_new_passwords(self, name: str, example: str) -> str:

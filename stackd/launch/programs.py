@@ -15,6 +15,7 @@ from stackd.launch.repository import joined, relative
 from stackd.launch.variants import IMAGE
 
 KEEP = "keep"
+PROCFILE = "procfile"
 DEVELOPMENT_MODE = re.compile(r"\w*_ENV=(dev|development|local)$", re.IGNORECASE)
 
 
@@ -37,7 +38,7 @@ def _choose_build(application: Application, service: Service, findings: Findings
     question = _choose_dockerfile(application, service, findings)
     assert service.build is not None
     target = service.document.build.target.lower()
-    if not _choose_stage(application, service, findings) and question and target not in ("", service.image.name):
+    if not choose_stage(application, service, findings) and question and target not in ("", service.image.name):
         question.edits.append(service_edit(service.name, "build.target", Tag.RESET, "that Dockerfile has no such stage"))
     if service.build is original:
         return
@@ -57,7 +58,9 @@ def _choose_dockerfile(application: Application, service: Service, findings: Fin
     if likely is None:
         return None
     text = f"{name} is built from {build.dockerfile}, and there is also {likely}. Dockerfile for production, or {KEEP}"
-    question, path = _ask(application, findings, f"{name}.dockerfile", text, likely)
+    proposal = KEEP if application.is_deployed else likely
+    question = findings.ask_once(build.dockerfile, f"{name}.dockerfile", text, proposal, is_required=proposal != KEEP)
+    path = question.answer or proposal  # until there is an answer, the further findings assume the proposal
     question.advice = f"{name} is built from {build.dockerfile}; the other findings assume {likely}, so set `build.dockerfile`"
     if joined(path) in (KEEP, build.dockerfile):
         return None
@@ -72,7 +75,7 @@ def _choose_dockerfile(application: Application, service: Service, findings: Fin
     return question
 
 
-def _choose_stage(application: Application, service: Service, findings: Findings) -> bool:
+def choose_stage(application: Application, service: Service, findings: Findings) -> bool:
     """Return True if the answer is another stage."""
     build = service.build
     assert build is not None
@@ -114,10 +117,30 @@ def _choose_command(application: Application, service: Service, findings: Findin
     if variants.has_own_production_command(application, service):
         image = service.image
         choices = f"{IMAGE} for the Dockerfile's ({image.command or image.entrypoint or image.base}), {choices}"
-    question, command = _ask(application, findings, key, f"{cause}. Command for production, {choices}", likely)
+    if offered := _procfile_command(application, service):
+        choices = f"{PROCFILE} for the Procfile's ({offered}), {choices}"
+    if application.is_deployed:
+        likely = KEEP
+    question = findings.ask(key, f"{cause}. Command for production, {choices}", likely, is_required=likely != KEEP)
+    question.is_risky = bool(sign) and likely == KEEP
     question.advice = f"{cause}; give it another command for production"
+    command = question.answer or likely
+    if command == PROCFILE:
+        if not offered:
+            raise bad_answer(question, f"no Procfile has a line for {name}; give a command, {choices}")
+        command = offered
+        if service.known_ports and "PORT" not in service.variables:
+            port = str(service.known_ports[0])
+            question.edits.append(service_edit(name, "environment.PORT", port, "a Procfile's command listens there"))
     if command != KEEP:
         _set_command(application, service, question, command)
+
+
+def _procfile_command(application: Application, service: Service) -> str:
+    command = variants.procfile_command(application, service, service.name)
+    if not command and variants.is_main_program(application, service):
+        command = variants.procfile_command(application, service, "web")
+    return "" if variants.development_server(application, service, command) else command
 
 
 def _has_command_for_another_image(service: Service) -> bool:
@@ -137,12 +160,7 @@ def _set_command(application: Application, service: Service, question: Finding, 
         arguments = []
         edits = [service_edit(name, "command", Tag.RESET, "the Dockerfile's command runs")]
     else:
-        try:
-            arguments = shlex.split(command)
-        except ValueError:
-            raise bad_answer(question, "close each quote in the command") from None
-        if not variants.SHELL_OPERATORS.isdisjoint(arguments):
-            raise bad_answer(question, "run several commands in a shell, as in sh -c 'first && second'")
+        arguments = split_command(question, command)
         edits = [service_edit(name, "command", command.replace("$", "$$"), comment)]
     entrypoint = service.document.entrypoint
     if entrypoint and (command == IMAGE or variants.development_server(application, service, " ".join(entrypoint))):
@@ -158,12 +176,15 @@ def _set_command(application: Application, service: Service, question: Finding, 
         question.edits += edits
 
 
-def _ask(application: Application, findings: Findings, key: str, text: str, likely: str) -> tuple[Finding, str]:
-    """Return a question and its answer. Until it has one, the further findings assume the proposal."""
-    if application.is_deployed:
-        likely = KEEP
-    question = findings.ask(key, text, likely, is_required=likely != KEEP)
-    return question, question.answer or likely
+def split_command(question: Finding, command: str) -> list[str]:
+    """Return the words of a question's answer. Raises StackdError `launch.answer.bad` if it needs a shell."""
+    try:
+        arguments = shlex.split(command)
+    except ValueError:
+        raise bad_answer(question, "close each quote in the command") from None
+    if not variants.SHELL_OPERATORS.isdisjoint(arguments):
+        raise bad_answer(question, "run several commands in a shell, as in sh -c 'first && second'")
+    return arguments
 
 
 def _propose_mode(application: Application, service: Service, findings: Findings) -> None:

@@ -1,10 +1,11 @@
-"""Decides whether an application's own proxy stays behind the route, or is replaced by it."""
+"""Decides whether an application's own proxy stays behind the route, or is replaced by it, and who trusts it."""
 
 from __future__ import annotations
 
 import posixpath
 import re
 
+from stackd.launch import env_files
 from stackd.launch.application import Application, Service, words
 from stackd.launch.findings import Findings, service_edit
 from stackd.launch.lifecycle import propose_removal
@@ -16,6 +17,8 @@ _PLAIN_LISTENER = re.compile(r"\blisten\s+80\b")
 _CADDY_SITE = re.compile(r"^([^\s{}(].*?|\{\$.*\})[ \t]+\{[ \t]*$", re.MULTILINE)
 _CADDY_VARIABLE = re.compile(r"\{\$(\w+)(:[^}]*)?\}")
 _CERTIFICATE_CLIENTS = re.compile(r"\b(acme\.sh|acme-companion|certbot|letsencrypt)\b")
+_TRUSTED_PROXIES = "FORWARDED_ALLOW_IPS"
+_PYTHON_SERVER = re.compile(r"\b(gunicorn|uvicorn|fastapi run)\b")
 _MAX_FILES = 100
 
 
@@ -31,6 +34,20 @@ def settle_proxies(application: Application, findings: Findings) -> None:
                 continue
         if 443 in service.published_ports or (service.is_proxy and service.published_ports):
             _serve_plain_http(application, service, findings)
+
+
+def trust_route(application: Application, service: Service, findings: Findings) -> None:
+    """Let a program believe `X-Forwarded-Proto`. Otherwise it refuses its own forms, and links to `http://`."""
+    name = service.name
+    start = application.start_script(service)
+    variables = {*service.document.environment, *service.image.variables, *env_files.own_values(application)}
+    if not _PYTHON_SERVER.search(start) or _TRUSTED_PROXIES in variables or "--forwarded-allow-ips" in start:
+        return
+    entrances = [service, *(other for other in application.services.values() if other.is_proxy)]
+    can_be_bypassed = any(other.has_public_port or other.document.network_mode for other in entrances)
+    edit = service_edit(name, f"environment.{_TRUSTED_PROXIES}", "*", "believe the proxy that a request came over HTTPS")
+    text = f"let {name} trust the proxy's headers, so that its forms and redirects work over HTTPS"
+    findings.propose(f"{name}.forwarded", text, edit, default=not (can_be_bypassed or application.is_deployed))
 
 
 def configuration_of(application: Application, service: Service) -> dict[str, str]:

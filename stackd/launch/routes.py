@@ -36,7 +36,7 @@ def choose_routes(application: Application, findings: Findings) -> None:
     for name, service in application.services.items():
         routes = routes_of(service.document)
         service.routed_ports = {route.port or next(iter(service.known_ports), 80) for route in routes}
-        if routes and not service.document.extension.routes:
+        if routes and not (service.document.extension.routes or findings.is_answered(f"{name}.host")):
             hosts = ", ".join(sorted(set(map(str, routes))))
             findings.note(f"{name}.labels", f"{name} is public at {hosts}, as its labels say")
     site = None
@@ -44,12 +44,19 @@ def choose_routes(application: Application, findings: Findings) -> None:
         site = _choose_site(application, findings)
     names = [service.name for service in sites.possible_sites(application) if sites.is_entrance(service)]
     stranded = sites.behind_omitted_proxies(application)
+    stranded += [name for name, service in application.services.items() if _has_labels_for_laptop(service.document)]
     names += stranded
     names += [name for name in application.services if findings.is_answered(f"{name}.host")]
     for name in dict.fromkeys(names):
         service = application.services[name]
-        if service is not site and not service.routed_ports:
+        if service is not site and (name in stranded or not service.routed_ports):
             _ask_for_route(service, findings, is_required=False, is_stranded=name in stranded)
+
+
+def _has_labels_for_laptop(service: ServiceDocument) -> bool:
+    """Return True if a service's routes come from labels, and these name no host but localhost."""
+    hosts = [router.route.host for router in routing_in(service.labels | service.deploy.labels).routers]
+    return bool(hosts) and not service.extension.routes and all(host.rpartition(".")[2] in ("", "localhost") for host in hosts)
 
 
 def _choose_site(application: Application, findings: Findings) -> Service | None:
@@ -88,9 +95,7 @@ def _ask_for_route(service: Service, findings: Findings, *, is_required: bool, i
     name = service.name
     text = f"Host name for {name}, such as shop.example.org, or {NONE}"
     if is_stranded:
-        text = (
-            f"The proxy that is left out led to {name}. Its host name, also with a path as in shop.example.org/media, or {NONE}"
-        )
+        text = f"The laptop's proxy led to {name}. Its host name, also with a path as in shop.example.org/media, or {NONE}"
     question = findings.ask(f"{name}.host", text, "" if is_required else NONE, is_required=is_required)
     if question.blocks:
         _assume_route(service, question)

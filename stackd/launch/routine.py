@@ -36,7 +36,7 @@ def is_routine(finding: Finding) -> bool:
     """Return True for a usual proposal, and for a question that the user has already answered."""
     if finding.kind is Kind.QUESTION:
         return finding.answer is not None
-    if finding.kind is not Kind.PROPOSAL or finding.topic not in _PROPOSALS:
+    if finding.kind is not Kind.PROPOSAL or finding.is_risky or finding.topic not in _PROPOSALS:
         return False
     return _PROPOSALS[finding.topic][0] in (_ANY, finding.proposal)
 

@@ -61,8 +61,8 @@ def settle_overlap(application: Application, service: Service, findings: Finding
     update = service.document.deploy.update_config
     if update and update.order:
         return False
-    for mount in _data_mounts(service):
-        if service.is_store or _has_database(application, service, mount):
+    for mount in data_mounts(service):
+        if service.is_store or has_database(application, service, mount):
             text = f"{name} has a database in {mount.target}, so it stops for each release, and may stay down if that is broken"
             findings.note(f"{name}.database", text)
             return False
@@ -95,7 +95,7 @@ def settle_volumes(application: Application, overlapping: Sequence[str], finding
     volumes: dict[tuple[str, ...], list[_Use]] = {}
     for name in dict.fromkeys((*overlapping, *application.services)):
         service = application.services[name]
-        for mount in _data_mounts(service):
+        for mount in data_mounts(service):
             volume = (mount.source,) if mount.source else (name, mount.target)
             volumes.setdefault(volume, []).append(_Use(service, mount))
     for uses in volumes.values():
@@ -104,7 +104,7 @@ def settle_volumes(application: Application, overlapping: Sequence[str], finding
 
 def _settle_volume(application: Application, uses: Sequence[_Use], overlapping: Sequence[str], findings: Findings) -> None:
     """Propose to share a volume among all its users but the databases. One of unknown content stays protected."""
-    databases = [use for use in uses if _has_database(application, *use)]
+    databases = [use for use in uses if has_database(application, *use)]
     writers = [use for use in uses if not use.mount.read_only]
     is_known = not writers or any(use.is_listed or _is_shareable(application, *use) for use in writers)
     is_safe = is_known and not databases
@@ -142,7 +142,7 @@ def _propose_sharing(uses: Sequence[_Use], findings: Findings, *, default: bool)
     return False
 
 
-def _data_mounts(service: Service) -> list[MountDocument]:
+def data_mounts(service: Service) -> list[MountDocument]:
     """Return the mounts that keep a service from starting first, including its image's volumes."""
     targets = {joined(mount.target) for mount in service.mounts}
     mounts = [MountDocument(type=MountType.VOLUME, target=path) for path in service.image.volumes if path not in targets]
@@ -151,7 +151,7 @@ def _data_mounts(service: Service) -> list[MountDocument]:
     return mounts
 
 
-def _has_database(application: Application, service: Service, mount: MountDocument) -> bool:
+def has_database(application: Application, service: Service, mount: MountDocument) -> bool:
     target = joined(mount.target)
     if holds_database(outline_container(service.document), target):
         return True

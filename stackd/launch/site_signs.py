@@ -12,6 +12,7 @@ from stackd.launch.application import Application, Service, words
 from stackd.launch.files import overlay_path
 from stackd.launch.routes import routes_of
 from stackd.launch.site_pages import Page
+from stackd.launch.variants import development_server
 from stackd.launch.written_files import is_code
 from stackd.spec.routing.tiers import services_behind
 from stackd.spec.stack import TLS_OFF
@@ -76,10 +77,23 @@ def find_signs(application: Application, routed: str, pages: Sequence[Page]) -> 
         warnings.append(SiteWarning(DEBUG_PAGE, url, message, _debug_source(application, programs), remedy))
     if DEVELOPMENT_SERVER in seen:
         message = f'{url} runs a development server ("{seen[DEVELOPMENT_SERVER]}"), which is not safe for the internet'
-        source = " or ".join(map(_command_source, programs[:_MAX_SOURCES]))
-        remedy = f"in {overlay}, set a `command` or a `build` that starts a production server, then commit and push"
-        warnings.append(SiteWarning(DEVELOPMENT_SERVER, url, message, source, remedy))
+        warnings.append(_server_warning(application, programs, url, message))
     return warnings + list(_address_warnings(application, programs, pages))
+
+
+def kept_development_servers(application: Application) -> Iterator[SiteWarning]:
+    """Warn of each command that starts a development server. Many of these leave no sign in a page."""
+    for service in application.services.values():
+        if sign := development_server(application, service, service.command):
+            message = f"{service.name} runs a development server ({sign}), which is not safe for production"
+            yield _server_warning(application, [service], "", message)
+
+
+def _server_warning(application: Application, programs: list[Service], url: str, message: str) -> SiteWarning:
+    source = " or ".join(map(_command_source, programs[:_MAX_SOURCES]))
+    overlay = overlay_path(application.file)
+    remedy = f"in {overlay}, set a `command` or a `build` that starts a production server, then commit and push"
+    return SiteWarning(DEVELOPMENT_SERVER, url, message, source, remedy)
 
 
 def _programs_behind(application: Application, routed: str) -> list[Service]:

@@ -23,6 +23,7 @@ _PRODUCTION_STAGES = _PRODUCTION_FILES | {"final", "release", "runner", "runtime
 _OTHER_STAGES = DEVELOPMENT | {"ci", "lint", "test", "tests"}
 _DEVELOPMENT_SERVER = re.compile(r"\b(runserver|nodemon|flask run|(yarn|npm run|pnpm|next) (start:)?dev)\b|--reload\b")
 _PACKAGE_SCRIPT = re.compile(r"\b(npm|yarn|pnpm|bun)(?: run)? ([\w:-]+)")
+_NEEDS_SHELL = re.compile(r"[$&|;<>`#]|^\w+=")
 _RELOAD = re.compile(r" --reload(?![\w-])")
 
 
@@ -115,7 +116,7 @@ def production_command(application: Application, service: Service) -> str | None
     is_one_command = bool(document.command) and SHELL_OPERATORS.isdisjoint(document.command)
     if is_literal and is_one_command and not development_server(application, service, without_reload):
         return without_reload
-    if not _is_main_program(application, service):
+    if not is_main_program(application, service):
         return None
     if has_own_production_command(application, service):
         return IMAGE
@@ -136,7 +137,17 @@ def has_own_production_command(application: Application, service: Service) -> bo
     return not development_server(application, service, f"{image.entrypoint} {image.command}")
 
 
-def _is_main_program(application: Application, service: Service) -> bool:
+def procfile_command(application: Application, service: Service, process: str) -> str:
+    """Return the command of a process in the Procfile of a service's build, or "". A shell runs it if it needs one."""
+    if service.build is None:
+        return ""
+    text = application.repository.text(joined(service.build.context, "Procfile"))
+    found = re.search(rf"(?m)^{re.escape(process)}[ \t]*:(.*)", text)
+    command = found[1].strip() if found else ""
+    return shlex.join(("sh", "-c", command)) if _NEEDS_SHELL.search(command) else command
+
+
+def is_main_program(application: Application, service: Service) -> bool:
     """Return False for a service that shares its code with another, whose program the Dockerfile probably starts."""
     if service.build is None:
         return False

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from stackd.base.errors import Position, Problem, StackdError
 from stackd.security.sops.file import needs_single_lines
 from stackd.security.sops.single_lines import inexact_variables, names_with_several_lines
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.env import dotenv, env_file
+from stackd.spec.env.commit_id import COMMIT_VARIABLE
 from stackd.spec.load_context import FileText
+from stackd.spec.named_environment import ENVIRONMENT_VARIABLE, HOST_VARIABLE, NUMBER_VARIABLE
 from stackd.spec.nodes import SourceText, shortened
 from stackd.spec.yaml.decoding import decoded
 
 _CODE = "spec.env_file.literal"
+_BUILT_IN = (COMMIT_VARIABLE, ENVIRONMENT_VARIABLE, HOST_VARIABLE, NUMBER_VARIABLE)
 
 
 def env_file_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]:
@@ -49,10 +52,19 @@ def escaped_newline_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]
     )
 
 
-def compose_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]:
-    """Return the likely mistakes in an env file with Compose's syntax. The parser's own messages may quote a password."""
+def literal_warnings(plaintext: bytes, name: str) -> tuple[Problem, ...]:
+    """Return the likely mistakes in an env file whose values are literal, as in Swarm."""
+    return *env_file_warnings(plaintext, name), *escaped_newline_warnings(plaintext, name)
+
+
+def compose_warnings(plaintext: bytes, name: str, known: Iterable[str] = ()) -> tuple[Problem, ...]:
+    """Return the likely mistakes in an env file with Compose's syntax, which may use the `known` variables of other files.
+
+    The parser's own messages may quote a password.
+    """
     problems = Problems()
-    dotenv.parse(FileText(plaintext, name), {}, problems, as_compose=True)
+    outer = dict.fromkeys((*known, *_BUILT_IN), "set")
+    dotenv.parse(FileText(plaintext, name), {}, problems, as_compose=True, fallback=outer)
     found = []
     for problem in (*problems.errors(), *problems.warnings()):
         message = problem.message

@@ -116,6 +116,7 @@ class ShopOwner:
             ("Press Enter to edit", "\n"),
             ("Host name for web", "shop.test\n"),
             ("[none]", "\n"),
+            ("before each release", "\n"),
             ("Press Enter to accept", "\n"),
             ("Go on?", "\n"),
             ("Serve a webhook", "\n"),

@@ -93,6 +93,7 @@ def test_prompts_on_a_terminal_an_interruption_and_a_second_application(tmp_path
             ("Host name for web", "https://shop.test\n"),
             ("Host name for web", "shop.test\n"),
             ("[/app/www/uploads]", "\n"),
+            ("before each release", "\n"),
             ("Press Enter to accept", "\n"),
             ("Go on?", "y\n"),
             ("==> push", "\x03"),

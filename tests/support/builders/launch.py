@@ -1,6 +1,7 @@
 """A small repository with its findings, and the stack that the written files deploy."""
 
 import json
+from dataclasses import replace
 
 from stackd.cli.checkout import DigestOnlyStore
 from stackd.gitops.layout.discovery import StackFile
@@ -9,6 +10,7 @@ from stackd.gitops.trees.git_tree import GitTree
 from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.launch import files
 from stackd.launch.analysis import analyze
+from stackd.launch.application import load_application
 from stackd.launch.production import with_values
 from stackd.launch.repository import Repository
 from stackd.spec.named_environment import NamedEnvironment
@@ -37,6 +39,12 @@ class Launch:
         self.application.is_deployed = is_deployed
         self.findings = {item.key: item for item in analyze(self.application, {"web.host": "shop.test"} | (answers or {}))}
         self.blocking = [key for key, finding in self.findings.items() if finding.blocks]
+
+    def launched(self):
+        """Return the application with its overlay, as a later run finds it."""
+        overlay = files.overlay_text(self.findings.values(), self.values)
+        repository = self.application.repository.with_files({files.OVERLAY: overlay.encode()})
+        return load_application(repository, replace(FILE, overrides=(files.OVERLAY,)), "production", {})
 
     def deploy(self, later=None, environment="production"):
         assert not self.blocking

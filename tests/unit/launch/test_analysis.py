@@ -298,13 +298,9 @@ def test_python_server_trusts_the_route_if_nothing_else_reaches_it(keys, answers
     assert launch.deploy()["web"].task.container.env == expected
 
 
-def test_php_application_is_told_what_its_first_page_hides():
+def test_inner_tier_without_a_known_protocol_gets_a_note():
     services = {"web": {"image": "nginx", "ports": ["80:80"], "depends_on": ["app"]}, "app": {"build": ".", "command": "./go"}}
-    findings = Launch(services, {"artisan": ""}).findings
-    assert {"app.links", "app.unchecked"} <= findings.keys()
-    assert "`stackd exec shop_app php artisan migrate --force`" in findings["migrations"].text
-    more = {"artisan": "", "go": "php artisan migrate && php-fpm", "bootstrap/app.php": "trustProxies(at: '*')"}
-    assert not {"app.links", "migrations"} & Launch(services, more).findings.keys()
+    assert "app.unchecked" in Launch(services).findings
 
 
 def test_url_that_is_made_from_a_new_password_is_not_called_committed():

@@ -40,8 +40,8 @@ def test_mounted_env_file_becomes_variables():
 
 
 def test_committed_env_file_in_a_folder_is_pointed_out():
-    findings = Launch({"web": WEB}, {"api/.env": "A_KEY=hunter2\nVITE_API=http://localhost:1", "ui/.env": "A=1"}).findings
-    assert {key for key in findings if key.endswith("/.env")} == {"passwords:api/.env", "web.address:api/.env"}
+    findings = Launch({"web": WEB}, {"api/.env": "A_KEY=hunter2", "ui/.env": "A=1"}).findings
+    assert {key for key in findings if key.endswith("/.env")} == {"passwords:api/.env"}
     assert "hunter2" not in repr(findings)
 
 

@@ -5,7 +5,7 @@ import itertools
 from stackd.gitops.layout.discovery import StackFile
 from stackd.launch.application import load_application
 from stackd.launch.env_files import values_in
-from stackd.launch.previews import VariableProposals, overlay_text, preview_hosts
+from stackd.launch.previews import VariableProposals, laptop_notes, overlay_text, preview_hosts
 from stackd.launch.repository import Repository
 from stackd.launch.routes import routes_of
 from tests.support.builders.planned_source import text_tree
@@ -59,3 +59,10 @@ def test_variables_come_from_examples_and_get_new_passwords_that_still_match():
         "MAIL": "",
     }
     assert proposals.unknown == ["MAIL"]
+
+
+def test_variables_for_a_laptop_are_named():
+    text = "HOSTS=localhost\nDEBUG=true\nDB=db\nSITE=https://${STACKD_PREVIEW_HOST:-preview.localhost}\nAPP_DEBUG=0\n"
+    local, debugging = laptop_notes(".env.preview.enc", text)
+    assert (local.partition(":")[0], debugging.partition(":")[0]) == ("HOSTS", "DEBUG")
+    assert "${STACKD_PREVIEW_HOST}" in local

@@ -5,6 +5,9 @@ import json
 import pytest
 
 from stackd.base.errors import StackdError
+from stackd.launch.mounts import read_only_code
+from stackd.launch.routine import is_routine
+from stackd.launch.site_signs import kept_development_servers
 from tests.support.builders.launch import DOCKERFILE, MOUNTED, WEB, Launch, mounts
 
 SERVER = DOCKERFILE + 'CMD ["serve"]\n'
@@ -110,10 +113,10 @@ def test_invalid_answer_is_refused(answer):
 
 
 def test_script_is_the_one_that_the_dockerfile_copies():
-    more = {"local/start": "migrate; runserver", "live/start": "serve", "db/migrations/1.sql": "create"}
-    for folder, expected in (("live", {"migrations"}), ("local", {"web.command"})):
+    more = {"local/start": "migrate; runserver", "live/start": "serve"}
+    for folder, expected in (("live", {"web.migrate"}), ("local", {"web.command"})):
         launch = Launch({"web": WEB | {"command": "/start"}}, more | {"Dockerfile": f"{DOCKERFILE}COPY {folder}/start /start"})
-        assert launch.findings.keys() & {"migrations", "web.command"} == expected
+        assert launch.findings.keys() & {"web.migrate", "web.command"} == expected
 
 
 def test_every_service_behind_an_omitted_proxy_is_offered_a_route():
@@ -128,3 +131,52 @@ def test_image_that_only_gets_a_configuration_rules_out_no_other_site():
     services = {"shop": {"image": "shop:1", "ports": ["8080:8080"]}, "charts": {"build": "charts", "ports": ["3000:3000"]}}
     launch = Launch(services, {"charts/Dockerfile": "FROM charts\nCOPY charts.ini /etc/"})
     assert launch.findings["site"].proposal == "shop"
+
+
+def test_kept_development_server_needs_a_typed_answer_and_is_offered_the_procfile():
+    more = {"Dockerfile": f"{DOCKERFILE}CMD nodemon app.js", "Procfile": "web: node app.js --port $PORT\r\n"}
+    launch = Launch({"web": WEB}, more)
+    question = launch.findings["web.command"]
+    assert (question.is_risky, question.blocks) == (True, False)
+    assert "node app.js" in question.text
+    assert [warning.sign for warning in kept_development_servers(launch.application)] == ["development-server"]
+    container = Launch({"web": WEB}, more, {"web.command": "procfile"}).deploy()["web"].task.container
+    assert (container.command, container.env) == (("sh", "-c", "node app.js --port $PORT"), ("PORT=8000",))
+
+
+def test_one_answer_covers_the_services_that_share_a_dockerfile_or_a_mount():
+    program = {"build": ".", "volumes": [".:/app"]}
+    services = {"web": WEB | program, "worker": program, "beat": program}
+    more = {"Dockerfile.prod": DOCKERFILE}
+    launch = Launch(
+        services, more, {"beat.dockerfile": "Dockerfile.prod", "beat.keep:/app": "media", "worker.keep:/app": "none"}
+    )
+    assert {name: list(mounts(service)) for name, service in launch.deploy().items()} == {
+        "beat": ["/app/media"],
+        "web": ["/app/media"],
+        "worker": [],
+    }
+    assert launch.findings["web.dockerfile"].edits
+
+
+def test_read_only_code_is_not_routine_and_names_the_way_out():
+    more = {"Dockerfile": "FROM python:3\n", "src/app.py": "pass", "conf/site.conf": "a"}
+    web = WEB | {"volumes": ["./src:/code", "./conf:/conf"]}
+    launch = Launch({"web": web}, more, {"web.keep:/code": "none", "web.keep:/conf": "none"})
+    assert "`COPY src /code`" in launch.findings["web.read-only:/code"].text
+    assert [is_routine(launch.findings[f"web.read-only:{target}"]) for target in ("/code", "/conf")] == [False, True]
+    (hint,) = read_only_code(launch.launched())
+    assert hint.startswith("./src:/code is read-only: if web writes there, add `COPY src /code`")
+
+
+def test_labels_for_a_laptop_do_not_replace_the_question_for_a_host_name():
+    def web(host):
+        return {
+            "build": ".",
+            "expose": [8000],
+            "labels": {"traefik.enable": "true", "traefik.http.routers.a.rule": f"Host(`{host}`)"},
+        }
+
+    assert Launch({"site": web("localhost")}).findings["site.host"].answer is None
+    assert "site.host" not in Launch({"site": web("shop.example.org")}).findings
+    assert [route.host for route in Launch({"web": web("localhost")}).deploy()["web"].settings.routes] == ["shop.test"]

@@ -87,11 +87,8 @@ def _encrypted_diff(path: str, data: bytes) -> Iterator[str]:
     yield f"+++ {path}"
     yield from (escape_line(f"+#{comment}") for comment in file.readable_comments())
     yield from (escape_line(f"+{name}={text}") for name, text in file.readable_values())
-    for name, values in file.entries().items():
-        if values is None:
-            yield escape_line(f"+{name}=(encrypted)") if name else "+(encrypted)"
-        elif not any(values):
-            yield escape_line(f"+{name}=")
+    if count := list(file.entries().values()).count(None):
+        yield f"+(encrypted values: {count})"
 
 
 def prepare_draft(session: Session, base: Repository) -> Draft:
@@ -208,12 +205,13 @@ def _decide(session: Session, draft: Draft, outline: Application) -> None:
     values = {} if session.is_deployed else collect_values(session, outline)
     application = production.with_values(draft.repository, outline.file, session.environment, values)
     while any(values.values()) and _wants_to_correct(session, application):
-        values = edit_again(session, outline.file.folder, values)
+        values = edit_again(session, outline, values)
         application = production.with_values(draft.repository, outline.file, session.environment, values)
     application.is_deployed = session.is_deployed
     if errors := application.loaded.problems.errors():
         raise SpecErrors(errors)
     findings = session.interview.settle(partial(analyze, application))
+    values = _with_new_files(values, findings)
     draft.files[files.overlay_path(outline.file)] = files.overlay_text(findings, values).encode()
     draft.is_new = True
     _add_secrets(session, draft, outline, findings, values)
@@ -229,6 +227,7 @@ def _decide_new(session: Session, draft: Draft, baseline: Baseline) -> None:
     if errors := application.loaded.problems.errors():
         raise SpecErrors(errors)
     findings = settle_new_points(session, application, baseline)
+    values = _with_new_files(values, findings)
     overlay = files.overlay_path(draft.file)
     text = files.amended_overlay(draft.base.text(overlay), overlay, findings, values)
     if text != draft.base.text(overlay):
@@ -238,31 +237,35 @@ def _decide_new(session: Session, draft: Draft, baseline: Baseline) -> None:
         _add_ignore_rules(session, draft, outline, list(draft.secrets))
 
 
+def _with_new_files(values: dict[str, bytes | None], findings: Sequence[Finding]) -> dict[str, bytes | None]:
+    """Add the env files that only an answer has values for."""
+    return {path: b"" for finding in findings for path, _ in finding.variables} | values
+
+
 def _add_secrets(
     session: Session, draft: Draft, outline: Application, findings: Sequence[Finding], values: Mapping[str, bytes | None]
 ) -> None:
+    """Add the env files to the draft. Raises Refused if these or the overlay would show a value that may be secret."""
     readable = env_files.readable_names(production.with_values(draft.repository, draft.file, session.environment, values))
     readable.update(name for finding in findings for name in finding.readable)
     discarded_key = age.recipient_of(age.new_identity())
-    for path, data in values.items():
-        if data is None:
-            continue
-        encrypted = _encrypted_path(session, outline.file, path)
-        draft.secrets[encrypted] = data
+    typed = {_encrypted_path(session, outline.file, path): data.decode() for path, data in values.items() if data is not None}
+    texts = dict(typed)
+    for finding in findings:
+        for (path, name), value in finding.variables.items():
+            encrypted = _encrypted_path(session, outline.file, path)
+            texts[encrypted] = env_files.with_value(texts[encrypted], name, value)
+    for encrypted, text in texts.items():
+        data = draft.secrets[encrypted] = text.encode()
         is_interpolated = encrypted == _encrypted_path(session, outline.file, VARIABLES_FILE)
-        needed = env_files.with_used_names(readable, data.decode())
+        needed = env_files.with_used_names(readable, text)
         draft.readable[encrypted] = sorted(needed & env_files.values_in(data).keys()) if is_interpolated else []
         draft.sealed[encrypted] = encrypt_variables(
             session.invocation, encrypted, data, draft.readable[encrypted], [discarded_key]
         )
-    _review_new_files(session, draft, outline, findings)
-
-
-def _review_new_files(session: Session, draft: Draft, outline: Application, findings: Sequence[Finding]) -> None:
-    """Raise Refused if the encrypted files or the overlay would show a value that may be secret."""
-    readable = [item for path, data in draft.sealed.items() for item in readable_in(path, data)]
-    readable += copied_values(files.overlay_path(outline.file), findings, map(bytes.decode, draft.secrets.values()))
-    settle_readable(session, readable, public_facts(outline, draft.base))
+    shown = [item for path, data in draft.sealed.items() for item in readable_in(path, data)]
+    shown += copied_values(files.overlay_path(outline.file), findings, typed.values())
+    settle_readable(session, shown, public_facts(outline, draft.base))
 
 
 def _wants_to_correct(session: Session, application: Application) -> bool:

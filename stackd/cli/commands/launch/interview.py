@@ -85,7 +85,7 @@ class Interview:
             elif self._recall_one(findings):
                 continue
             elif question and self.is_attended:
-                self._prompt(question, question.proposal)
+                self._prompt(question, "" if question.is_risky else question.proposal)
             else:
                 return findings
 

@@ -11,9 +11,10 @@ from stackd.cli.commands.launch.session import Session
 from stackd.cli.local_commit import open_commit
 from stackd.gitops.layout.discovery import StackFile
 from stackd.launch.application import Application, load_application
-from stackd.launch.files import overlay_path
+from stackd.launch.files import MIGRATE, overlay_path
 from stackd.launch.findings import Finding, Kind
 from stackd.launch.later_commits import Baseline, launched_files, new_findings, review_deployed_mounts
+from stackd.launch.ports import PUBLIC_PORTS
 from stackd.launch.repository import Repository
 
 
@@ -25,7 +26,7 @@ def outgrown_baseline(session: Session, base: Repository, file: StackFile) -> Ba
         return None
     application = load_application(base, file, session.environment, {})
     baseline = _baseline_at(session, application, session.checkout.last_launch(overlay_path(file))) or Baseline.of(application)
-    findings = new_findings(application, baseline, {}, offers_key=session.supports_public_ports)
+    findings = new_findings(application, baseline, {}, offers=_offers(session))
     if baseline.new_env_files(application) or any(finding.kind is not Kind.NOTE for finding in findings):
         return baseline
     return None
@@ -38,12 +39,20 @@ def settle_new_points(session: Session, application: Application, baseline: Base
         deployed = _baseline_at(session, application, session.source.label) or Baseline.of(application)
 
     def analyze(answers: Mapping[str, str]) -> list[Finding]:
-        findings = new_findings(application, baseline, answers, offers_key=session.supports_public_ports)
+        findings = new_findings(application, baseline, answers, offers=_offers(session))
         if deployed is not None:
             findings += review_deployed_mounts(findings, deployed, answers)
         return findings
 
     return session.interview.settle(analyze)
+
+
+def _offers(session: Session) -> list[str]:
+    offers = [PUBLIC_PORTS] if session.supports_public_ports else []
+    is_asked = session.interview.is_attended and session.supports_jobs
+    if is_asked or any(key.endswith(f".{MIGRATE}") for key in session.interview.answers):
+        offers.append(MIGRATE)
+    return offers
 
 
 def _baseline_at(session: Session, application: Application, commit: str) -> Baseline | None:

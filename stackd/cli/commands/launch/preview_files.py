@@ -17,7 +17,8 @@ from stackd.base.errors import Refused, SpecErrors
 from stackd.cli.checkout import DigestOnlyStore
 from stackd.cli.commands.launch.checkout import Checkout
 from stackd.cli.commands.launch.encrypted_files import encrypt_variables
-from stackd.cli.commands.launch.values import checked_text, given_files
+from stackd.cli.commands.launch.value_checks import checked_text, print_problems
+from stackd.cli.commands.launch.values import given_files
 from stackd.cli.commands.objects.sops_files import replace_file, run_editor
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.local_commit import open_commit
@@ -35,6 +36,7 @@ from stackd.launch.repository import Repository, joined
 from stackd.launch.yaml_edits import with_lines, with_value
 from stackd.security.sops.file import EncryptedFile
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX, names_in
+from stackd.spec.load_context import FileText
 from stackd.spec.named_environment import NamedEnvironment
 
 _PASSWORD_BYTES = 32
@@ -60,6 +62,8 @@ class PreviewFiles:
     is_launched: bool = False
     texts: dict[str, str] = field(default_factory=dict)
     variables: dict[str, tuple[str, list[str]]] = field(default_factory=dict, repr=False)
+    originals: dict[str, tuple[Application, str]] = field(default_factory=dict, repr=False)
+    """The application and the env file for which each of the `variables` stands."""
     notes: list[str] = field(default_factory=list)
 
     @property
@@ -102,7 +106,7 @@ class PreviewFiles:
         folder = application.file.folder
         overrides = application.loaded.env_overrides
         proposals = previews.VariableProposals(application, hosts, partial(secrets.token_hex, _PASSWORD_BYTES))
-        texts = given_files(given, list(overrides))
+        texts = given_files(application, given, list(overrides))
         added = []
         for original, version in overrides.items():
             path = joined(folder, env_files.own_version(original, self.settings.environment) + ENCRYPTED_SUFFIX)
@@ -113,6 +117,8 @@ class PreviewFiles:
             readable = env_files.values_in(lines.encode())
             text = texts.get(original) or proposals.text(original, sorted(names_in(production)), readable)
             self.variables[path] = text, sorted(readable)
+            self.originals[path] = application, original
+            self.notes += previews.laptop_notes(path, text)
             added.append(path)
             if readable:
                 self.notes.append(f"{path} leaves {', '.join(sorted(readable))} readable, as production's file does.")
@@ -124,13 +130,14 @@ class PreviewFiles:
         for path, (text, readable) in self.variables.items():
             name = posixpath.basename(path).removesuffix(ENCRYPTED_SUFFIX)
             data = text.encode()
+            others = {self.originals[other][1]: text.encode() for other, (text, _) in self.variables.items()}
             while click.confirm(f"Edit the proposed variables ({name})?", default=True):
                 data = run_editor(data, name, invocation.environment)
                 try:
-                    self.variables[path] = checked_text(data, name), readable
+                    self.variables[path] = checked_text(*self.originals[path], FileText(data, name), others), readable
                     break
                 except SpecErrors as error:
-                    click.echo("\n".join(f"{problem.position}: {problem.message}" for problem in error.problems))
+                    print_problems(error.problems)
 
     def commit(self, invocation: Invocation, recipients: list[str]) -> None:
         checkout = Checkout(self.top)

@@ -70,6 +70,11 @@ def load_release(session: Session, draft: Draft) -> Release:
         raise SpecErrors(problems)
     file = next(file for file in found.files if file.name == draft.file.name)
     application = load_application(repository, file, session.environment, {})
+    jobs = application.loaded.document.services.keys() - application.services.keys()
+    if jobs and not session.supports_jobs:
+        message = f"cannot launch with the job {min(jobs)}: the server has stackd {session.server_version}, and it needs 1.6"
+        hint = "upgrade the server, or answer none, and write the migration as a service of your Compose file"
+        raise Refused("cluster.upgrading", message, hint=hint)
     paths = (joined(file.folder, path) for path in stack.side_files)
     contents = {path: draft.repository.read(path) or b"" for path in paths}
     return Release(

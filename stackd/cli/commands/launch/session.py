@@ -37,6 +37,11 @@ class Session:
         return release_of(self.server_version) >= (1, 5)
 
     @property
+    def supports_jobs(self) -> bool:
+        """Return True if the managers read `x-stackd.based_on`."""
+        return release_of(self.server_version) >= (1, 6)
+
+    @property
     def is_deployed(self) -> bool:
         return self.source is not None and bool(self.source.stacks)
 

@@ -20,7 +20,7 @@ from stackd.cli.wait.poll import poll_until
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS, entry_ports
 from stackd.launch.routes import routes_of
-from stackd.launch.site_signs import SiteWarning, find_signs
+from stackd.launch.site_signs import DEVELOPMENT_SERVER, SiteWarning, find_signs, kept_development_servers
 from stackd.security.internal_ca import is_private_name
 from stackd.spec.stack import Route
 from stackd.util.http import tls_context
@@ -50,13 +50,15 @@ def request_sites(session: Session, release: Release) -> tuple[list[str], list[S
             click.echo("  If that is wrong, add this name to the application's allowed hosts.")
         if unread:
             click.echo(wrap(f"note: {unread[0]} couldn't be read in full, so the look for development settings is incomplete"))
+    seen = [warning.source for warning in warnings if warning.sign == DEVELOPMENT_SERVER]
+    warnings += (warning for warning in kept_development_servers(release.application) if warning.source not in seen)
     return list(sites), warnings
 
 
 def print_site_warnings(warnings: list[SiteWarning]) -> None:
     for warning in warnings:
         click.echo()
-        click.secho(wrap(escape_line(f"warning: {warning.message}")), bold=True)
+        click.echo(wrap(escape_line(f"warning: {warning.message}")))
         click.echo(wrap(escape_line(f"  likely source: {warning.source}")))
         click.echo(wrap(escape_line(f"  hint: {warning.remedy}")))
     if warnings:

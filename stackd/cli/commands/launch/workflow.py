@@ -40,6 +40,7 @@ from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.launch.files import overlay_path
 from stackd.launch.findings import NO
+from stackd.launch.mounts import read_only_code
 from stackd.launch.ports import PUBLIC_PORTS
 from stackd.launch.repository import Repository
 from stackd.launch.sharing import review_overlap
@@ -101,7 +102,12 @@ def _launch(session: Session, base: Repository, report: dict[str, object]) -> No
         click.echo("\nNothing was changed.")
         return
     forget_typed(session, ANSWERS_FILE)
-    _follow(session, draft, source)
+    try:
+        _follow(session, draft, source)
+    except StackdError as error:
+        if error.code.startswith("rollout."):
+            error.hint = "; ".join(filter(None, (error.hint, *read_only_code(release.application))))
+        raise
     report["urls"], warnings = request_sites(session, release)
     report["site_warnings"] = list(map(asdict, warnings))
     _print_next_steps(deployment, source)
@@ -247,8 +253,10 @@ def _print_next_steps(deployment: DeploymentSteps, source: str) -> None:
     lines = [f"The source {source} follows every push to {session.checkout.branch}."]
     if session.source and session.source.error and deployment.draft.is_finished:
         lines.append(f"warning: its last sync failed: {session.source.error}")
-    if paths := [*deployment.draft.secrets, *release.encrypted]:
+    if paths := sorted({*deployment.draft.secrets, *release.encrypted}, key=len):
         lines.append(f"To change a variable, run `stackd secret edit {paths[0]}`, commit and push.")
+        if paths[1:]:
+            lines.append(f"Those that it lacks are in {', '.join(paths[1:])}.")
         lines.append(deployment.keys.advice(release))
     own = {volume.name for volume in facts.volumes if any(user.startswith(f"{release.name}_") for user in volume.used_by)}
     saved = {volume.name for volume in facts.volumes if volume.backup is not None}

@@ -29,7 +29,7 @@ from stackd.cli.core.invocation import Invocation
 from stackd.engine.state.model.cluster_file import RECOVERY
 from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.security import age
-from stackd.security.sops.env_warnings import compose_warnings, env_file_warnings, escaped_newline_warnings
+from stackd.security.sops.env_warnings import compose_warnings, literal_warnings
 from stackd.security.sops.file import EncryptedFile, encrypt, is_variable_file
 from stackd.security.sops.metadata import UNENCRYPTED_SUFFIX, EncryptionRules
 from stackd.security.sops.plain_names import plain_names, rules_with_plain
@@ -174,7 +174,7 @@ def print_env_warnings(plaintext: bytes, path: Path) -> None:
     if is_variable_file(str(path)) or _is_in_compose_project(path):
         warnings = compose_warnings(plaintext, str(path))
     else:
-        warnings = (*env_file_warnings(plaintext, str(path)), *escaped_newline_warnings(plaintext, str(path)))
+        warnings = literal_warnings(plaintext, str(path))
     for warning in warnings:
         click.echo(f"{warning.position}: warning[{warning.code}]: {warning.message}", err=True)
         if warning.hint:

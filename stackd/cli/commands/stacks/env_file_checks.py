@@ -76,7 +76,7 @@ def _ignored_files(reading: CheckoutReading, stack: LoadedStack) -> Iterator[Pro
     copies |= {secret.encrypted for other in reading.found.stacks for secret in other.spec.secrets}
     for written in sorted(stack.side_files):
         path = _from_root(stack, written)
-        own = stack.own_env_files.get(written)
+        own = stack.own_env_files.get(os.path.normpath(written))
         if path + ENCRYPTED_SUFFIX in copies or (own and _has_version(reading, stack, own)):
             continue
         if ignored_files(reading.folder, reading.tree, [path]):
@@ -101,7 +101,7 @@ def _plain_passwords(reading: CheckoutReading, stack: LoadedStack) -> Iterator[P
         names = [name for name, value in values.items() if passwords_in(name, value) and not value.startswith(("/", "{{"))]
         if names:
             message = f"{path} is not ignored by git, and has what looks like a plain password in {', '.join(names)}"
-            command = _encrypt_command(reading, stack, written, stack.own_env_files.get(written, written))
+            command = _encrypt_command(reading, stack, written, stack.own_env_files.get(os.path.normpath(written), written))
             remedy = f"take the file out of git, run `{command}`"
             if path.endswith(ENCRYPTED_SUFFIX):
                 remedy = "encrypt its values into a new file that doesn't leave these names plain"

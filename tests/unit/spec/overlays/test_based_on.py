@@ -49,7 +49,8 @@ def test_job_gets_what_all_files_give_its_service():
 def test_job_runs_once_gets_no_visitors_and_does_not_wait_for_those_that_await_it():
     job = load(JOB)["migrate"]
     assert (job.settings.mode, job.settings.replicas) == ("replicated-job", 1)
-    assert not (job.task.ports or job.settings.routes)
+    assert not job.task.ports
+    assert not job.settings.routes
     assert "www" not in repr(job)
     assert [dependency.service for dependency in job.settings.depends_on] == ["db"]
 

@@ -12,6 +12,7 @@ from tests.support.stack_files.untidy_shop import FILES, PRODUCTION
 
 ADDRESS = "203.0.113.7"
 ANSWERS = ("--domain", "shop.test", "--answer", "web.keep:/app=none", "--env-file", "../live.env")
+NO_MIGRATION = ("before each release", "")
 
 
 class NewServer:

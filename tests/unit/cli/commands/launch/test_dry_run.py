@@ -20,7 +20,7 @@ def test_dry_run_shows_the_files_and_the_steps_with_the_source_last(launch):
     assert report["files"] == [".env.production.enc", "compose.stackd.yaml", ".dockerignore", ".gitignore", ".stackd.yaml"]
     assert report["steps"][0].startswith("start the daemon")
     assert report["steps"][-1].startswith("let the source shop")
-    assert {"+API_KEY=(encrypted)", "+WEB_PORT=80", "+!/.env.production.enc"} <= set(done.err.splitlines())
+    assert {"+(encrypted values: 2)", "+WEB_PORT=80", "+!/.env.production.enc"} <= set(done.err.splitlines())
 
 
 def test_local_env_file_may_override_a_variable(launch, shop):
@@ -33,7 +33,7 @@ def test_local_env_file_may_override_a_variable(launch, shop):
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_values_may_come_from_a_windows_editor(launch, tmp_path, encoding):
     (tmp_path / "live.env").write_text(PRODUCTION, encoding=encoding, newline="\r\n")
-    assert "+API_KEY=(encrypted)" in launch("--dry-run", *ANSWERS).out
+    assert "+(encrypted values: 2)" in launch("--dry-run", *ANSWERS).out
 
 
 @pytest.mark.parametrize(
@@ -109,7 +109,7 @@ def stopped_after_typing(launch, stackd, monkeypatch):
         if "Press Enter to edit" not in text:
             raise click.Abort
 
-    stackd.environment["EDITOR"] = "sed -i s/API_KEY=laptop-key/TYPED_KEY=live-key/"
+    stackd.environment["EDITOR"] = "sed -i /^API_KEY/aTYPED_KEY=live-key"
     with monkeypatch.context() as patch:
         patch.setattr(workflow, "will_ask", lambda *_, **__: True)
         patch.setattr(click, "prompt", prompt)
@@ -118,8 +118,8 @@ def stopped_after_typing(launch, stackd, monkeypatch):
 
 @pytest.mark.usefixtures("stopped_after_typing")
 def test_typed_values_outlive_a_stop_without_a_plain_copy(launch, tmp_path):
-    assert "+TYPED_KEY=(encrypted)" in launch("--dry-run", *ANSWERS[:4]).out
-    assert "TYPED_KEY" not in launch("--dry-run", *ANSWERS).out
+    assert "+(encrypted values: 3)" in launch("--dry-run", *ANSWERS[:4]).out
+    assert "+(encrypted values: 2)" in launch("--dry-run", *ANSWERS).out
     assert [path.name for path in tmp_path.rglob("*") if path.is_file() and b"live-key" in path.read_bytes()] == ["live.env"]
 
 
@@ -133,7 +133,7 @@ def test_typed_values_without_their_key_are_asked_for_again(launch, tmp_path):
 
 def test_dry_run_needs_no_value_for_a_required_variable(launch, shop):
     shop.commit({"compose.yaml": COMPOSE.replace("DB_HOST: db", "SITE: '${SITE:?}'")})
-    assert "+SITE=(encrypted)" in launch("--dry-run", *ANSWERS[:4]).out
+    assert "+(encrypted values: 3)" in launch("--dry-run", *ANSWERS[:4]).out
     assert '"SITE" must be set' in launch("--yes", *ANSWERS).err
 
 
@@ -150,7 +150,7 @@ def test_variables_of_a_build_stay_readable_with_those_that_they_use(launch, sho
     shop.commit({"Dockerfile": FILES["Dockerfile"] + "RUN npm run build\n"})
     write(tmp_path, {"live.env": PRODUCTION + 'SITE=shop.test\nVITE_TITLE="At ${SITE}"\n'})
     shown = set(launch("--dry-run", *ANSWERS).out.splitlines())
-    assert {"+SITE=shop.test", '+VITE_TITLE="At ${SITE}"', "+API_KEY=(encrypted)"} <= shown
+    assert {"+SITE=shop.test", '+VITE_TITLE="At ${SITE}"', "+(encrypted values: 2)"} <= shown
     assert "invalid answer" in launch("--yes", *ANSWERS, "--answer", "web.build:.env=TITEL").err
     write(tmp_path, {"live.env": PRODUCTION + "VITE_TITLE=$API_KEY\n"})
     assert "settled: readable:API_KEY" in launch("--yes", *ANSWERS).err

@@ -31,7 +31,7 @@ def test_commit_has_the_compose_file_with_a_route_a_volume_and_variables(launch)
     done = launch(*ANSWERS, "-o", "json")
     assert done.code == 0, done.err
     assert "compose.yaml" in json.loads(done.out)["files"]
-    for expected in ("- data:/data", "- shop.test:3000", "+API_KEY=(encrypted)", "restart: unless-stopped"):
+    for expected in ("- data:/data", "- shop.test:3000", "+(encrypted values: 3)", "restart: unless-stopped"):
         assert expected in done.err
 
 
@@ -57,7 +57,16 @@ def test_uncommitted_compose_file_is_never_overwritten(launch, shop):
 
 def test_compose_file_with_only_a_database_gets_a_note(launch, shop):
     shop.commit({"compose.yaml": "services: {db: {image: 'postgres:15'}}"})
-    assert "no service builds Dockerfile" in launch("--dry-run").out
+    assert "only db will run" in launch("--dry-run").out
+    shop.git("rm", "Dockerfile")
+    shop.git("commit", "-m", "Run the program on the laptop")
+    assert "only db will run" in launch("--dry-run").out
+
+
+def test_port_comes_from_the_stage_that_is_built_and_no_volume_lies_in_another(launch, shop):
+    production = "FROM base:1 AS production\nEXPOSE 3000\nVOLUME /data /data/files /app/tmp/storage\n"
+    shop.commit({"Dockerfile": f"{production}FROM base:1 AS development\nEXPOSE 5173\n"})
+    assert "`--answer web.port=3000`; pass `--answer web.keep=/data,/www/uploads`" in launch("--dry-run").err
 
 
 def test_program_may_have_no_port_data_or_variables(launch, shop):

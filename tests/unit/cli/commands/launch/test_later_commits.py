@@ -2,6 +2,7 @@
 
 import json
 
+import click
 import pytest
 
 from stackd.cli.commands.launch import workflow
@@ -11,6 +12,7 @@ from tests.support.stack_files.repositories import Layout
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("git")]
 
+BUILT = {"compose.yaml": COMPOSE.replace("image: web:1", "build: ."), "Dockerfile": "FROM base:1\n"}
 WITH_KEY = f"{OVERLAY}x-stackd:\n  public_ports:\n  - old:22\n"
 
 
@@ -122,3 +124,19 @@ def test_renamed_service_is_to_be_renamed_in_the_overlay(stackd, shop):
     write(shop.path, {"compose.yaml": COMPOSE.replace("  web:", "  site:")})
     (item,) = json.loads(stackd("validate", "--git", "-f", ".", "-o", "json").out)["items"]
     assert "renamed or removed web, do the same in compose.stackd.yaml" in item["hint"]
+
+
+def test_migration_is_asked_for_once_and_only_on_a_terminal(launch_again, shop, monkeypatch):
+    shop.commit(BUILT)
+    assert "web.migrate" not in launch_again()
+    monkeypatch.setattr(workflow, "will_ask", lambda *_, **__: True)
+    monkeypatch.setattr(click, "prompt", lambda *_, default, **__: default)
+    assert "web.migrate" in launch_again()
+    assert "web.migrate" not in launch_again()
+
+
+def test_script_adds_a_migration_which_needs_no_later_review(launch_again, shop):
+    shop.commit(BUILT)
+    launch_again("--answer", "web.migrate=./upgrade")
+    assert "based_on: web" in (shop.path / "compose.stackd.yaml").read_text()
+    assert not launch_again()

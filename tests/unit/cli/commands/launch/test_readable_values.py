@@ -117,7 +117,7 @@ def test_secret_that_another_env_file_copies_into_the_overlay_stops_the_launch(l
 @pytest.mark.parametrize(("replies", "is_accepted"), [([""], False), (["1", ""], True)])
 def test_terminal_asks_and_enter_refuses(launch, build_with, monkeypatch, replies, is_accepted):
     build_with("THEME=dark")
-    left = ["none", "", *replies]  # the first two are for the override file and the proposals
+    left = ["none", "none", "", *replies]  # the first three are for the override file, the migration and the proposals
     monkeypatch.setattr(workflow, "will_ask", lambda *_, **__: True)
     monkeypatch.setattr(click, "confirm", lambda *_, **__: False)
     monkeypatch.setattr(click, "prompt", lambda *_, **__: left.pop(0))
@@ -131,7 +131,7 @@ def test_build_secret_stays_encrypted_and_is_asked_for(launch, shop, tmp_path):
     shop.commit(files)
     write(tmp_path, {"live.env": f"PAT={TOKEN}\n"})
     assert "--env-file .env=FILE" in launch("--yes", *ANSWERS[:2]).err
-    assert "+PAT=(encrypted)" in launch("--dry-run", *ANSWERS[:2], *ANSWERS[4:]).out
+    assert "+(encrypted values: 1)" in launch("--dry-run", *ANSWERS[:2], *ANSWERS[4:]).out
 
 
 def test_commit_shows_what_the_diff_says_whatever_the_rule_of_sops(commit, build_with, shop):
@@ -140,8 +140,9 @@ def test_commit_shows_what_the_diff_says_whatever_the_rule_of_sops(commit, build
     stored = shop.git("show", f"HEAD:{FILE}")
     lines = [line for line in stored.splitlines() if line and not line.startswith(("sops_", "#ENC["))]
     lines = {re.sub(r"ENC\[.*", "(encrypted)", f"+{line}") for line in lines}
-    assert lines == set(shown.partition(f"+++ {FILE}\n")[2].splitlines())
-    assert lines == {"+API_KEY=(encrypted)", "+DB_HOST=(encrypted)", "+WEB_PORT=80", "+TAG=1.2", "+QUOTED='a # b'", "+EMPTY="}
+    readable = {"+WEB_PORT=80", "+TAG=1.2", "+QUOTED='a # b'"}
+    assert lines == {"+API_KEY=(encrypted)", "+DB_HOST=(encrypted)", "+EMPTY=", *readable}
+    assert set(shown.partition(f"+++ {FILE}\n")[2].splitlines()) == {"+(encrypted values: 2)", *readable}
     assert b"# was planted" in decrypted(stored.encode(), FILE)
 
 
@@ -172,7 +173,7 @@ def test_file_of_an_earlier_run_is_reviewed(launch, shop, data, expected):
 
 def test_diff_shows_the_readable_values_of_a_kept_file(launch, shop, old_key):
     (shop.path / FILE).write_bytes(encrypted(PRODUCTION, "WEB_PORT"))
-    assert {"+WEB_PORT=80", "+API_KEY=(encrypted)"} <= set(launch("--dry-run", *ANSWERS[:4], *old_key).out.splitlines())
+    assert {"+WEB_PORT=80", "+(encrypted values: 2)"} <= set(launch("--dry-run", *ANSWERS[:4], *old_key).out.splitlines())
 
 
 def test_commit_of_an_earlier_run_is_reviewed_until_it_is_pushed(commit, launch, build_with, shop, old_key):

@@ -201,3 +201,13 @@ def test_guess_names_the_file_of_production(stackd, shop):
     assert "`stackd secret edit .env.production.enc`" in stackd("env", "set", "A=1").err
     (shop.path / ".env.production.enc").rename(shop.path / "app.production.env.enc")
     assert "`stackd secret edit app.production.env.enc`" in stackd("env", "set", "A=1").err
+
+
+def test_env_file_with_its_own_version_is_recognized_however_its_path_is_written(validate):
+    files = {
+        "compose.yaml": COMPOSE.replace("env_file: .env", "env_file: ./src/.env"),
+        OVERLAY: overlay_text([], [".env", "src/.env"]),
+        "src/.env": "A=laptop\n",
+        "src/.env.production.enc": variables("A=live\nPORT=80\n"),
+    }
+    assert validate(files, "--git") == []

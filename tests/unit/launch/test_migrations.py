@@ -1,0 +1,92 @@
+"""Tests the question about migrations, by the job that its answer deploys."""
+
+import pytest
+
+from stackd.base.errors import StackdError
+from stackd.launch.analysis import analyze
+from tests.support.builders.launch import DB, DOCKERFILE, MOUNTED, WEB, Launch, mounts
+
+ANSWER = {"web.migrate": "./manage.py upgrade"}
+
+
+def awaited_by(service):
+    return {dependency.service: dependency.condition for dependency in service.settings.depends_on}
+
+
+def test_job_has_the_build_variables_and_volumes_of_production_and_leaves_the_database_alone():
+    services = {"web": MOUNTED | {"environment": {"HOST": "db"}}, "worker": {"build": "."}, "db": DB}
+    answers = {"web.keep:/app": "media"}
+    before = Launch(services, answers=answers, values="HOST=localhost\nKEY=live").deploy()
+    stack = Launch(services, answers=answers | ANSWER, values="HOST=localhost\nKEY=live").deploy()
+    job = stack["migrate"].task.container
+    assert (job.command, job.env, job.image) == (
+        ("./manage.py", "upgrade"),
+        ("HOST=db", "KEY=live"),
+        stack["web"].task.container.image,
+    )
+    assert mounts(stack["migrate"]) == {"/app/media": "shop_kept-media"}
+    assert [list(awaited_by(stack[name])) for name in ("web", "worker", "migrate")] == [["migrate"], ["migrate"], ["db"]]
+    assert stack["db"] == before["db"]
+
+
+def test_without_an_answer_there_is_a_note_and_no_job():
+    launch = Launch({"web": WEB}, {"Procfile": "release: upgrade"})
+    assert "no release runs a migration" in launch.findings["web.unmigrated"].text
+    assert list(launch.deploy()) == ["web"]
+
+
+def test_release_line_of_a_procfile_is_offered():
+    launch = Launch({"web": WEB}, {"Procfile": "web: serve\nrelease: one && two $X\n"}, {"web.migrate": "procfile"})
+    assert launch.deploy()["migrate"].task.container.command == ("sh", "-c", "one && two $X")
+
+
+@pytest.mark.parametrize("answer", ["procfile", "yes", "a && b"])
+def test_answer_that_is_no_command_is_refused(answer):
+    with pytest.raises(StackdError, match="invalid answer"):
+        Launch({"web": WEB}, answers={"web.migrate": answer})
+
+
+@pytest.mark.parametrize(("script", "entrypoint"), [('exec "$@"', None), ("exec serve", ("./manage.py", "upgrade"))])
+def test_job_replaces_an_entrypoint_that_would_ignore_its_command(script, entrypoint):
+    more = {"Dockerfile": f'{DOCKERFILE}ENTRYPOINT ["./start"]', "start": script}
+    assert Launch({"web": WEB}, more, ANSWER).deploy()["migrate"].task.container.entrypoint == entrypoint
+
+
+@pytest.mark.parametrize(
+    ("services", "more", "expected"),
+    [
+        ({"web": {"image": "shop:1"}}, {}, []),
+        ({"web": WEB, "schema": {"image": "flyway/flyway"}}, {}, []),
+        ({"web": WEB | {"command": "./start"}}, {"start": "./manage.py migrate\nserve"}, []),
+        ({"web": WEB | {"command": "./start"}}, {"start": "# ./manage.py migrate\nserve"}, ["web.migrate"]),
+        (
+            {"web": WEB, "api": {"build": "api", "depends_on": ["db"]}, "db": DB},
+            {"api/Dockerfile": DOCKERFILE},
+            ["api.migrate"],
+        ),
+    ],
+)
+def test_question_is_for_a_built_program_that_nothing_migrates(services, more, expected):
+    assert [key for key in Launch(services, more).findings if key.endswith(".migrate")] == expected
+
+
+@pytest.mark.parametrize("answer", ["none", "upgrade"])
+def test_answered_question_does_not_return(answer):
+    launched = Launch({"web": WEB}, answers={"web.migrate": answer}).launched()
+    assert not [finding.key for finding in analyze(launched, {}) if "migrate" in finding.key]
+
+
+def test_job_takes_no_name_of_an_inactive_service():
+    assert "web-migrate" in Launch({"web": WEB, "migrate": {"build": ".", "profiles": ["tools"]}}, answers=ANSWER).deploy()
+
+
+def test_database_on_an_anonymous_volume_is_out_of_the_jobs_reach():
+    web = WEB | {"environment": {"URL": "sqlite:////data/shop.db"}}
+    assert Launch({"web": web | {"volumes": ["/data"]}}, answers=ANSWER).blocking == ["web.anonymous:/data"]
+    assert not Launch({"web": web | {"volumes": ["files:/data"]}}, answers=ANSWER).blocking
+
+
+@pytest.mark.parametrize(("keys", "condition"), [({}, "on-failure"), ({"healthcheck": {"test": "pg_isready"}}, "none")])
+def test_job_is_retried_only_if_nothing_tells_when_the_database_listens(keys, condition):
+    job = Launch({"web": WEB, "db": DB | keys}, answers=ANSWER).deploy()["migrate"]
+    assert (job.settings.mode, job.task.restart.condition) == ("replicated-job", condition)
