@@ -14,6 +14,7 @@ from typing import TypeVar
 
 import msgspec
 
+from stackd.spec.based_on import with_bases
 from stackd.spec.compose import dialect as compose_dialect
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.diagnostics.source_map import SourceMap
@@ -27,7 +28,6 @@ from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, 
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node, Scalar
-from stackd.spec.overlays.based_on import with_bases
 from stackd.spec.overlays.merge import merge_services, merge_stacks, with_defaults
 from stackd.spec.overlays.merge_tags import remove_path, tagged_paths
 from stackd.spec.overlays.omissions import warn_of_hidden_mounts, without_omitted
