@@ -24,7 +24,7 @@ class Writes(Check):
 
     def step_began(self, step):
         self._steps += 1
-        if step.operation == "service-rollback":
+        if step.name == "service-rollback":
             self._asked_after = self._newest
 
     def committed(self, release):
