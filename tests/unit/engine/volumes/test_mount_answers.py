@@ -22,7 +22,7 @@ from stackd.engine.state.volumes.task_data import pinning_data
 from stackd.engine.state.volumes.written_directories import written_directories
 from stackd.engine.update.standby import lockable_sources
 from stackd.launch.application import Service as LaunchedService
-from stackd.launch.sharing import _data_mounts
+from stackd.launch.sharing import data_mounts
 from stackd.manager.control.one_offs import _shared_volume_warning
 from stackd.manager.deploy.moved_tags import reason_to_stay
 from stackd.manager.rebuild.gaps import _service_gaps
@@ -131,7 +131,7 @@ def file_rules(mount):
         "local-folders": filled.extension.host_folders,
         "member": filled.extension.group,
         "database": defaults._may_be_database(service, stack),
-        "launch-asks": _data_mounts(LaunchedService(service, None, [written])),
+        "launch-asks": data_mounts(LaunchedService(service, None, [written])),
     }
 
 
