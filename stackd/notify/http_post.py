@@ -57,13 +57,19 @@ class Reply(NamedTuple):
     headers: Mapping[str, str]
 
 
-class RateLimited(StackdError):
+class Rejection(StackdError):
+    """Raised when a server answers with the HTTP error `status`."""
+
+    status = 0
+
+
+class RateLimited(Rejection):
     """Raised when a server asks for no more requests for `seconds`."""
 
     seconds: float = RATE_LIMIT_SECONDS[0]
 
 
-class Missing(StackdError):
+class Missing(Rejection):
     """Raised when a server answers that it has no such object."""
 
 
@@ -84,15 +90,9 @@ def exchange(post: PostRequest, ca_pem: str = "", limit_bytes: int = MAX_RESPONS
         return _post_following_redirects(client, post, limit_bytes)
     except urllib.error.HTTPError as http_error:
         with http_error:
-            message = f"{host} returned HTTP {http_error.code}{_reason(http_error)}"
-        is_limited = _is_rate_limit(http_error, message)
-        if http_error.code == HTTPStatus.NOT_FOUND and not is_limited:
-            raise Missing("news.refused", message) from None
-        retry = Retry.LATER if is_limited or _is_transient(http_error) else Retry.NEVER
-        refusal = (RateLimited if is_limited else StackdError)("news.refused", message, retry=retry)
-        if isinstance(refusal, RateLimited):
-            refusal.seconds = _rate_limit_seconds(http_error)
-        raise refusal from None  # the original exception contains the URL
+            rejection = _rejection(http_error, f"{host} returned HTTP {http_error.code}{_reason(http_error)}")
+        rejection.status = http_error.code
+        raise rejection from None  # the original exception contains the URL
     except (OSError, http.client.HTTPException, ValueError) as error:
         why = getattr(error, "reason", None) or error
         text = why.strerror if isinstance(why, OSError) and why.strerror else type(why).__name__
@@ -116,6 +116,16 @@ def _post_following_redirects(client: urllib.request.OpenerDirector, post: PostR
     raise AssertionError("the last attempt returns or raises")
 
 
+def _rejection(http_error: urllib.error.HTTPError, message: str) -> Rejection:
+    if _is_rate_limit(http_error, message):
+        limited = RateLimited("news.refused", message, retry=Retry.LATER)
+        limited.seconds = _rate_limit_seconds(http_error)
+        return limited
+    if http_error.code == HTTPStatus.NOT_FOUND:
+        return Missing("news.refused", message)
+    return Rejection("news.refused", message, retry=Retry.LATER if _is_transient(http_error) else Retry.NEVER)
+
+
 def _is_transient(http_error: urllib.error.HTTPError) -> bool:
     """Return True if a failed HTTP request may succeed when it is retried."""
     return http_error.code >= HTTPStatus.INTERNAL_SERVER_ERROR or http_error.code in _TRANSIENT
@@ -128,9 +138,12 @@ def _is_rate_limit(http_error: urllib.error.HTTPError, message: str) -> bool:
 
 
 def _rate_limit_seconds(http_error: urllib.error.HTTPError) -> float:
-    delay, reset = (whole_number(http_error.headers.get(name, "")) for name in ("Retry-After", "X-RateLimit-Reset"))
-    if http_error.headers.get("X-RateLimit-Remaining", "0") != "0":
-        reset = None  # GitHub always sends the end of the hourly window, even if another limit was exceeded
+    headers = http_error.headers
+    prefix = "X-RateLimit" if "X-RateLimit-Reset" in headers else "RateLimit"  # GitHub's and GitLab's, both in Unix time
+    delay = whole_number(headers.get("Retry-After", ""))
+    reset = whole_number(headers.get(f"{prefix}-Reset", ""))
+    if headers.get(f"{prefix}-Remaining", "0") != "0":
+        reset = None  # both send the end of the general window, even if another limit was exceeded
     shortest, longest = RATE_LIMIT_SECONDS
     return min(longest, max(shortest, delay or (reset or 0) - int(time.time())))
 
