@@ -11,6 +11,9 @@ from stackd.images.logins import RegistryLogin
 from stackd.images.reference import is_official, parse_reference
 from stackd.spec.builds.preview_images import IMAGE_HINT, PREVIEW_LIMIT, why_withheld
 
+_COMMAND = "stackd source previews {}"
+_UNKNOWN_SOURCE = "SOURCE"
+
 
 def check_preview_access(image: str, logins: tuple[RegistryLogin, ...]) -> None:
     """Raise StackdError unless an image is public, or the preview's `logins` have credentials for its registry."""
@@ -26,5 +29,10 @@ def check_preview_access(image: str, logins: tuple[RegistryLogin, ...]) -> None:
         check_access(image, login, RegistryCredentials())
     except StackdError as error:
         message = f"a preview cannot get the image {image} without a login: {error.message}"
-        hint = f"if it is private, an admin can run `stackd source previews SOURCE --registry {reference.registry}`"
+        hint = f"if it is private, an admin can run `{_COMMAND.format(_UNKNOWN_SOURCE)} --registry {reference.registry}`"
         raise StackdError(error.code, message, hint=hint) from error
+
+
+def with_source_name(hint: str | None, parent: str) -> str:
+    """Complete the hint of `check_preview_access` with the name of the preview's parent, which a builder doesn't know."""
+    return (hint or "").replace(_COMMAND.format(_UNKNOWN_SOURCE), _COMMAND.format(parent))

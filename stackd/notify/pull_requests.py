@@ -15,6 +15,7 @@ from urllib.parse import quote
 import msgspec
 
 from stackd.base.errors import Retry, StackdError
+from stackd.notify.comment_rights import may_comment
 from stackd.notify.commit_status import CommitStatus, Forge, RepositoryApi, is_duplicate_status, status_request
 from stackd.notify.http_post import Missing, PostRequest, Reply, exchange
 
@@ -101,6 +102,14 @@ class ForgeClient:
         self._api = api
         self._ca_pem = ca_pem
         self._is_gitlab = api.forge is Forge.GITLAB
+
+    @property
+    def forge(self) -> Forge:
+        return self._api.forge
+
+    def may_comment(self) -> bool | None:
+        """Return whether the token may comment, or None if that is unknown. Posts nothing."""
+        return may_comment(self._api, self._ca_pem)
 
     def default_branch(self) -> str:
         return _decode(self._request("GET", ""), _Repository).default_branch or ""

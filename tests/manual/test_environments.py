@@ -80,3 +80,19 @@ def copy_uploads(user, commands):
     assert user.type("stackd exec shop_web ls /uploads").split() == ["later", "saved"]
     assert task_ids(user, "shop_web") == production
     assert not user.manager.status().problems
+
+
+@PAGE.followed("Load seed data")
+def test_seed_data_is_loaded_only_by_the_first_release(tmp_path):
+    def release(version):
+        user.image(f"shop:{version}", programs={"manage.py": 'echo "ran $1"'})
+        migrate = {"image": f"shop:{version}", "restart": "no", "x-stackd": {"executor": "container"}}
+        web = {"image": f"shop:{version}", "depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
+        user.write("shop.yaml", {"services": {"migrate": migrate, "web": web}})
+        user.type("stackd apply -f shop.yaml -f seed.yaml -p shop-pr-7 --preview 1d")
+        log = user.type("stackd logs shop-pr-7_migrate")
+        return log.count("ran migrate"), log.count("ran loaddata")
+
+    with reader_of(tmp_path) as user:
+        user.write("seed.yaml", PAGE["Load seed data"])
+        assert [release(1), release(2)] == [(1, 1), (2, 1)]

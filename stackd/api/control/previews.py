@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.api.control.applications import ApplicationState
 from stackd.api.rpc.method import Message, Unary, methods_in
-from stackd.api.views import View
+from stackd.api.views import View, WarningView
 from stackd.engine.state.values import UserRole
 
 
@@ -44,6 +44,9 @@ class PullRequestPreview(View, frozen=True, kw_only=True):
     urls: tuple[str, ...]
     problems: tuple[str, ...]
     commands: tuple[str, ...]
+    failed_services: tuple[str, ...] = ()
+    served_commits: tuple[tuple[str, str], ...] = ()
+    """Each of the `urls` at which something runs, with the commit of that."""
 
 
 class PreviewsView(View, frozen=True, kw_only=True):
@@ -59,6 +62,8 @@ class PreviewsView(View, frozen=True, kw_only=True):
     certificate: str = ""
     error: str = ""
     previews: tuple[PullRequestPreview, ...] = ()
+    warnings: tuple[WarningView, ...] = ()
+    """What the check of a new token has found."""
 
 
 PREVIEWS = Unary("Control.Previews", PreviewsRequest, PreviewsView, needs=UserRole.VIEWER)

@@ -41,6 +41,7 @@ from stackd.engine.state.values.filesystems import Filesystem, is_disk_missing
 from stackd.engine.state.values.known_tags import KNOWN_TAGS_LEVEL, KnownTags
 from stackd.engine.state.values.pending_changes import PENDING_LEVEL, SyncProgress
 from stackd.engine.state.values.ready_checks import READY_LEVEL, ReadyAnswer
+from stackd.engine.state.values.source_previews import PREVIEW_QUEUE_LEVEL, PreviewQueue
 from stackd.engine.state.values.write_checks import WRITE_CHECKS_LEVEL, DataBaseline, WriteFinding
 from stackd.spec.stack import ROUTES_LEVEL, Pool, Port
 
@@ -404,6 +405,7 @@ class SourceStatus(Record, tag="source-status"):
     """The commits of its history that were found by a release tag, each with that tag."""
     known_tags: Annotated[KnownTags | None, since(KNOWN_TAGS_LEVEL)] = None
     """The release tags that its repository had at the last poll."""
+    preview_queue: Annotated[PreviewQueue | None, since(PREVIEW_QUEUE_LEVEL)] = None
 
     @property
     def key(self) -> str:

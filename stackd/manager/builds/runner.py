@@ -21,6 +21,7 @@ from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.status import NodeStatus, SourceStatus
 from stackd.engine.state.values import Principal, PrincipalKind
 from stackd.gitops.snapshot import Preview, SourceSnapshot
+from stackd.images.preview_access import with_source_name
 from stackd.manager.builds.builders import BuildJob, base_images_of, plan_builds
 from stackd.manager.builds.failover import lack_jobs, pass_on, place
 from stackd.manager.builds.image_checks import with_checked_images
@@ -268,10 +269,13 @@ class BuildRunner:
             room_bytes = error.report.room_bytes
         elif kind is FailureKind.STORE_FULL:
             room_bytes = await self._measure_room(job.build, kind)
+        hint = error.hint
+        if (origin := origin_of_source(self._writer.view, job.build.source)) is not None:
+            hint = with_source_name(hint, origin.parent)
         failure = RecordBuildFailure(
             build=job.build.key,
             attempt=job.build.attempt,
-            error=f"{error.message} ({error.hint})" if error.hint else error.message,
+            error=f"{error.message} ({hint})" if hint else error.message,
             last_lines=last_lines,
             principal=self._principal(job),
             kind=kind,

@@ -35,6 +35,8 @@ def open_secrets(view: View, sealer: BlobSealer, build: Build, snapshot: SourceS
         origin = stack.build_secrets[secret.key]
         if origin.content is None:
             hint = f"commit it with `stackd secret encrypt`, or build with your own value: `stackd sync {build.source} --build`"
+            if (preview := origin_of_source(view, build.source)) is not None:
+                hint = f"commit a value for previews with `stackd secret encrypt --environment {preview.settings.key}`"
             raise StackdError(MISSING, f"the build lacks a secret: {origin.lack}", hint=hint)
         contents.append(origin.content)
     encrypted = StackSpec(name=build.stack, secrets=tuple(contents), variable_files=stack.spec.variable_files)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from stackd.base.errors import Retry, StackdError
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import MINUTE, SECOND, Clock, Instant, after
 from stackd.engine.admit.inputs import ReportPullRequests
 from stackd.engine.state.model import Source
@@ -22,7 +23,8 @@ from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.notify.application_states import current_status
 from stackd.manager.notify.pull_requests import CHECK_SECONDS, comment_marker
-from stackd.manager.previews.comments import absent_comment, preview_comment
+from stackd.manager.previews.comments import absent_comment, displaced_comment, preview_comment
+from stackd.manager.previews.failures import has_failed
 from stackd.manager.previews.forge import open_forge
 from stackd.manager.views.applications.previews import pull_request_previews
 from stackd.notify.http_post import RateLimited
@@ -38,13 +40,17 @@ MAX_WAITING_COMMENTS = 5
 
 @dataclass(slots=True)
 class _Progress:
-    """The work of this leader for one source. `posted` has the comments by pull request, or "" for one that is due."""
+    """The work of this leader for one source. `posted` has the comments by pull request, or "" for one that is due.
+
+    `failures` has the last comment of each failed preview, whose records go once it loses its place.
+    """
 
     not_before: Instant = Instant(0)
     settings: PreviewSettings | None = None
     location: str = ""
     client: ForgeClient | None = None
     posted: dict[int, str] = field(default_factory=dict)
+    failures: dict[int, str] = field(default_factory=dict)
 
 
 class PullRequestPreviews:
@@ -82,8 +88,8 @@ class PullRequestPreviews:
         failure = ""
         try:
             progress.client = open_forge(self._writer.view, self._keys, source, source.previews)
-            opened = await self._follow(source, progress.client)
-            await self._comment(name, progress, self._comments(name, opened))
+            opened = await self._follow(source, progress, progress.client)
+            await self._comment(name, progress, self._comments(name, progress, opened))
         except StackdError as error:
             log.info("failed to follow pull requests: source=%s reason=%s", name, error.message)
             failure = error.message
@@ -91,7 +97,7 @@ class PullRequestPreviews:
             progress.not_before = after(self._clock.now(), delay)
         await self._writer.submit(ReportPullRequests(source=name, location=source.location, error=failure))
 
-    async def _follow(self, source: Source, client: ForgeClient) -> list[int]:
+    async def _follow(self, source: Source, progress: _Progress, client: ForgeClient) -> list[int]:
         """Report the open and the closed pull requests, and return the numbers of the former, newest first."""
         pulls: list[PullRequest] = await self._off_loop(client.open_pull_requests)
         refs = {pull.number: f"refs/heads/{pull.branch}" for pull in pulls if not pull.is_fork}
@@ -106,13 +112,26 @@ class PullRequestPreviews:
             except StackdError as error:  # one that the forge can't load must not hold up the others
                 errors.append(error)
         opened = tuple(sorted(refs.items(), reverse=True))
-        report = ReportPullRequests(source=source.name, location=source.location, opened=opened, closed=tuple(closed))
+        view = self._writer.view
+        previews = previews_of(view, source.name)
+        failed = tuple(number for number in sorted(previews.keys() & refs.keys()) if has_failed(view, previews[number]))
+        if failed and refs.keys() - previews.keys():
+            progress.failures |= self._preview_comments(source.name)
+        progress.failures = {number: text for number, text in progress.failures.items() if number in refs}
+        report = ReportPullRequests(
+            source=source.name,
+            location=source.location,
+            opened=opened,
+            closed=tuple(closed),
+            commits=tuple((pull.number, pull.commit[:COMMIT_DIGITS]) for pull in pulls if not pull.is_fork),
+            failed=failed,
+        )
         await self._writer.execute(report)
         if errors:
             raise errors[0]
         return [number for number, _ in opened]
 
-    def _comments(self, parent: str, opened: list[int]) -> dict[int, str]:
+    def _preview_comments(self, parent: str) -> dict[int, str]:
         view = self._writer.view
         comments = {}
         if previews_of(view, parent):
@@ -120,9 +139,18 @@ class PullRequestPreviews:
             for preview in pull_request_previews(view, current_status(self._writer), parent):
                 mask = mask_of_stacks(view, preview.stacks, self._keys.open_blob)
                 comments[preview.number] = preview_comment(preview, partial(public_message, mask=mask), hostnames)
-        waiting = [number for number in opened if number not in comments]
+        return comments
+
+    def _comments(self, parent: str, progress: _Progress, opened: list[int]) -> dict[int, str]:
+        view = self._writer.view
+        comments = self._preview_comments(parent)
+        status = view.source_statuses.get(parent)
+        displaced = dict(status.preview_queue.failed) if status is not None and status.preview_queue is not None else {}
+        for number in displaced.keys() & progress.failures.keys():  # an earlier leader's comments stay as they are
+            comments[number] = displaced_comment(progress.failures[number])
+        waiting = [number for number in opened if number not in comments and number not in displaced]
         for position, number in enumerate(waiting):
-            if position >= MAX_WAITING_COMMENTS and number not in self._progress[parent].posted:
+            if position >= MAX_WAITING_COMMENTS and number not in progress.posted:
                 continue
             name = preview_source_name(parent, number)
             why = "another source has this name" if name in view.sources else "waiting until another pull request is closed"

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from stackd.api.control.previews import PREVIEWS, SET_PREVIEWS, PreviewsRequest, PreviewsView, SetPreviewsRequest
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handles
+from stackd.api.views import WarningView
 from stackd.base.errors import Refused, StackdError
 from stackd.engine.admit.inputs import SetPreviews
 from stackd.engine.admit.policy.preview_settings import CODE, check_preview_settings
@@ -19,6 +20,7 @@ from stackd.manager.notify.application_states import current_status
 from stackd.manager.previews.forge import open_forge, token_label
 from stackd.manager.sources.handlers.commit_results import find_source
 from stackd.manager.views.applications.previews import pull_request_previews
+from stackd.notify.comment_rights import COMMENT_RIGHTS
 from stackd.notify.commit_status import Forge
 
 _SHOWN_SETTINGS = ("hosts", "environment", "key", "max_count", "memory_bytes", "registries", "certificate")
@@ -40,13 +42,14 @@ class PreviewHandlers:
         """Change the settings. The forge must answer when it or its token is new, but not for tighter limits."""
         source = find_source(self._writer.view, request.source)
         settings = None
+        warnings: tuple[WarningView, ...] = ()
         if not request.off:
             settings = self._settings(source, request)
             if source.previews is None or request.forge or request.token:
-                await self._try_forge(source, settings)
+                warnings = await self._try_forge(source, settings)
         if not request.dry_run:
             await self._writer.execute(SetPreviews(source=source.name, principal=caller.principal, previews=settings))
-        return self._describe(source.name, settings)
+        return replace(self._describe(source.name, settings), warnings=warnings)
 
     def _settings(self, source: Source, request: SetPreviewsRequest) -> PreviewSettings:
         view = self._writer.view
@@ -72,13 +75,25 @@ class PreviewHandlers:
             settings = replace(settings, sealed_token=self._sealer.seal_blob(request.token.encode(), token_label(source)))
         return settings
 
-    async def _try_forge(self, source: Source, settings: PreviewSettings) -> None:
+    async def _try_forge(self, source: Source, settings: PreviewSettings) -> tuple[WarningView, ...]:
+        """Raise Refused unless the pull requests can be listed. Previews work without comments, so those get only a warning."""
         client = open_forge(self._writer.view, self._sealer, source, settings)
         try:
             await self._off_loop(client.open_pull_requests)
         except StackdError as error:
             hint = "check --forge, and pass --token-file with a token that may read pull requests and comment on them"
             raise Refused(error.code, f"cannot list the pull requests of {source.name}: {error.message}", hint=hint) from None
+        may_comment = await self._off_loop(client.may_comment)
+        if may_comment:
+            return ()
+        rights = COMMENT_RIGHTS[client.forge]
+        if may_comment is None:
+            message = f"couldn't check whether the token of {source.name} may comment on pull requests"
+            hint = f"make sure that it has {rights}; `stackd status` shows if a comment fails"
+            return (WarningView(message=message, hint=hint),)
+        message = f"the token of {source.name} may not comment, so no pull request will be told its preview's URL"
+        hint = f"create a token that also has {rights}, and run `stackd source previews {source.name} --token-file FILE`"
+        return (WarningView(message=message, hint=hint),)
 
     def _describe(self, source: str, settings: PreviewSettings | None) -> PreviewsView:
         if settings is None:

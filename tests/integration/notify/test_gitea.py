@@ -60,6 +60,13 @@ def test_pull_requests_are_listed_merged_and_commented_on(gitea, tmp_path, monke
     assert (status["context"], status["status"]) == ("stackd/ops/plan", "success")
 
 
+@pytest.mark.parametrize(("scopes", "expected"), [("", False), (",read:issue", False), (",write:issue", True)])
+def test_the_right_to_comment_is_found_without_a_pull_request(gitea, scopes, expected) -> None:
+    api = repository_api(Forge.GITEA, f"{gitea.address}/{REPOSITORY}.git", gitea.create_token(f"read:repository{scopes}"))
+    assert pull_requests.ForgeClient(api).may_comment() is expected
+    assert gitea.api(f"repos/{REPOSITORY}/issues/comments") == []
+
+
 def test_webhooks_are_accepted_in_both_content_types(gitea) -> None:
     managers = {"json": Manager(), "form": Manager()}
     change = {"content": "aGk=", "message": "100% of a+b=c & \u00fc"}

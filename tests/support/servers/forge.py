@@ -38,7 +38,10 @@ _LOGINS = {
 
 
 class FakeForge:
-    """`failures` queues (status, headers, message) to answer with first. `writes` counts changes of comments."""
+    """`failures` queues (status, headers, message) to answer with first. `writes` counts changes of comments.
+
+    The token `may_comment`. Unless it `tells_scopes`, it is fine-grained on GitHub, and GitLab is too old to describe it.
+    """
 
     def __init__(self, kind: str) -> None:
         self.kind = kind
@@ -51,6 +54,8 @@ class FakeForge:
         self.pipelines: dict[int, dict | None] = {}
         self.queue: dict[str, str] = {}
         self.writes = 0
+        self.may_comment = True
+        self.tells_scopes = True
 
     def open(self, number: int, branch: str, commit: str, *, target: str = "main", fork: bool = False) -> None:
         self.comments.setdefault(number, [{"id": 100 * number, "body": "looks good"}])
@@ -75,7 +80,16 @@ class FakeForge:
             return 401, {}, {"message": "Bad credentials"}
         if url.startswith(_OLD_ROOTS[self.kind]):
             return self._redirect(method, _ROOTS[self.kind] + url.removeprefix(_OLD_ROOTS[self.kind]))
-        return self._route(method, url, body)
+        if method != "GET" and not self.may_comment:
+            return 403, {}, {"message": "the token lacks a scope"}
+        if url == "/api/v4/personal_access_tokens/self":
+            return (200, {}, {"scopes": ["api" if self.may_comment else "read_api"]}) if self.tells_scopes else (404, {}, {})
+        if url.startswith(_ROOTS["gitea"]) and method == "PATCH" and not body:
+            return 422, {}, {"message": "[Body]: Required"}
+        code, sent, document = self._route(method, url, body)
+        if self.kind == "github" and self.tells_scopes:
+            sent["X-OAuth-Scopes"] = "read:org, repo" if self.may_comment else "read:org, repo:status"
+        return code, sent, document
 
     def _redirect(self, method: str, path: str):
         if self.kind == "gitea":

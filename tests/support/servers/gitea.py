@@ -39,7 +39,10 @@ ENABLED = false
 
 
 class Gitea:
-    def __init__(self, enter, address, certificate, token):
+    """`create_token` returns a further token with the given scopes."""
+
+    def __init__(self, enter, address, certificate, token, create_token):
+        self.create_token = create_token
         self._enter, self.address, self.certificate, self.token = enter, address, certificate, token
 
     def api(self, path, body=None, method="POST"):
@@ -103,10 +106,14 @@ def gitea_server(enter=(), address=ADDRESS, names=None):
         run(f"cert --host {url.hostname} --ca --ecdsa-curve P256")
         run("migrate")
         run("admin user create --username example --random-password --email a@example.org --must-change-password=false")
-        token = run(f"admin user generate-access-token --username example --scopes {_SCOPES} --raw").split()[-1]
+
+        def create_token(scopes):
+            return run(f"admin user generate-access-token --username example -t {scopes} --scopes {scopes} --raw").split()[-1]
+
+        token = create_token(_SCOPES)
         with (home / "output").open("w") as log, subprocess.Popen([*program, "web"], stdout=log, stderr=log, **place) as server:
             try:
-                gitea = Gitea(enter, address, home / "cert.pem", token)
+                gitea = Gitea(enter, address, home / "cert.pem", token, create_token)
                 poll_until(lambda: gitea.api("version"), "Gitea", WAIT_SECONDS, (home / "output").read_text)
                 assert gitea.api("user/repos", {"name": "shop", "private": True, "default_branch": "main"})
                 yield gitea

@@ -19,6 +19,7 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import SIZE, example, host_option, output_option
 from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import document, format_details, table
+from stackd.cli.wait.urls import print_warnings
 from stackd.engine.state.model.cluster_file import RECOVERY
 from stackd.spec.named_environment import HOST_VARIABLE
 
@@ -70,6 +71,7 @@ def previews(invocation: Invocation, /, name: str, env_files: tuple[str, ...], y
         else:
             result = daemon.call(SET_PREVIEWS, request)
     click.echo(document("Previews", result) if invocation.as_json else _format(result))
+    print_warnings(result.warnings)
 
 
 def _request(name: str, token_file: str | None, no_registries: bool, **settings: Any) -> SetPreviewsRequest:

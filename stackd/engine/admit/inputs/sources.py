@@ -50,6 +50,8 @@ class ReportPullRequests(Record):
     """Report of what the forge says about the repository at `location`. A preview that it doesn't mention stays.
 
     `opened` has numbers and refs, in the order in which they get a place. An `error` of None keeps the stored one.
+    `commits` has the short ID of the newest commit of each that is opened, or is None if they couldn't be listed. The
+    previews in `failed` have refused that commit, or failed to build it.
     """
 
     source: str
@@ -57,6 +59,8 @@ class ReportPullRequests(Record):
     opened: tuple[tuple[int, str], ...] = ()
     closed: tuple[int, ...] = ()
     error: str | None = None
+    commits: tuple[tuple[int, str], ...] | None = None
+    failed: tuple[int, ...] = ()
 
 
 class RemoveSource(Record):

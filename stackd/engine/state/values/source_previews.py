@@ -9,6 +9,8 @@ from stackd.spec.named_environment import HOST_VARIABLE, NUMBER_VARIABLE
 
 SOURCE_PREVIEWS_LEVEL = 11
 
+PREVIEW_QUEUE_LEVEL = 12
+
 NUMBER_PLACEHOLDER = "{number}"
 
 OVERLAY_HINT = "change that in the preview's overlay file, with `!override` or `!reset`"
@@ -62,3 +64,17 @@ class PreviewOrigin(Record):
     def variables(self) -> dict[str, str]:
         """Return the variables that its stack files get in place of the daemon's."""
         return {HOST_VARIABLE: self.hosts[0], NUMBER_VARIABLE: str(self.number)}
+
+
+class PreviewQueue(Record):
+    """The open pull requests without a preview that don't wait like the others. Each entry is a number and a short commit ID,
+    and ends with the next push.
+
+    - `failed`: they have lost their places to others, and would only fail again.
+    - `inherited`: they were waiting when the cluster was upgraded. An upgrade deploys nothing, so they displace no preview.
+    """
+
+    needs_level: ClassVar[int] = PREVIEW_QUEUE_LEVEL
+
+    failed: tuple[tuple[int, str], ...] = ()
+    inherited: tuple[tuple[int, str], ...] = ()

@@ -10,7 +10,7 @@ from stackd.engine.admit.inputs import Violation
 from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.view import View
-from stackd.images.preview_access import check_preview_access
+from stackd.images.preview_access import check_preview_access, with_source_name
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.images.registry_logins import logins_of
 from stackd.spec.builds.recipe import unbuilt_inputs
@@ -42,7 +42,7 @@ class PreviewImages:
                 try:
                     await self._off_loop(self._check, image, logins)
                 except StackdError as error:
-                    hint = (error.hint or "").replace("SOURCE", origin.parent, 1)
+                    hint = with_source_name(error.hint, origin.parent)
                     found.append(Violation(code=error.code, message=error.message, hint=hint, stack=stack.name, key=key))
                     break
         return found

@@ -33,7 +33,17 @@ def mute_previews(view: View, problems: Iterable[ProblemView]) -> Iterator[Probl
     hosts = {host for origin in origins.values() for host in origin.hosts}
     for problem in problems:
         is_of_host = problem.subject in hosts and not (problem.stack or problem.source)
-        if problem.source in origins or is_of_host:
+        if problem.source in origins:
+            yield replace(_with_possible_steps(problem, origins[problem.source].parent), level=KNOW, expected=True)
+        elif is_of_host:
             yield replace(problem, level=KNOW, expected=True)
         else:
             yield problem
+
+
+def _with_possible_steps(problem: ProblemView, parent: str) -> ProblemView:
+    """Adapt the steps for an ordinary source to a preview, which has its parent's settings and takes no user's images."""
+    possible = [step for step in (problem.next, *problem.other_steps) if f"stackd sync {problem.source} --build" not in step]
+    steps = [step.replace(f"stackd source update {problem.source} ", f"stackd source update {parent} ") for step in possible]
+    first, *others = steps or [""]
+    return replace(problem, next=first, other_steps=tuple(others))

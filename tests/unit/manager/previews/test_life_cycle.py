@@ -1,96 +1,28 @@
 """Previews follow the pull requests of loopback forges, and the changes of their source."""
 
 import time
-from functools import cache
-from types import SimpleNamespace
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.api.control import sources
-from stackd.api.control.previews import SET_PREVIEWS, SetPreviewsRequest
 from stackd.api.control.service import APPLY, STATUS, ApplyRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR, MINUTE
-from stackd.engine.admit.inputs import FullPass, PutSource
+from stackd.engine.admit.inputs import FullPass
 from stackd.engine.state.sources.cluster_file_entries import stored_entries
-from stackd.engine.state.sources.previews import previews_of
-from stackd.engine.state.values import SYSTEM
 from stackd.manager.notify.topics import channels_of, topics_of
-from stackd.manager.previews.controller import PullRequestPreviews
 from stackd.manager.sources.options import SyncOptions
-from stackd.notify import http_post
-from tests.support.builders.live_manager import ANN, at_once, play
+from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.spec import load
 from tests.support.servers.forge import TOKEN, forge_server
 from tests.support.state_checks import check_state
+from tests.unit.manager.previews.previews_support import Repository
 
 pytestmark = pytest.mark.slow
 
 EACH_FORGE = pytest.mark.parametrize("forge", ["github", "gitlab", "gitea"], indirect=True)
-SETTINGS = "environments: {preview: {}}\n"
-
-
-@pytest.fixture
-def forge(request, monkeypatch):
-    monkeypatch.setattr(http_post, "tls_context", cache(http_post.tls_context))  # loading the system's roots is slow
-    with forge_server(getattr(request, "param", "github")) as server:
-        yield server
-
-
-class Repository:
-    """The source `main`, which deploys `shop` and has previews."""
-
-    def __init__(self, manager, forge):
-        self.manager = manager
-        self.forge = forge
-        self.now = 0
-        self.change_leader()
-
-    async def start(self, *numbers, **settings):
-        self.main = await PlannedSource(self.manager).add(f"{self.forge.address}/acme/old.git")
-        await self.main.push({"shop.yaml": app()})
-        await self.set(hosts=("pr-{number}.example.org",), forge=self.forge.kind, token=TOKEN, **settings)
-        await self.open(*numbers)
-        return self
-
-    def change_leader(self):
-        self.loop = PullRequestPreviews(self.manager.writer, self.manager.key, SimpleNamespace(now=lambda: self.now), at_once)
-
-    async def call(self, method, request):
-        return await self.manager.calls.call(method, request, ANN)
-
-    async def set(self, **settings):
-        return await self.call(SET_PREVIEWS, SetPreviewsRequest(source="main", **settings))
-
-    async def update(self, name="main", **fields):
-        source = replace(self.manager.view.sources[name], **fields)
-        await self.manager.writer.execute(PutSource(source=source, principal=SYSTEM, with_credentials=True))
-
-    async def open(self, *numbers):
-        for number in numbers:
-            self.forge.open(number, f"change-{number}", "a" * 40)
-        return await self.poll()
-
-    async def poll(self, delay=HOUR):
-        self.now += delay
-        await self.loop.update("main")
-        return sorted(previews_of(self.manager.view, "main"))
-
-    def branch(self, number, stack=None, settings=""):
-        branch = PlannedSource(self.manager, f"main-pr-{number}")
-        branch.commit({"shop.yaml": stack or app(), ".stackd.yaml": SETTINGS + settings})
-        return branch
-
-    def comment(self, number):
-        _, own = self.forge.comments[number]
-        return own["body"]
-
-    @property
-    def stacks(self):
-        return sorted(stack.name for stack in self.manager.view.stacks.values())
 
 
 @EACH_FORGE
@@ -147,6 +79,7 @@ def test_an_outage_or_an_incomplete_list_removes_no_preview(forge):
         ("github", 403, {"x-ratelimit-remaining": "0", "x-ratelimit-reset": "{reset}"}),
         ("github", 429, {"retry-after": "1800"}),
         ("gitlab", 429, {"RateLimit-Remaining": "0", "RateLimit-Reset": "{reset}", "Retry-After": "1800"}),
+        ("gitlab", 429, {"RateLimit-Remaining": "0", "RateLimit-Reset": "{reset}"}),
     ],
     indirect=["forge"],
 )
@@ -157,6 +90,40 @@ def test_a_rate_limit_is_waited_out(forge, code, headers):
         forge.failures = [(code, sent, "rate limit exceeded")]
         assert await repository.open(2) == await repository.poll(20 * MINUTE) == [1]
         assert await repository.poll(11 * MINUTE) == [1, 2]
+
+    play(story)
+
+
+@pytest.mark.parametrize("forge", ["gitlab"], indirect=True)
+def test_the_end_of_a_window_that_has_requests_left_is_not_waited_for(forge):
+    async def story(manager):
+        repository = await Repository(manager, forge).start(1)
+        forge.failures = [(429, {"RateLimit-Remaining": "595", "RateLimit-Reset": str(int(time.time()) + 1800)}, "too many")]
+        assert await repository.open(2) == [1]
+        assert await repository.poll(2 * MINUTE) == [1, 2]
+
+    play(story)
+
+
+@EACH_FORGE
+def test_a_new_token_is_checked_without_a_comment(forge):
+    async def story(manager):
+        repository = await Repository(manager, forge).start(1)
+
+        async def warnings():
+            return [warning.message for warning in (await repository.set(token=TOKEN)).warnings]
+
+        writes = forge.writes
+        assert await warnings() == []
+        forge.may_comment = False
+        (warning,) = await warnings()
+        assert "may not comment" in warning
+        assert (await repository.set(max_count=2)).warnings == ()
+        if forge.kind != "gitea":
+            forge.tells_scopes = False
+            (warning,) = await warnings()
+            assert "couldn't check" in warning
+        assert forge.writes == writes
 
     play(story)
 

@@ -1,5 +1,6 @@
 """A pull request's commit gets a limited user's rights, whatever its files say."""
 
+import re
 from types import SimpleNamespace
 
 import pytest
@@ -112,6 +113,8 @@ def routed(keys):
     return app(more=f"x-stackd: {{route: {{port: 80, {keys}}}}}")
 
 
+REFUSED_STEPS = re.compile("mark.*external|external: true|--build|--adopt|SOURCE|create it")
+
 OVERSTEPS = {
     app(more="volumes: ['/srv:/srv:ro']"): "bind-mounts /srv",
     app(more="privileged: true"): "privileged",
@@ -121,6 +124,7 @@ OVERSTEPS = {
     app(more="command: id, x-stackd: {executor: process}"): "directly on the host",
     app() + "networks: {default: {external: true, name: blog_default}}": 'may not use the network "blog_default"',
     app() + "networks: {default: {external: true, name: other-pr-7_default}}": "may not use the network",
+    app() + "networks: {default: {external: true, name: absent}}": "needs the network",
     app() + "networks: {default: {name: proxy}}": 'would own the network "proxy"',
     app() + "networks: {default: {ipam: {config: [{subnet: 192.0.2.0/24}]}}}": "addresses of the network",
     app() + "networks: {default: {driver_opts: {com.docker.network.bridge.name: other}}}": "options",
@@ -151,8 +155,9 @@ def test_a_commit_that_oversteps_a_limit_deploys_nothing():
         await project.push({"other-pr-7/stack.yaml": app()})
         branch = await pull_request(project)
         for stack, expected in OVERSTEPS.items():
-            with pytest.raises(StackdError, match=expected):
+            with pytest.raises(StackdError, match=expected) as refusal:
                 await branch.push({STACK: stack})
+            assert not REFUSED_STEPS.search(refusal.value.hint or ""), stack
             assert not branch.images()
 
     play(story)
@@ -169,6 +174,10 @@ def test_services_and_builds_get_only_the_files_of_the_key_for_previews():
             return open_secrets(project.view, manager.key, *project.wanted(branch.name), await branch.snapshot()).values
 
         assert await build_secrets(await new_key(manager, "previews")) == (("s", b"secret"),)
+        await branch.push({STACK: built, "shop/.env.preview.enc": None})
+        with pytest.raises(StackdError, match="lacks a secret") as refusal:
+            open_secrets(project.view, manager.key, *project.wanted(branch.name), await branch.snapshot())
+        assert refusal.value.hint.endswith("`stackd secret encrypt --environment previews`")
         for key in (await key_of(manager), await new_key(manager, "production")):
             with pytest.raises(StackdError, match="only the key previews"):
                 await build_secrets(key)
@@ -198,8 +207,9 @@ def test_a_private_image_needs_a_login_that_an_admin_has_named(tmp_path, monkeyp
         await project.execute(SetLogin(registry=address, login=seal_login(login, manager.key, 0), principal=SYSTEM))
         files = {STACK: app(f"{address}/shop/web:1")}
         plain = await pull_request(project)
-        with pytest.raises(StackdError, match="without a login"):
+        with pytest.raises(StackdError, match="without a login") as refusal:
             await plain.push(files)
+        assert "stackd source previews main --registry" in refusal.value.hint
         assert {authorization for _, _, authorization in registry.requests} == {""}
         named = await pull_request(project, 8, registries=(address,))
         await named.push(files)

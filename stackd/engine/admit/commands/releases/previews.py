@@ -237,7 +237,9 @@ def _sharing_violations(view: View, stack: StackManifest, preview_id: str) -> It
             if is_named_after(stack.name, name):
                 continue
             message = f'the preview {stack.name} would own the {kind} "{name}", whose name is the same in every stack copy'
-            hint = "remove the `name:` key in the preview's overlay file, or mark the object `external`"
+            hint = "remove the `name:` key in the preview's overlay file"
+            if not _is_pull_request(view, stack.owner.source):
+                hint += ", or mark the object `external`"
             yield Violation(code=_SHARED, message=message, hint=hint, stack=stack.name, key=f"{kind}s")
 
 

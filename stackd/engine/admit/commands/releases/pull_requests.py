@@ -20,10 +20,13 @@ from stackd.engine.admit.policy.preview_settings import check_is_ordinary, check
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Source
-from stackd.engine.state.sources.previews import preview_source, previews_of
+from stackd.engine.state.sources.previews import preview_source, preview_source_name, previews_of
 from stackd.engine.state.sources.promotion import revisions_of
+from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import SYSTEM, Principal, SourceKind
 from stackd.engine.state.values.environments import PREVIEW_ID_LENGTH
+from stackd.engine.state.values.source_previews import PREVIEW_QUEUE_LEVEL, PreviewQueue
+from stackd.engine.state.view import View
 
 
 def set_previews(draft: Draft, dirty: Dirty, given: SetPreviews) -> Applied:
@@ -35,6 +38,7 @@ def set_previews(draft: Draft, dirty: Dirty, given: SetPreviews) -> Applied:
         return Applied(changed=False)
     draft.put(replace(before, previews=given.previews))
     _record_error(draft, before.name, "")
+    _record_queue(draft, before.name, PreviewQueue())  # a pull request may have failed because of the old settings
     what = "previews turned off" if given.previews is None else f"previews at {', '.join(given.previews.hosts)}"
     draft.event("source.changed", before.name, what, principal=given.principal)
     _sync_previews(draft, dirty, before, given.principal)
@@ -53,7 +57,7 @@ def change_source(draft: Draft, dirty: Dirty, given: PutSource | SuspendSource |
     elif isinstance(given, SuspendSource):
         applied = suspend_source(draft, given)
     elif before is not None and before.preview_of is not None:
-        applied = _remove_preview(draft, dirty, before, "removed manually", given.principal)
+        applied = _reset_preview(draft, dirty, before, given.principal)
     else:
         applied = remove_source(draft, given)
     if before is not None and before.previews is not None:
@@ -82,16 +86,71 @@ def report_pull_requests(draft: Draft, dirty: Dirty, given: ReportPullRequests) 
     for number, ref in given.opened:
         if number in previews:
             _update_preview(draft, parent, replace(previews[number], ref=ref))  # a branch can be renamed
-            continue
-        preview_id = hashlib.sha256(f"{draft.next_version} {draft.now} {number}".encode()).hexdigest()[:PREVIEW_ID_LENGTH]
-        preview = preview_source(parent, number, ref, preview_id)
-        if len(previews) < parent.previews.max_count and preview.name not in draft.sources:
-            put_source(draft, PutSource(source=preview, principal=SYSTEM, new=True, with_credentials=True))
-            # `put_source` turns on `new_names` for every new source, so that files such as `app.compose.yaml` count as stacks.
-            # An old parent has that setting off. Copy the parent's value, so that both sources find the same stack files.
-            _update_preview(draft, parent, preview)
-            previews[number] = preview
+    if given.commits is not None:
+        _assign_places(draft, dirty, parent, given, dict(given.commits))
     return Applied(changed=bool(draft.changes_since(savepoint)))
+
+
+def _assign_places(draft: Draft, dirty: Dirty, parent: Source, given: ReportPullRequests, commits: dict[int, str]) -> None:
+    """Give the waiting pull requests the free places, and then those of previews that never came to exist.
+
+    Such a preview is removed only once its place is needed, so that until then it can be inspected and retried.
+    """
+    assert parent.previews is not None
+    previews = previews_of(draft, parent.name)
+    status = draft.source_statuses.get(parent.name)
+    queue = status.preview_queue if status is not None else None
+    if queue is None:  # an older version has turned previews on, or can't store the queue yet
+        queue = PreviewQueue(inherited=tuple(commits.items()))
+    failed = {number for number, commit in queue.failed if commits.get(number) == commit}
+    inherited = {number for number, commit in queue.inherited if commits.get(number) == commit}
+    idle = [number for number in sorted(previews.keys() & given.failed) if _is_idle(draft, previews[number], commits[number])]
+    for number, ref in given.opened:
+        if number in previews or number in failed or preview_source_name(parent.name, number) in draft.sources:
+            continue
+        if len(previews) >= parent.previews.max_count:
+            if not idle or number in inherited:
+                continue
+            oldest = idle.pop(0)
+            _remove_preview(draft, dirty, previews.pop(oldest), "another pull request needs its place", SYSTEM)
+            failed.add(oldest)
+        previews[number] = _add_preview(draft, parent, number, ref)
+    queue = PreviewQueue(
+        failed=tuple((number, commits[number]) for number in sorted(failed)),
+        inherited=tuple((number, commits[number]) for number in sorted(inherited - failed - previews.keys())),
+    )
+    _record_queue(draft, parent.name, queue)
+
+
+def _is_idle(view: View, preview: Source, commit: str) -> bool:
+    """Return True if a preview has read `commit`, and has neither a stack nor a volume."""
+    assert preview.preview_of is not None
+    status = view.source_statuses.get(preview.name)
+    if status is None or not status.seen.startswith(commit):
+        return False
+    if any(stack.owner.source == preview.name for stack in view.stacks.values()):
+        return False
+    return not any(volume.name.endswith(f"-{preview.preview_of.id}") for volume in view.volumes.values())
+
+
+def _add_preview(draft: Draft, parent: Source, number: int, ref: str) -> Source:
+    preview_id = hashlib.sha256(f"{draft.next_version} {draft.now} {number}".encode()).hexdigest()[:PREVIEW_ID_LENGTH]
+    preview = replace(preview_source(parent, number, ref, preview_id), suspension=parent.suspension)
+    put_source(draft, PutSource(source=preview, principal=SYSTEM, new=True, with_credentials=True))
+    # `put_source` turns on `new_names` for every new source, so that files such as `app.compose.yaml` count as stacks.
+    # An old parent has that setting off. Copy the parent's value, so that both sources find the same stack files.
+    _update_preview(draft, parent, preview)
+    return preview
+
+
+def _reset_preview(draft: Draft, dirty: Dirty, preview: Source, principal: Principal) -> Applied:
+    """Replace a preview with an empty one. In two steps, a waiting pull request would get its place."""
+    assert preview.preview_of is not None
+    applied = _remove_preview(draft, dirty, preview, "removed manually", principal)
+    parent = draft.sources.get(preview.preview_of.parent)
+    if parent is not None and parent.previews is not None:
+        _add_preview(draft, parent, preview.preview_of.number, preview.ref)
+    return applied
 
 
 def _sync_previews(draft: Draft, dirty: Dirty, before: Source, principal: Principal) -> None:
@@ -156,3 +215,9 @@ def _record_error(draft: Draft, parent: str, error: str) -> None:
     status = draft.source_statuses.get(parent)
     if status is not None and status.preview_error != error:
         draft.put(replace(status, preview_error=error))
+
+
+def _record_queue(draft: Draft, parent: str, queue: PreviewQueue) -> None:
+    status = draft.source_statuses.get(parent) or SourceStatus(name=parent, at=draft.now)
+    if draft.supports(PREVIEW_QUEUE_LEVEL) and status.preview_queue != queue:
+        draft.put(replace(status, preview_queue=queue))

@@ -22,6 +22,8 @@ from stackd.engine.state.model import Network, Secret
 from stackd.engine.state.model.manifest import FileManifest, StackManifest
 from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.engine.state.sources.ownership import source_of
+from stackd.engine.state.sources.previews import origin_of_source
+from stackd.engine.state.values.source_previews import OVERLAY_HINT
 from stackd.engine.state.view import View
 from stackd.spec.stack import ExternalKind, FileRef, NetworkSpec, TaskSpec
 
@@ -106,11 +108,10 @@ class StackObjects:
         if present.stack and self._is_released_by(present.stack, kind, name):
             return present
         owner = f'stack "{present.stack}"' if present.stack else "no stack: it was created manually"
-        raise Refusal(
-            "deploy.object.owned",
-            f'{kind} "{name}" belongs to {owner}',
-            "rename the network, config or secret, reference it with `external: true`, or take it over with --adopt",
-        )
+        hint = "rename the network, config or secret"
+        if origin_of_source(self._draft, stack.owner.source) is None:
+            hint += ", reference it with `external: true`, or take it over with --adopt"
+        raise Refusal("deploy.object.owned", f'{kind} "{name}" belongs to {owner}', hint)
 
     def _may_revive(self, stack: StackManifest, kind: ExternalKind, present: NamedObject) -> bool:
         """Return True if a stack may take over a network, config or secret that is marked for removal. It may not if another
@@ -191,11 +192,11 @@ def check_externals(view: View, stack: StackManifest) -> None:
         present = find_object(view, external.kind, external.name)
         if present is None or present.removing:
             arguments = external.name if external.kind is ExternalKind.NETWORK else f"{external.name} FILE"
-            raise Refusal(
-                "deploy.external.missing",
-                f'stack "{stack.name}" needs the {external.kind} "{external.name}", which is not in the cluster',
-                f"create it with `stackd {external.kind} create {arguments}`, or deploy the stack that defines it",
-            )
+            message = f'stack "{stack.name}" needs the {external.kind} "{external.name}", which is not in the cluster'
+            hint = f"create it with `stackd {external.kind} create {arguments}`, or deploy the stack that defines it"
+            if origin_of_source(view, stack.owner.source) is not None:
+                hint = f"a preview must define its own; {OVERLAY_HINT}"
+            raise Refusal("deploy.external.missing", message, hint)
 
 
 def check_networks(view: View, service: str, spec: TaskSpec) -> None:
