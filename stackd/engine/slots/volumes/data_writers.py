@@ -27,7 +27,6 @@ from stackd.engine.state.status import TaskStatus, Volume
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.exclusive_data import exclusive_copies, may_have_data
-from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.spec.stack import FileRef, TaskSpec
 from stackd.spec.stack.digest import spec_digest, without_placement
 
@@ -236,8 +235,10 @@ def record_restored_copy(draft: Draft, name: str, node_id: NodeId, taken_at: Ins
 def _forget_deleted_volumes(draft: Draft) -> None:
     for key in sorted(draft.changed(Volume)):
         deleted = draft.former(Volume, key)
-        if deleted is None or key in draft.volumes or is_folder(deleted.name):  # stackd never deletes a folder's files
+        if deleted is None or key in draft.volumes:
             continue
+        if not (deleted.removing or deleted.discarded):
+            continue  # only the record has gone, and the files may return, as with a host that joins again
         for record in draft.writers_of_data(deleted.name):
             writers = []
             for writer in record.writers:

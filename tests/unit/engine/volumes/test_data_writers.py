@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
-from stackd.engine.admit.inputs import RaiseLevel, RecordRestore, RemoveStack
+from stackd.engine.admit.inputs import RaiseLevel, RecordRestore, RemoveStack, ReportVolumes
 from stackd.engine.slots.volumes import data_writers
 from stackd.engine.slots.volumes.data_guard import later_writes
 from stackd.engine.slots.volumes.data_writers import WRITERS_KEPT, program_of
@@ -96,6 +96,17 @@ def test_the_record_outlives_its_stack_up_to_a_limit(monkeypatch, limit, is_kept
     site.wait(5)
     assert not site.view.services
     assert bool(site.view.writers_of_data("data")) is is_kept
+
+
+def test_the_entries_of_a_volume_go_when_its_node_has_deleted_it():
+    site = a_site()
+    site.submit(RemoveStack(name="shop", principal=TEST_USER))
+    site.wait(5)
+    (copy,) = site.view.copies_of("data")
+    site.put(replace(copy, holders=(), removing=True))
+    assert site.view.writers_of_data("data")
+    site.submit(ReportVolumes(node_id=copy.node_id, removed=("data",)))
+    assert not site.view.writers_of_data("data")
 
 
 def test_a_program_is_its_code_and_configuration():
