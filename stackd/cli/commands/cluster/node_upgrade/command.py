@@ -220,7 +220,7 @@ def _show_plan(hosts: Sequence[_Host], health: Health, fenced: Sequence[TaskView
         lines.append("Each manager is unlocked for you. In case of an interruption, save `stackd cluster unlock-key` first.")
     if fenced:
         names = ", ".join(sorted(task.name for task in fenced))
-        lines.append(f"These fenced tasks restart if their node has no manager for 15 seconds: {names}")
+        lines.append(f"These fenced tasks restart if their node has no manager for 10 to 15 seconds: {names}")
     click.echo(wrap("\n".join(lines)), err=True)
 
 
