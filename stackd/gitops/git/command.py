@@ -46,6 +46,9 @@ _FILE_TOO_LARGE = os.strerror(errno.EFBIG)
 
 _DISK_FULL = os.strerror(errno.ENOSPC)
 
+_FULL_DISK_BYTES = 1024 * 1024
+"""Free space below which a disk counts as full. A failed git has already removed its temporary files."""
+
 NO_SPACE = "source.git.no_space"
 
 
@@ -121,6 +124,9 @@ class GitCommand:
         is_full = any(_DISK_FULL in line for line in lines)
         is_over_limit = any(_FILE_TOO_LARGE in line for line in lines)
         if is_full or (is_over_limit and _is_filling(self._home)):
+            raise no_space_error(self._home)
+        names_own_file = str(self._home) in stderr  # git gives no reason if it can't write a ref
+        if names_own_file and self._home.exists() and shutil.disk_usage(self._home).free < _FULL_DISK_BYTES:
             raise no_space_error(self._home)
 
     def pipe(self, *arguments: str) -> subprocess.Popen[bytes]:

@@ -17,7 +17,7 @@ from stackd.content.store import ContentStore
 from stackd.daemon.roles.sources import MountedFileStore
 from stackd.gitops.git.mirror import MAX_BLOB_BYTES, BlobReader, GitMirror
 from stackd.gitops.git.remote import validate_remote
-from stackd.gitops.sources.git_source import GitLocation, GitSource
+from stackd.gitops.sources.git_source import FAILURES_PER_MIRROR, GitLocation, GitSource
 from stackd.gitops.trees.worktree import worktree
 from stackd.manager.sources.options import SyncOptions
 from stackd.spec.named_environment import NO_ENVIRONMENT
@@ -258,9 +258,11 @@ def test_full_disk_is_named_and_the_fetch_works_once_it_has_room(
             repository.commit({"one.yaml": a_stack_file()})
             await source.snapshot()
         commit = repository.commit({"two.yaml": a_stack_file()})
-        with full_disk(mirrors), pytest.raises(StackdError) as caught:
-            await source.snapshot()
-        assert caught.value.code == "source.git.no_space"
+        with full_disk(mirrors):
+            for _ in range(FAILURES_PER_MIRROR + 2):  # a new mirror fails at another step
+                with pytest.raises(StackdError) as caught:
+                    await source.snapshot()
+                assert caught.value.code == "source.git.no_space"
         assert (await source.snapshot()).label == commit
         await source.close()
 
