@@ -104,8 +104,10 @@ def reverts_of(view: View, failed: Revision) -> list[Revision]:
 
 def _is_returning(view: View, revert: Revision) -> bool:
     """Return True if a revert gets its result, or is corrected, without a user's action."""
+    if _awaits_reinstatement(view, revert):
+        return True
     if revert.state is not RevisionState.ROLLING:
-        return may_reinstate(view, revert)
+        return False
     services = (service for stack in revert.changed or revert.stacks for service in view.services_of_stack(stack))
     return any(_will_get_result(view, service) for service in services)
 
@@ -125,8 +127,10 @@ def has_deadline(view: View, service: Service) -> bool:
 
 def may_reinstate(view: View, revision: Revision) -> bool:
     """Return True for a revert whose old version is failing, and may give way to the version that it has replaced."""
-    if revision.state not in FAILURES or not revision.kind.is_rollback:
-        return False
+    return revision.state in FAILURES and revision.kind.is_rollback and _awaits_reinstatement(view, revision)
+
+
+def _awaits_reinstatement(view: View, revision: Revision) -> bool:
     current = (release for stack in revision.changed or () for release in view.stored_releases(stack)[-1:])
     return any(reinstatement_times(view, release) for release in current if release.revision == revision.id)
 
