@@ -10,13 +10,17 @@ import msgspec
 import pytest
 
 from stackd.api.control.applications import APPLICATIONS
+from stackd.api.control.commits import COMMIT_RESULT, CommitResultView, CommitState
 from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.service import STATUS, EventsRequest, SyncRequest
-from stackd.api.control.urls import URLS, Urls, UrlView
+from stackd.api.control.urls import NOT_LISTENING_YET, URLS, Urls, UrlView
 from stackd.api.views import HoldView, LogLineView, WarningView
+from stackd.api.views.problems import CLOSED_PORTS
 from stackd.base.errors import Unavailable
 from stackd.base.time import MILLISECOND, MINUTE, SECOND
 from stackd.cli.core import reconnect
+from stackd.cli.core.invocation import Invocation
+from stackd.cli.main import run
 from tests.support.fakes.cli_runner import NOW, CliRunner
 from tests.support.fakes.control_service import a_problem, a_revision, a_service, a_source, a_stack, a_status
 from tests.unit.cli.commands.sources.status_support import EVENT
@@ -111,6 +115,22 @@ def test_sync_wait_prints_the_urls_of_the_sources_stacks(stackd):
     )
     assert stackd("sync", "--wait").out.endswith("URLs:\n  web  http://shop.test\n")
     assert [one["url"] for one in json.loads(stackd("sync", "--wait", "-o", "json").out)["urls"]] == ["http://shop.test"]
+
+
+@pytest.mark.parametrize("is_covered", [False, True])
+def test_sync_wait_leaves_out_what_a_launch_deals_with_itself(stackd, capsys, is_covered):
+    stackd.control.state = a_status(sources=(a_source(),), stacks=(a_stack(name="shop", source="main"),))
+    stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
+    url = UrlView(service="web", stack="shop", url="http://shop.test", message="nothing listens yet", kind=NOT_LISTENING_YET)
+    warning = WarningView(message="keeps db:5432 closed", hint="", kind=CLOSED_PORTS)
+    result = CommitResultView(commit="one", state=CommitState.CONVERGED, message="", warnings=(warning,))
+    stackd.control.handlers |= {URLS: lambda _: Urls(items=(url,)), COMMIT_RESULT: lambda _: result}
+    invocation = Invocation(connect=stackd.control.connect, environment=stackd.environment)
+    if is_covered:
+        invocation.covered_kinds.update((CLOSED_PORTS, NOT_LISTENING_YET))
+    assert run(("sync", "--wait"), invocation) == 0
+    said = "".join(capsys.readouterr())
+    assert (url.message in said, warning.message in said) == (not is_covered, not is_covered)
 
 
 def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: CliRunner) -> None:
