@@ -123,6 +123,20 @@ def test_deleting_a_tag_deploys_none_that_existed_at_the_rollback(deletes_first)
     play(story)
 
 
+def test_deleting_a_tag_after_an_automatic_revert_deploys_none_that_has_failed_before():
+    async def story(manager):
+        repository = await TaggedRepository(manager).start("v1.0.0", reverts=True)
+        for tag in ("v1.1.0", "v1.2.0"):
+            await repository.release(tag, more="deploy: {placement: {constraints: [node.labels.a == b]}}")
+            await manager.until(lambda: repository.running == "v1.0.0", 3600)
+            await manager.settle()
+        await repository.delete("v1.2.0")
+        assert repository.running == "v1.0.0"
+        assert "before the rollback" in (await repository.skipped())["v1.1.0"]
+
+    play(story)
+
+
 def test_a_hotfix_ends_no_hold_until_it_is_the_highest_tag():
     async def story(manager):
         repository = await rolled_back(manager)
