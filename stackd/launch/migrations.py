@@ -46,7 +46,7 @@ def _ask_for_command(application: Application, users: list[Service], findings: F
     text = f"Command that runs before each release of {service.name}, such as a migration, {choices}"
     question = findings.ask(key, text, NONE, is_required=False)
     if question.answer is None:
-        text = f"without a job, no release runs a migration; `--answer {key}=COMMAND` adds one"
+        text = f"this and later releases run no migration without a job; `--answer {key}=COMMAND` adds one"
         findings.note(f"{service.name}.unmigrated", text)
     if question.answer is None or question.answer == NONE:
         return

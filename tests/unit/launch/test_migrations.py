@@ -31,7 +31,7 @@ def test_job_has_the_build_variables_and_volumes_of_production_and_leaves_the_da
 
 def test_without_an_answer_there_is_a_note_and_no_job():
     launch = Launch({"web": WEB}, {"Procfile": "release: upgrade"})
-    assert "no release runs a migration" in launch.findings["web.unmigrated"].text
+    assert "later releases run no migration" in launch.findings["web.unmigrated"].text
     assert list(launch.deploy()) == ["web"]
 
 
