@@ -1,4 +1,4 @@
-"""A task keeps its network until it has ended, whatever a deployment has done to its service."""
+"""A task keeps its network until it has ended, whatever a deployment has done to its service, and gets its time to stop."""
 
 import json
 
@@ -38,6 +38,16 @@ time.sleep(2)  # the job, during which the other node learns of the deployment
 results = {"open": attempt(lambda: query(held)), "new": attempt(lambda: query(connect()))}
 pathlib.Path("/out/finishing").write_text(str(results))
 pathlib.Path("/out/finishing").rename("/out/finished")
+"""
+
+SITE = """
+import pathlib, signal, socket, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+listener = socket.create_server(("", 8000))
+pathlib.Path("/out/listening").touch()
+signal.sigwait([signal.SIGTERM])
+{reaction}
+pathlib.Path("/out/finished").touch()
 """
 
 
@@ -89,3 +99,19 @@ def test_stopping_worker_finishes_its_job_on_the_database_of_another_node(cluste
 
     cluster.eventually((tmp_path / "finished").exists, "the worker has finished its job")
     assert (tmp_path / "finished").read_text() == str({"open": "ok", "new": "ok"})
+
+
+@pytest.mark.parametrize(
+    ("stack", "reaction", "finishes"), [("deaf", "time.sleep(3600)", False), ("busy", "listener.close(); time.sleep(5)", True)]
+)
+def test_only_task_of_a_route_gets_a_longer_grace_period_only_once_it_has_closed_its_port(
+    cluster, tmp_path, stack, reaction, finishes
+):
+    keys = {"volumes": [f"{tmp_path}:/out"], "x-stackd": {"route": f"{stack}.test:8000"}}
+    web = service(SITE.format(reaction=reaction), "node1", stop_grace_period="3s", **keys)
+    apply(cluster, stack, web=web)
+    cluster.eventually((tmp_path / "listening").exists, "the site listens")
+
+    apply(cluster, stack, web=web | {"stop_grace_period": "1h"})
+
+    assert (tmp_path / "finished").exists() is finishes
