@@ -91,7 +91,7 @@ def test_rollback_by_a_person_outlasts_the_repair_of_its_group(tell):
     async def story(team):
         await team.push(blog=app("app:2"))
         await team.push(shop=app("bad"), blog=app("app:3"))
-        await team.run("rollback blog --yes", 0)
+        await team.run("rollback blog --to 1 --yes", 0)
         await team.push(shop=app("app:2"))
         assert images(team) == ("app:2", "app:1")
 
