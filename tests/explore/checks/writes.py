@@ -24,7 +24,7 @@ class Writes(Check):
 
     def step_began(self, step):
         self._steps += 1
-        if step.name == "service-rollback":
+        if self.exempt(step.name == "service-rollback", "old code never starts on newer data unless you ask"):
             self._asked_after = self._newest
 
     def committed(self, release):
