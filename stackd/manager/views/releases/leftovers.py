@@ -150,7 +150,7 @@ def describe_return(current: Release) -> str:
 
 def _describe_failed_start(current: Release) -> str:
     names = ", ".join(f"{current.stack}_{key}" for key in current.not_started)
-    return f"the previous version of {names} didn't start"
+    return f"the previous version of {names} didn't work"
 
 
 def with_remains(problem: ProblemView, remains: RemainsView) -> ProblemView:
@@ -193,7 +193,7 @@ def revert_problems(view: View) -> Iterator[ProblemView]:
 
 
 def failed_revert_problems(view: View) -> Iterator[ProblemView]:
-    """Yield a problem for each stack in which services have got a failed release again, because the old one didn't start."""
+    """Yield a problem for each stack in which services have got a failed release again, because the old one didn't work."""
     held = {hold.stack for source in view.sources.values() for hold in source.held_stacks}
     for stack in view.stacks.values():
         if stack.owner.source and stack.name not in held:

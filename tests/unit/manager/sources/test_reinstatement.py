@@ -46,7 +46,7 @@ def test_working_version_starts_again_and_every_report_says_so(tell, top, settin
         assert list(serving(team)) == ["web:2"]
         commit = team.manager.view.stored_releases("shop")[2].label
         for text in (error, await team.run("status"), await team.run(f"history {commit}")):
-            assert "the previous version of shop_web didn't start; still on release 3: shop_web" in text
+            assert "the previous version of shop_web didn't work; still on release 3: shop_web" in text
             assert "is back on" not in text
             assert "git revert" not in text
             assert "`stackd rollback shop`" not in text
@@ -60,7 +60,7 @@ def test_working_version_starts_again_and_every_report_says_so(tell, top, settin
         await team.push(blog=stack(web="blog:2"))
         assert len(team.manager.view.stored_releases("shop")) == 5
         await release(team, shop(3, "worker:3", top), 0)
-        assert "didn't start" not in await team.run("status")
+        assert "didn't work" not in await team.run("status")
 
     tell(story, settings)
 
@@ -82,7 +82,7 @@ def test_next_failed_release_returns_to_what_ran_after_all(tell):
     async def story(team):
         await install(team, shop(1, "worker:1"))
         await release(team, shop(2, "bad"), 6)
-        assert "didn't start" not in await release(team, shop(3, "bad"), 6)
+        assert "didn't work" not in await release(team, shop(3, "bad"), 6)
         assert list(serving(team)) == ["web:2"]
 
     tell(story)
@@ -160,7 +160,7 @@ def test_retry_repeats_the_smoke_test_although_every_service_has_the_release(tel
         runs = team.manager.service("shop_smoke").iteration
         await team.run("sync main --stack shop --retry --wait", 0)
         assert team.manager.service("shop_smoke").iteration == runs + 1
-        assert "didn't start" not in await team.run("status")
+        assert "didn't work" not in await team.run("status")
 
     tell(story)
 
