@@ -114,7 +114,7 @@ def plan_stack_rollback(view: View, request: api.RollbackStackRequest, *, with_d
         target = history[-1]  # only the data is left to restore
     elif stack in view.stacks and not with_data and is_changed_since_release(view, history):
         target = history[-1]
-    elif stack in view.stacks and history and is_complete_revert(history[-1]):
+    elif stack in view.stacks and history and _is_standing_revert(view, history[-1]):
         target = history[-1]
         is_reverted = True
     elif stack in view.stacks and (found := next(rollback_targets(view, history), None)) is not None:
@@ -126,6 +126,13 @@ def plan_stack_rollback(view: View, request: api.RollbackStackRequest, *, with_d
         message = f"cannot roll back {stack}: it has got another release since the preview"
         raise Refused("revision.stale", message, hint=f"run `stackd rollback {stack}` again")
     return StackRollback(history, target, _command(view, history[-1], target), is_reverted)
+
+
+def _is_standing_revert(view: View, release: Release) -> bool:
+    """Return True for a complete revert, until a commit asks for its content too. It is then an ordinary release."""
+    source = view.sources.get(release.source)
+    is_asked_for = source is not None and hold_of(view, source, release.stack) is None
+    return is_complete_revert(release) and not is_asked_for
 
 
 def _content_to_restore(view: View, target: Release) -> ManifestDigest:

@@ -304,3 +304,16 @@ def test_a_plain_rollback_stops_at_a_complete_revert_and_finishes_a_partial_one(
         assert images(team) == {"web": "app:2", "db": "db:1"}
 
     tell(story)
+
+
+@pytest.mark.parametrize("command", ["rollback --yes", "rollback shop --yes"])
+def test_a_plain_rollback_goes_on_once_a_commit_has_asked_for_the_reverted_version(tell, command):
+    async def story(team):
+        for version in (1, 2):
+            await team.push(shop=stack(web=f"app:{version}"))
+        await release(team, stack(web="bad"), 6)
+        await release(team, stack(web="app:2"), 0)
+        assert "Nothing to roll back" not in await team.run(command, 0)
+        assert images(team) == {"web": "app:1"}
+
+    tell(story)
