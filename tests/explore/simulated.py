@@ -482,6 +482,9 @@ class SimulatedWorld:
     def processes(self):
         return list(self._processes.values())
 
+    def shares_data(self, one, other):
+        return one.data == other.data and (one.node == other.node or one.data == (FILE_SERVER,))
+
     def writers_of(self, process):
         """Return the builds that have written to the data that a process mounts, in order."""
         if process.data == (FILE_SERVER,):

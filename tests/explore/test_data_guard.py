@@ -222,6 +222,14 @@ def test_the_search_finds_old_code_on_newer_data_only_without_the_guard(scenario
     assert any(rule.startswith("7: ") for rule in replay(scenario))
 
 
+def test_a_new_replica_joins_the_old_version_that_still_serves_the_same_files():
+    with simulation(shape_named("files-nfs"), seed=1) as (run, advance):
+        advance(run.play(map(Step, ("scale-up", "crash", "scale-up"))))
+        advance(run.settle())
+        assert [process.build.number for process in run.serving()] == [0, 0]
+        assert run.violations == {}
+
+
 # Rollbacks by hand
 
 

@@ -46,7 +46,13 @@ class Writes(Check):
             "A replica that the update hasn't reached yet is restarted with its own version",
             "specification/releases.md",
         )
-        self.require(is_restart or not later, "old code starts on newer data", process, *later)
+        peers = (other for other in self.world.processes() if other is not process and other.exit_code is None)
+        is_joining = self.exempt(
+            any(peer.build == process.build and self.world.shares_data(peer, process) for peer in peers),
+            "further replicas may join those that still run it",
+            "specification/releases.md",
+        )
+        self.require(is_restart or is_joining or not later, "old code starts on newer data", process, *later)
         running = (other for other in self.world.processes() if other.exit_code is None and other.data)
         rivals = [other for other in running if process.data and other.service != process.service]
         if self.shape.releases_database and process.build.number < self._newest:
