@@ -103,4 +103,12 @@ def check_built(source: SourceView, waits: Iterable[WaitView]) -> None:
             raise RolloutFailed("build.failed", message, hint=f"run `{build_log_command(wait.stack, source.seen)}` for its log")
         if wait.build:
             message = f"source {source.name}: {describe_wait(wait.stack, WaitReason.BUILD, wait.message)}"
-            raise Refused("source.waits", message, hint=f"run `stackd sync {source.name} --build --wait` in a checkout")
+            raise Refused("source.waits", message, hint=_build_hint(source))
+
+
+def _build_hint(source: SourceView) -> str:
+    if not source.preview_of:
+        return f"run `stackd sync {source.name} --build --wait` in a checkout"
+    if source.builder:  # a preview takes no user's images
+        return f"run `stackd why {source.name}` to see what its builder waits for"
+    return f"run `stackd source update {source.preview_of} --auto-builder`"

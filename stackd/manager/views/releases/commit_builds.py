@@ -78,4 +78,6 @@ def build_hint(source: Source) -> str:
     """Return what makes a source's missing image appear."""
     if source.has_builder:
         return "the source's builder builds it"
+    if source.preview_of is not None:  # a preview takes no user's images
+        return f"run `stackd source update {source.preview_of.parent} --auto-builder`"
     return f"run `stackd sync {source.name} --build` in a checkout"

@@ -21,6 +21,7 @@ from stackd.manager.builds.builders import plan_builds
 from stackd.manager.builds.secrets import open_secrets
 from stackd.manager.images.registry_logins import logins_of, seal_login
 from stackd.manager.images.retention import retained_images
+from stackd.manager.views.releases.commit_builds import build_hint
 from tests.support.builders.live_manager import ANN, NODE, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.variables import encrypted
@@ -240,6 +241,8 @@ def test_a_build_has_its_own_cache_needs_a_new_builder_and_gives_way_to_producti
             await project.build("on a laptop", branch.name)
         assert refusal.value.code == "preview.limit"
         assert "`stackd source update main --auto-builder`" in refusal.value.hint
+        unbuilt = replace(project.view.sources[branch.name], builder="", auto_builder=False)
+        assert build_hint(unbuilt) == "run `stackd source update main --auto-builder`"
         assert not plan_builds(project.view, ()).jobs
         node = project.view.node_statuses[NODE].description
         node = replace(node, features=(*node.features, LEVEL_11_SPECS))
