@@ -179,7 +179,7 @@ class EpochResponse(Message, frozen=True, kw_only=True):
 
 
 class QuorumResponse(Message, frozen=True, kw_only=True):
-    """What one manager knows without a leader. `unreachable` names those of the `voters` that it has no connection to, and
+    """One manager's view without a leader. `unreachable` names those of the `voters` that it has no connection to, and
     `fenced_services` stop on nodes that reach no leader.
     """
 

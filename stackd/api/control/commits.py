@@ -97,7 +97,7 @@ class CommitResultView(View, frozen=True, kw_only=True):
     service_results: tuple[ServiceResultView, ...] = ()
     """The services of a failed or failing commit, unless another deployment has followed it."""
     ending: EndingView | None = None
-    """Whether the commit is over, including its revert. A manager before 1.6 sends None."""
+    """The commit's ending, which includes its revert. A manager before 1.6 sends None."""
     removed: tuple[RemovalView, ...] = ()
     fix: str = ""
     """The way in which a correction reaches the source, if the commit has failed or was refused."""

@@ -63,7 +63,7 @@ class PreviewsView(View, frozen=True, kw_only=True):
     error: str = ""
     previews: tuple[PullRequestPreview, ...] = ()
     warnings: tuple[WarningView, ...] = ()
-    """What the check of a new token has found."""
+    """The result of the check of a new token."""
 
 
 PREVIEWS = Unary("Control.Previews", PreviewsRequest, PreviewsView, needs=UserRole.VIEWER)

@@ -101,7 +101,7 @@ class CommitBuildView(View, frozen=True, kw_only=True):
 
 
 class Remaining(enum.StrEnum):
-    """What a deployment still does by itself."""
+    """The work that a deployment still does by itself."""
 
     NOTHING = ""
     DEPLOYMENT = "deployment"
@@ -113,7 +113,7 @@ class Remaining(enum.StrEnum):
 
 
 class EndingView(View, frozen=True, kw_only=True):
-    """How a deployment or a commit has ended or, while something is `remaining`, how it stands.
+    """The result of a deployment or a commit or, while something is `remaining`, its state so far.
 
     - `state`: a state of a commit. It is failed as soon as a service has failed, and rolled_back once a revert has begun.
     - `remaining`: deployment | updates | decision | revert, or "" if nothing more happens without a person, a member or a node.
@@ -187,7 +187,7 @@ class RevisionView(View, frozen=True, kw_only=True):
     tag: str = ""
     """The release tag of its commit, if the source has found it by one."""
     ending: EndingView | None = None
-    """Whether it is over, including its revert. None for a commit that was not deployed, and from a manager before 1.6."""
+    """Its ending, which includes its revert. None for a commit that was not deployed, and from a manager before 1.6."""
     fix: str = ""
     """The way in which a correction reaches its stacks, if it has failed."""
 

@@ -236,7 +236,7 @@ class ServiceDetail(Message, frozen=True, kw_only=True):
     spec: Any
     previous_spec: Any = None
     rollback_warning: str = ""
-    """What a user should know before `service rollback` starts `previous_spec`."""
+    """The warning to show before `service rollback` starts `previous_spec`."""
 
 
 class ScaleRequest(Message, frozen=True, kw_only=True):

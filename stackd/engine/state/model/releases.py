@@ -76,7 +76,7 @@ class RevertState(enum.StrEnum):
 
 
 class RevertDecision(Record):
-    """What has become of the automatic revert of a failed revision. `revisions` has a revert for each group that got one.
+    """The decision about the automatic revert of a failed revision. `revisions` has a revert for each group that got one.
 
     A further failure, as of another group, makes a revert due again. `untouched` has the stacks that were reverted as a whole
     because their nodes found that the failed version had written nothing.

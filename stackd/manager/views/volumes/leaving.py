@@ -1,4 +1,4 @@
-"""What `stackd cluster leave` says first: the data that only the node has, and the commands that move it. Read-only."""
+"""Lists for `stackd cluster leave` the data that only the node has, and the commands that move it. Read-only."""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ class JobRollback(enum.Enum):
 
 
 class RollbackTarget(NamedTuple):
-    """What a stack's history says about the manifest that a rollback restores. The defaults describe any other deployment.
+    """The past of the manifest that a rollback restores. The defaults describe any other deployment.
 
     - `skips_jobs`: True in a rollback, except for one without data to a target whose migrations were undone earlier.
     - `has_run_before`: jobs are skipped, and the command reinstates services or restores a manifest that has worked. Updates
