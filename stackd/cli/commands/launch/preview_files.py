@@ -5,6 +5,7 @@ from __future__ import annotations
 import posixpath
 import secrets
 from collections.abc import Mapping
+from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -70,18 +71,21 @@ class PreviewFiles:
     def paths(self) -> list[str]:
         return [*self.variables, *self.texts]
 
-    def draft(self, given: tuple[str, ...]) -> None:
-        """Prepare the missing files in memory. `given` has the values of `--env-file`. Raises StackdError."""
-        with open_commit(self.top, "HEAD") as (tree, _):
-            repository = Repository(tree.with_files({}, MountPacker(DigestOnlyStore())))
-            present, _ = load_settings(repository.tree.files(""))
-            for file in declared_stacks(present, repository.has_file):
-                if file.name in launched_names(present):
-                    self.is_launched = True
-                    self._draft_stack(load_application(repository, file, self.source.environment, {}), given)
-            if self.is_launched and present.environments and self.settings.environment not in present.environments:
-                edit = Edit(("environments", self.settings.environment), {}, "the previews of pull requests")
-                self.texts[SETTINGS_FILE] = with_value(repository.text(SETTINGS_FILE), SETTINGS_FILE, edit)
+    def draft(self, given: tuple[str, ...], resources: ExitStack) -> None:
+        """Prepare the missing files in memory. `given` has the values of `--env-file`. Raises StackdError.
+
+        The commit stays open in `resources`, because `edit` reads its files.
+        """
+        tree, _ = resources.enter_context(open_commit(self.top, "HEAD"))
+        repository = Repository(tree.with_files({}, MountPacker(DigestOnlyStore())))
+        present, _ = load_settings(repository.tree.files(""))
+        for file in declared_stacks(present, repository.has_file):
+            if file.name in launched_names(present):
+                self.is_launched = True
+                self._draft_stack(load_application(repository, file, self.source.environment, {}), given)
+        if self.is_launched and present.environments and self.settings.environment not in present.environments:
+            edit = Edit(("environments", self.settings.environment), {}, "the previews of pull requests")
+            self.texts[SETTINGS_FILE] = with_value(repository.text(SETTINGS_FILE), SETTINGS_FILE, edit)
         if self.paths and (changed := git_lines(self.top, "status", "--porcelain", "--ignored", "--", *self.paths)):
             message = f"cannot prepare the previews: {changed[0].split(maxsplit=1)[1]} has changes that aren't committed"
             raise Refused("launch.git", message, hint="commit them, and run the command again")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from typing import Any
 
 import click
@@ -64,7 +65,8 @@ def previews(invocation: Invocation, /, name: str, env_files: tuple[str, ...], y
             raise click.UsageError("--off cannot be combined with settings")
         confirm(invocation, f"Remove all previews of {name}, with their volumes?", yes=yes)
     elif request.hosts or request.key or request.environment:
-        _prepare(invocation, request, env_files, yes=yes)
+        with ExitStack() as resources:
+            _prepare(invocation, request, env_files, resources, yes=yes)
     with invocation.daemon() as daemon:
         if request == SetPreviewsRequest(source=name):
             result = daemon.call(PREVIEWS, PreviewsRequest(source=name))
@@ -88,7 +90,9 @@ def _request(name: str, token_file: str | None, no_registries: bool, **settings:
     return request
 
 
-def _prepare(invocation: Invocation, request: SetPreviewsRequest, env_files: tuple[str, ...], *, yes: bool) -> None:
+def _prepare(
+    invocation: Invocation, request: SetPreviewsRequest, env_files: tuple[str, ...], resources: ExitStack, *, yes: bool
+) -> None:
     """Check the settings, create the key, and commit what a launched application lacks."""
     from stackd.cli.commands.launch.preview_files import PreviewFiles, find_checkout  # on demand: it imports the analysis
 
@@ -98,7 +102,7 @@ def _prepare(invocation: Invocation, request: SetPreviewsRequest, env_files: tup
     files = None
     if (top := find_checkout(source)) is not None:
         files = PreviewFiles(top, source, settings)
-        files.draft(env_files)
+        files.draft(env_files, resources)
     if env_files and not (files and files.variables):
         raise click.UsageError("--env-file is only for the checkout of a launched stack whose previews lack their variables")
     if files is None or not files.is_launched:
