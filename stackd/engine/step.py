@@ -29,7 +29,7 @@ from stackd.engine.admit.commands.releases.holds import redeploy_recovered_stack
 from stackd.engine.admit.commands.releases.legacy import migrate_legacy_releases
 from stackd.engine.admit.commands.releases.previews import delete_discarded_volumes, expire_previews
 from stackd.engine.admit.commands.releases.reinstatement import repair_failed_reverts, requeue_failed_reverts
-from stackd.engine.admit.commands.releases.revert import revert_failed_releases
+from stackd.engine.admit.commands.releases.revert import abandon_reverts, revert_failed_releases
 from stackd.engine.admit.commands.routes.handover import stop_replaced_services
 from stackd.engine.admit.commands.sources.candidates import track_promotion_candidates
 from stackd.engine.admit.commands.sources.promotion import track_promotion_health
@@ -117,6 +117,8 @@ def _admit_inputs(draft: Draft, dirty: Dirty, run: StageRunner, inputs: Sequence
         run(expire_previews, draft, dirty)
     if REVERTING in dirty.services:
         run(revert_failed_releases, draft, dirty)
+        if revert_failed_releases.__name__ in run.faults:
+            run(abandon_reverts, draft)
         run(repair_failed_reverts, draft, dirty)
         run(open_comparisons, draft, dirty)
     # After the reverts, which end the check of the release that they undo. Before phase 3, which may stop the old tasks:

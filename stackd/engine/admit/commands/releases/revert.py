@@ -61,6 +61,7 @@ FAILED_TO_REVERT = "revision.stays"
 """Kind of the event that explains why a failed deployment could not be reverted automatically."""
 
 _NO_TARGET = "no earlier revision was deployed successfully"
+_FAULT = "the revert has failed with an internal error"
 
 _Choice = Callable[[View, Sequence[Release]], ManifestDigest | None]
 """A function that takes a stack's releases, and chooses the manifest to revert to."""
@@ -84,6 +85,14 @@ def revert_failed_releases(draft: Draft, dirty: Dirty) -> None:
         if refusal is not None:
             _emit_event_once(draft, failed, refusal.reply.message)
     _settle_decisions(draft, postponed)
+
+
+def abandon_reverts(draft: Draft) -> None:
+    """Refuse the due reverts after an internal error, so that nobody waits for them. A new leader still tries them again."""
+    for revision in list(draft.revisions.values()):
+        if revision.revert is not None and revision.revert.state is RevertState.DUE:
+            _emit_event_once(draft, revision, _FAULT)
+    _settle_decisions(draft, frozenset())
 
 
 def _settle_decisions(draft: Draft, postponed: Set[RevisionId]) -> None:
