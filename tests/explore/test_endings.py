@@ -11,15 +11,21 @@ from msgspec.structs import replace
 from stackd.api.control.commits import CommitResultView
 from stackd.api.control.service import Revisions, Services
 from stackd.cli.wait import inferred_ending
+from stackd.engine.admit.commands.releases import revert
+from stackd.manager.notify import topics
+from stackd.manager.notify.schedule import NotificationSchedule
 from stackd.manager.views import remedies
+from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.problem_list import current_problems
 from tests.explore import virtual_cli
 from tests.explore.checks import CHECKS
-from tests.explore.checks.endings import Endings
+from tests.explore.checks.endings import Endings, check_against_processes
 from tests.explore.restores_support import User
 from tests.explore.run import Step
 from tests.explore.search import simulation
 from tests.explore.shapes import SOURCE, STACK, shape_named
-from tests.explore.world import Command
+from tests.explore.world import CRASHED, Command
+from tests.support.simulator.loop import VirtualClock
 
 CASES = ["reverting crash", "database early-crash", "database crash", "pausing crash"]
 """A revert, one after a write check, one that is refused, and a failure that asks for none."""
@@ -62,6 +68,20 @@ async def watch_status(run, statuses):
         await asyncio.sleep(0.25)
 
 
+async def watch_alerts(run, alerts):
+    """Record each alert that a target for all problems gets, with its time."""
+    schedule, sent = NotificationSchedule(), ()
+    while True:
+        show = ContainedViews.of(run.world.cluster.managers[0].writer)
+        troubles = show.conditions()
+        with mock.patch.object(topics, "targets_of", return_value=("chat",)):
+            found = topics.topics_for_channel(show.view, topics.CLUSTER, current_problems(show, troubles), sent)
+        due = schedule.due(found, topics.unsettled_groups(show.view, troubles, show.activity), sent, VirtualClock().now())
+        sent = (*due.kept, *(record for _, record in due.news))
+        alerts += [(run.world.now(), news) for news, _ in due.news]
+        await asyncio.sleep(1)
+
+
 async def fail(run, step, manager, *, new_leader_after=None):
     """Deploy a bad release, and return the commands that have waited for it, and the times of its commit statuses."""
     await run.perform(Step(step))
@@ -76,19 +96,6 @@ async def fail(run, step, manager, *, new_leader_after=None):
     await run.settle()
     watcher.cancel()
     return await asyncio.wait_for(readers, 1), statuses
-
-
-def check_against_processes(run, commands):
-    """Require exit code 6, and no sooner than the old version serves, exactly if that has come back after the bad one."""
-    bad = [process for process in run.world.processes() if process.build == run.release.build and process.role == "web"]
-    serving = [process for process in run.serving() if process.build != run.release.build]
-    is_back = len(serving) == run.shape.replicas and all(process.exit_code is not None for process in bad)
-    assert bad
-    for command in commands:
-        assert command.exit_code == (6 if is_back else 5), (str(command), command.output)
-        if is_back:
-            assert command.ended_at >= max(process.healthy_at for process in serving), str(command)
-    return max(process.healthy_at for process in serving) if is_back else 0
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -121,6 +128,57 @@ def test_readers_report_what_has_run_despite_a_new_leader(case, seconds):
         commands, _ = advance(fail(run, step, run.world, new_leader_after=seconds))
         check_against_processes(run, commands)
         assert run.violations == {}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_alerts_report_what_has_run(case):
+    shape, step = case.split()
+    alerts = []
+
+    async def story(run):
+        watcher = asyncio.ensure_future(watch_alerts(run, alerts))
+        commands, _ = await fail(run, step, run.world)
+        assert watcher.cancel(), watcher.exception()
+        return commands
+
+    with simulation(shape_named(shape), 1) as (run, advance):
+        commands = advance(story(run))
+        back_at = check_against_processes(run, commands)
+        crashed_at = min(process.ended_at for process in run.world.processes() if process.exit_code == CRASHED)
+        ((alerted_at, alert),) = alerts  # in particular, a revert is no recovery
+        assert crashed_at <= alerted_at <= crashed_at + PROMPT_SECONDS
+        assert alert.event == "problem"
+        assert ("rolled back" in alert.what) == bool(back_at), alert
+        assert ("is returning to" in alert.effect) == (alerted_at < back_at), alert
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_history_and_dashboard_report_what_has_run(case):
+    shape, step = case.split()
+    with simulation(shape_named(shape), 1) as (run, advance):
+        commands, _ = advance(fail(run, step, run.world))
+        is_back = bool(check_against_processes(run, commands))
+        for command in ("history", f"history {STACK}"):
+            lines = User(run, advance).stackd(command).splitlines()
+            line = [line for line in lines if run.newest_commit[:7] in line and "(rollback" not in line][-1]
+            assert ("failed" in line, "rolled back" in line) == (True, is_back), line
+        (failed,) = (row for row in advance(run.history()) if row.commit == run.newest_commit and not row.back_from)
+        shown = next(row for row in advance(run.dashboard())["revisions"] if row["id"] == failed.id)
+        assert shown["ending"]["state"] == ("rolled_back" if is_back else "failed")
+
+
+def test_commands_dont_wait_for_a_revert_that_has_met_an_internal_error():
+    with simulation(shape_named("reverting"), 1, checks=(Endings,)) as (run, advance):
+        with mock.patch.object(revert, "_build_revert", side_effect=ZeroDivisionError):
+            commands, _ = advance(fail(run, "crash", run.world))
+        assert not check_against_processes(run, commands)
+        assert run.violations == {}
+        assert advance(run.history())[0].ending.decision == "refused"
+
+        advance(run.world.change_leader())
+        advance(run.wait(20))
+        assert [process.build.is_good for process in run.serving()] == [True]
+        assert advance(run.history())[1].ending.decision == "done"
 
 
 def test_wait_that_begins_during_a_revert_reports_it():

@@ -120,6 +120,7 @@ class EndingView(View, frozen=True, kw_only=True):
     - `decision`: due | done | refused for its automatic revert, or "" if it asks for none. It is unknown for a failure from
       before all managers had 1.6.
     - `failed`, `revert`: the IDs of the failed revision, and of its latest automatic revert.
+    - `earlier_state`: in the history, the result that it had until a revert or a user rolled it back, or "".
     """
 
     state: str
@@ -127,6 +128,7 @@ class EndingView(View, frozen=True, kw_only=True):
     decision: str = ""
     failed: str = ""
     revert: str = ""
+    earlier_state: str = ""
 
     @property
     def is_over(self) -> bool:

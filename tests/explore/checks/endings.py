@@ -29,9 +29,24 @@ class Endings(Check):
             ending = row.ending
             self.require(ending.decision != "due", "the decision about a revert never comes", row.commit)
             self.require(not ending.revert or row.commit in reverted, "an ending names a revert that didn't happen", row.commit)
+            is_undone = bool(row.rolled_back_by) or row.result == "rolled_back"
+            self.require((ending.state == "rolled_back") == is_undone, "the ending contradicts the result", row.commit)
             if row.id in shown:
                 on_dashboard = shown[row.id]["state"], shown[row.id]["revert"]
                 self.require(on_dashboard == (ending.state, ending.revert), "the dashboard has another ending", on_dashboard)
             command = self._last_failure
             if command is not None and command.revision == row.id and "may yet change" not in " ".join(command.output.split()):
                 self.require(not ending.revert, "a command has missed a revert", command)
+
+
+def check_against_processes(run, commands):
+    """Require exit code 6, and no sooner than the old version serves, exactly if that has come back after the bad one."""
+    bad = [process for process in run.world.processes() if process.build == run.release.build and process.role == "web"]
+    serving = [process for process in run.serving() if process.build != run.release.build]
+    is_back = len(serving) == run.shape.replicas and all(process.exit_code is not None for process in bad)
+    assert bad
+    for command in commands:
+        assert command.exit_code == (6 if is_back else 5), (str(command), command.output)
+        if is_back:
+            assert command.ended_at >= max(process.healthy_at for process in serving), str(command)
+    return max(process.healthy_at for process in serving) if is_back else 0

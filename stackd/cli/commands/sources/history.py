@@ -9,7 +9,14 @@ import click
 import msgspec
 
 from stackd.api.control.releases import RELEASES, ReleasesRequest, StackReleaseView
-from stackd.api.control.revisions import MIN_PREFIX_LENGTH, CommitBuildView, EvidenceView, RevisionChangeView, RevisionView
+from stackd.api.control.revisions import (
+    MIN_PREFIX_LENGTH,
+    CommitBuildView,
+    EndingView,
+    EvidenceView,
+    RevisionChangeView,
+    RevisionView,
+)
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import describe_principal, format_short_duration
@@ -168,14 +175,22 @@ def _revision_table(revisions: Sequence[RevisionView], now: Instant, *, wide: bo
 
 
 def _result(revision: RevisionView) -> str:
-    result = revision.result.replace("_", " ")
-    if revision.rolled_back_by and revision.result != "rolled_back":
-        return f"{result}, then rolled back"
+    ending = revision.ending or _infer_ending(revision)
+    if ending.earlier_state:
+        return f"{ending.earlier_state}, then rolled back"
+    result = ending.state.replace("_", " ")
     states = {build.state for build in revision.builds}
     if states.isdisjoint(("failed", "building")):
         return result
     phase = "build failed" if "failed" in states else "building"
-    return phase if revision.result in ("waiting", "overtaken") else f"{result}, {phase}"
+    return phase if ending.state in ("waiting", "overtaken") else f"{result}, {phase}"
+
+
+def _infer_ending(revision: RevisionView) -> EndingView:
+    """Stand in for the ending of a commit that was not deployed, or of a deployment from a manager before 1.6."""
+    if revision.rolled_back_by and revision.result != "rolled_back":
+        return EndingView(state="rolled_back", earlier_state=revision.result)
+    return EndingView(state=revision.result)
 
 
 def _subject(revision: RevisionView) -> str:

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence, Set
 
+from msgspec.structs import replace
+
 from stackd.api.control.commits import CommitState
 from stackd.api.control.revisions import UNKNOWN_DECISION, EndingView, Remaining
 from stackd.api.views import ServiceResultView
@@ -18,14 +20,14 @@ from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.outcomes import OutcomeState
-from stackd.engine.state.model.releases import RevertState
+from stackd.engine.state.model.releases import Release, RevertState
 from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
-from stackd.manager.views.releases.results import deployment_result, refusal_of
-from stackd.manager.views.releases.service_results import results_of_revision
-from stackd.manager.views.releases.stack_results import Finding, progress, worst_finding
+from stackd.manager.views.releases.results import deployment_result, refusal_of, rolled_back_by
+from stackd.manager.views.releases.service_results import has_deferred_failure, results_of_revision
+from stackd.manager.views.releases.stack_results import Finding, progress, rollback_of, worst_finding
 
 _UNFINISHED = (CommitState.ROLLING, CommitState.PAUSED)
 _FAILED = (CommitState.FAILED, CommitState.ROLLED_BACK)
@@ -156,7 +158,29 @@ def ending_of_deployments(view: View, deployments: Sequence[Revision], results: 
 def ending_of_revision(view: View, revision: Revision) -> EndingView:
     if refusal_of(view, revision) is not None:
         return ending_of(view, CommitState.REFUSED, [revision], ())
-    return ending_of_deployments(view, [revision], results_of_revision(view, revision))
+    ending = ending_of_deployments(view, [revision], results_of_revision(view, revision))
+    if rolled_back_by(view, revision):
+        return _after_rollback(ending, deployment_result(view, revision).state.value)
+    return ending
+
+
+def ending_of_release(view: View, history: Sequence[Release], release: Release) -> EndingView:
+    """Return the ending of a release's deployment, with the state of that stack alone."""
+    state = release.state.value
+    revision = view.revisions.get(release.revision)
+    ending = ending_of_revision(view, revision) if revision is not None else EndingView(state=state)
+    if rollback_of(history, release) is not None:
+        return _after_rollback(ending, state)
+    if has_deferred_failure(view, release):
+        state = CommitState.FAILED.value
+    elif release.state is RevisionState.ROLLING:
+        state = progress(view, [release.stack]).state.value
+    return replace(ending, state=state, earlier_state="")
+
+
+def _after_rollback(ending: EndingView, result: str) -> EndingView:
+    earlier_state = "" if result == CommitState.ROLLED_BACK else result
+    return replace(ending, state=CommitState.ROLLED_BACK.value, earlier_state=earlier_state)
 
 
 def deployments_of_commit(view: View, source: str, commit: str, stacks: Set[str] = frozenset()) -> Iterator[Revision]:

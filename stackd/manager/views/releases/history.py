@@ -21,6 +21,7 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import stack_data
 from stackd.manager.views.hints import retry_command
 from stackd.manager.views.releases.drift import rollback_cause
+from stackd.manager.views.releases.ending import ending_of_release
 from stackd.manager.views.releases.restores import saved_view
 from stackd.manager.views.releases.revisions import revision_view
 from stackd.manager.views.releases.stack_results import rollback_of
@@ -62,6 +63,7 @@ def release_view(view: View, history: Sequence[Release], release: Release) -> St
         is_held=hold is not None and hold.release == release.number,
         restores=release.restores,
         stayed=release.stayed,
+        ending=ending_of_release(view, history, release),
     )
     if (rollback := rollback_of(history, release)) is not None:
         shown = replace(shown, rolled_back_by=str(rollback.principal))
@@ -82,7 +84,6 @@ def _with_details(view: View, shown: StackReleaseView, services: Set[str]) -> St
         back_from=whole.back_from,
         approved_by=whole.approved_by,
         may_revert=whole.may_revert,
-        ending=whole.ending,
         remains=tuple(remains for remains in whole.remains if remains.stack in shown.stacks),
         changes=tuple(one for one in whole.changes if one.service in services),
         evidence=tuple(one for one in whole.evidence if one.task.rpartition(".")[0] in services),

@@ -108,10 +108,17 @@ export const STATUS_CLASS = {
 
 export const badge = (word) => h('span.badge', {}, icon(STATUS_CLASS[word] ?? 'idle'), word.replaceAll('_', ' '));
 
+/** Return a revision's ending. A commit that was not deployed has none, nor has a deployment from a manager before 1.6. */
+export function endingOf({ ending, result, rolled_back_by: by }) {
+  if (ending) return ending;
+  return by && result !== 'rolled_back' ? { state: 'rolled_back', earlier_state: result } : { state: result };
+}
+
 /** Render how a deployment or release has ended, and whether it was rolled back afterwards. */
-export function resultBadge({ result, rolled_back_by: by, builds = [] }) {
-  if (by && result !== 'rolled_back') return labelled('warn', `${result}, then rolled back`);
-  const states = builds.map((build) => build.state);
+export function resultBadge(revision) {
+  const { state: result, earlier_state: earlier } = endingOf(revision);
+  if (earlier) return labelled('warn', `${earlier}, then rolled back`);
+  const states = (revision.builds ?? []).map((build) => build.state);
   if (!states.includes('failed') && !states.includes('building')) return badge(result);
   const phase = badge(states.includes('failed') ? 'build_failed' : 'building');
   return ['waiting', 'overtaken'].includes(result) ? phase : h('span', {}, badge(result), ' ', phase);

@@ -1,7 +1,7 @@
 // The steps of a deployment, from the push to the result, each with a status and a few words.
 
 import { h } from './dom.js';
-import { duration, labelled, shortHash } from './format.js';
+import { duration, endingOf, labelled, shortHash } from './format.js';
 
 function buildStep(revision, builds) {
   const states = new Set([...(revision.builds ?? []), ...builds].map((build) => build.state));
@@ -14,11 +14,15 @@ function buildStep(revision, builds) {
   return states.has('built') && ['ok', 'done'];
 }
 
-function deployStep({ result, duration_seconds: seconds, left }) {
+function deployStep(revision) {
+  const { duration_seconds: seconds, left } = revision;
+  const ending = endingOf(revision);
+  const result = ending.earlier_state || ending.state;
   if (result === 'converged') return left.length ? ['idle', 'partly done'] : ['ok', duration(seconds)];
   return (
     {
       rolling: ['progress', 'running'],
+      paused: ['idle', 'paused'],
       failed: ['bad', 'failed'],
       rolled_back: ['bad', 'failed'],
       refused: ['bad', 'refused'],
@@ -28,13 +32,13 @@ function deployStep({ result, duration_seconds: seconds, left }) {
 }
 
 function resultStep(revision, isLive) {
-  const { result } = revision;
-  if (result === 'rolled_back' || revision.rolled_back_by) return ['warn', 'rolled back'];
+  const result = endingOf(revision).state;
+  if (result === 'rolled_back') return ['warn', 'rolled back'];
   if (result === 'failed') return ['bad', 'failed'];
   if (result === 'converged' && revision.left.length) return ['idle', 'partly deployed'];
   if (result === 'converged') return ['ok', isLive ? 'live' : 'succeeded'];
   if (result === 'refused' || revision.builds?.some((build) => build.state === 'failed')) return ['idle', 'not deployed'];
-  return ['idle', ['rolling', 'waiting'].includes(result) ? 'to come' : 'overtaken'];
+  return ['idle', ['rolling', 'paused', 'waiting'].includes(result) ? 'to come' : 'overtaken'];
 }
 
 export function steps(revision, builds, isLive) {
