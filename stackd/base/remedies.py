@@ -19,11 +19,12 @@ class RemedyKind(enum.Enum):
     GIT_REVERT = "run `git revert {0}`, and push that"
     DATA_ROLLBACK = "to undo its changes to the data too, run `stackd rollback {0} --with-data`"
     SECRET = "if the secret is the cause, correct it with `stackd secret update {0}`"
+    RETRY = "if the cause is gone, {0}"
 
 
 @dataclass(frozen=True, slots=True)
 class Remedy:
-    """A step that repairs a failure. `subject` is the tag, file, commit, stack or secret that its kind names."""
+    """A step that repairs a failure. `subject` is the tag, file, commit, stack, secret or step that its kind names."""
 
     kind: RemedyKind
     subject: str = ""

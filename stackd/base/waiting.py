@@ -5,6 +5,7 @@ JSON keeps its released values, such as `held` and `blocked`.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 
@@ -55,6 +56,17 @@ def name_awaited(kind: str, detail: str) -> str:
 
 def describe_wait(subject: str, kind: str, detail: str) -> str:
     return f"{subject} is waiting for {name_awaited(kind, detail)}"
+
+
+def describe_deferrals(deferred: Iterable[str]) -> list[str]:
+    """Return a plan's lines about what its deployment has to wait for."""
+    return [f"not yet: {wait}" for wait in deferred]
+
+
+def sync_retry_command(source: str, stack: str = "") -> str:
+    """Return the command that tries a failed release again: that of `stack`, or else those of the source's newest commit."""
+    target = f"{source} --stack {stack}" if stack else source
+    return f"stackd {CORRECTION.command.format(target)}"
 
 
 def awaited_after_rollback(*, is_automatic: bool) -> Awaited:

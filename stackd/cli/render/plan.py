@@ -16,6 +16,7 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Forbidden, Position, Problem, Refused
 from stackd.base.formatting import format_short_duration
 from stackd.base.ids import COMMIT_DIGITS
+from stackd.base.waiting import describe_deferrals
 from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import warning_lines
 from stackd.cli.render.humanize import count, format_times
@@ -99,7 +100,7 @@ def plan_text(plan: PlanView, *, every_step: bool = False) -> str:
             *blocks,
             *(f"upload: {escape_line(one)}" for one in plan.uploads),
             *warning_lines(plan.warnings),
-            *_deferrals(plan),
+            *describe_deferrals(plan.deferred),
             summary(plan),
         )
     )
@@ -119,10 +120,6 @@ def _commit_lines(plan: PlanView) -> list[str]:
     ]
 
 
-def _deferrals(plan: PlanView) -> list[str]:
-    return [f"not yet: {one}" for one in plan.deferred]
-
-
 def plan_markdown(plan: PlanView, notes: Iterable[str] = ()) -> str:
     """Format the result of `stackd plan` as Markdown for a pull request: the summary, then one code block per service. Only
     numbers and the names of services are outside of code blocks.
@@ -134,7 +131,7 @@ def plan_markdown(plan: PlanView, notes: Iterable[str] = ()) -> str:
         *object_lines(plan.objects),
         *warning_lines(plan.warnings),
         *_commit_lines(plan),
-        *_deferrals(plan),
+        *describe_deferrals(plan.deferred),
         *notes,
     ]
     parts = [f"**{'Refused:' if plan.refused else summary(plan)}**"]

@@ -10,6 +10,7 @@ from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
+from stackd.base.waiting import sync_retry_command
 from stackd.cli.core.errors import RolledBack, RolloutFailed
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.render.humanize import human_duration
@@ -28,7 +29,7 @@ def explaining_old_failure(daemon: Daemon, invocation: Invocation, request: Comm
             result = daemon.call(COMMIT_RESULT, request)
             if result.failed_stack and result.failed_seconds_ago > (invocation.now() - started) / SECOND:
                 age = human_duration(result.failed_seconds_ago).lower()
-                command = f"`stackd sync {result.failed_source} --stack {result.failed_stack} --retry`"
+                command = f"`{sync_retry_command(result.failed_source, result.failed_stack)}`"
                 error.mark_as_old(f"{age} old", command)
         if not (request.commit or request.stacks):
             with suppress(StackdError):

@@ -19,6 +19,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
 from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.base.waiting import describe_deferrals
 from stackd.engine.admit.inputs import (
     ForceUpdate,
     Input,
@@ -240,7 +241,7 @@ def _sync_lines(plan: PlanView, limit: StackLimit | None) -> tuple[str, ...]:
         services = tuple(one for one in plan.services if limit.covers(one.stack))
         objects = tuple(one for one in plan.objects if limit.covers(one.stack))
         plan = replace(plan, services=services, objects=objects, warnings=(), cluster=())
-    waits = (f"not yet: {one}" for one in plan.deferred)
+    waits = describe_deferrals(plan.deferred)
     return (*waits, *outline(replace(plan, deferred=()))) or ("No changes.",)
 
 

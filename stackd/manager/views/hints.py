@@ -13,7 +13,7 @@ from stackd.api.agent.networks import INGRESS_ERROR_PREFIX
 from stackd.api.views.problems import Remedies
 from stackd.api.views.sources import SourceView
 from stackd.base.remedies import Remedy, RemedyKind
-from stackd.base.waiting import CORRECTION, NEW_COMMIT
+from stackd.base.waiting import NEW_COMMIT, sync_retry_command
 from stackd.engine.outcome.revisions import awaits_correction, latest_revision
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.model.releases import StackHold
@@ -183,7 +183,7 @@ def retry_command(source: str, hold: StackHold) -> str:
     """Return the command that gives a held stack what its source has, and if possible frees no other stack."""
     if not hold.definition:
         return f"stackd stack rm {hold.stack} --override"
-    return f"stackd sync {source} --stack {hold.stack} --retry"
+    return sync_retry_command(source, hold.stack)
 
 
 def steps_after_rollback(source: SourceView, commit: str, fix: Remedy, *, has_failed: bool) -> Remedies:
@@ -192,7 +192,7 @@ def steps_after_rollback(source: SourceView, commit: str, fix: Remedy, *, has_fa
     if fix.kind is RemedyKind.PUSH:
         fixes.append(Remedy(RemedyKind.GIT_REVERT, commit).text)
     if has_failed:
-        return (*fixes, f"if the cause is gone, run `stackd {CORRECTION.command.format(source.name)}`")
+        return (*fixes, Remedy(RemedyKind.RETRY, f"run `{sync_retry_command(source.name)}`").text)
     return (*fixes, NEW_COMMIT.hint(source.name))
 
 
@@ -202,5 +202,5 @@ def retry_step(view: View, service: Service) -> str:
         verb = "update --force" if service.iteration else "resume"
         return f"run `stackd service {verb} {service.name}`"
     if source := source_of(view, service.stack):
-        return f"run `stackd sync {source} --stack {service.stack} --retry`"
+        return f"run `{sync_retry_command(source, service.stack)}`"
     return "repeat `stackd apply` with `--retry`"

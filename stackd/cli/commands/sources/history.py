@@ -21,7 +21,7 @@ from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import describe_principal, format_short_duration
 from stackd.base.time import Instant
-from stackd.base.waiting import AFTER_STACK_ROLLBACK
+from stackd.base.waiting import AFTER_STACK_ROLLBACK, sync_retry_command
 from stackd.cli.commands.stacks.source_plan import waiting_plan
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -63,7 +63,7 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
             shown = with_image_labels(invocation, shown)
             print_list(invocation, "RevisionList", shown, lambda wide: _release_table(shown, invocation.now(), wide=wide))
             if not invocation.as_json and (rejected := next((release for release in shown if release.is_held), None)):
-                retry = f"run `stackd sync {rejected.source} --stack {target.stack} --retry` to try that release again"
+                retry = f"run `{sync_retry_command(rejected.source, target.stack)}` to try that release again"
                 click.echo(f"Stack {target.stack} is {AFTER_STACK_ROLLBACK}; {retry}.", err=True)
             if not invocation.as_json:
                 _note_builds(found, target.stack)

@@ -17,7 +17,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import WarningView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.refs import follows_tags
-from stackd.base.waiting import RESUMPTION
+from stackd.base.waiting import RESUMPTION, sync_retry_command
 from stackd.engine.admit.inputs import FreeStacks, RequestBuilds, SuspendSource
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Source
@@ -167,7 +167,7 @@ class CommitHandlers:
         """Retry a commit whose rollback can't be divided by stack."""
         if focus_of(self._writer.view, source, request.stacks, caller.limit).stacks:
             message = f"cannot retry single stacks: source {source.name} was rolled back as a whole"
-            raise Refused("source.waits", message, hint=f"to retry all, run `stackd sync {source.name} --retry`")
+            raise Refused("source.waits", message, hint=f"to retry all, run `{sync_retry_command(source.name)}`")
         await self._writer.execute(SuspendSource(name=source.name, resume=True, principal=caller.principal))
         return Retried(stacks=tuple(sorted(stacks_of_source(self._writer.view, source.name))))
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from stackd.api.views import PlanView, ServicePlanView, ViolationView
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Position
+from stackd.base.waiting import describe_deferrals
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.redaction.plan_entries import as_written, format_values, located
 from stackd.redaction.plan_facts import entry_lines, heading, listed_services, object_lines, rollout_notes, task_effect
@@ -52,7 +53,8 @@ def outline(plan: PlanView, stack: str = "") -> Iterator[str]:
     lines += object_lines(one for one in plan.objects if stack in ("", one.stack))
     lines += [f"warning: {one.message}{f' ({one.hint})' if one.hint else ''}" for one in plan.warnings if not stack]
     lines += [line for one in services if one.action != "remove" for line in _service_lines(one)]
-    lines += [f"not yet: {one}" for one in plan.deferred if not stack]
+    if not stack:
+        lines += describe_deferrals(plan.deferred)
     return map(escape_line, lines)
 
 

@@ -8,6 +8,7 @@ from stackd.api.control.revisions import rollback_step
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.api.views.problems import Remedies
 from stackd.base.ids import ServiceId
+from stackd.base.remedies import Remedy, RemedyKind
 from stackd.base.time import MINUTE, Instant
 from stackd.engine.admit.commands.releases.retries import is_retryable
 from stackd.engine.outcome.failure_evidence import find_witness
@@ -257,7 +258,7 @@ def _remedies(view: View, service: Service, trouble: ServiceCondition) -> Remedi
         return (f"check {tier.name} first, on which it depends: `stackd why {tier.name}`", logs)
     if advice is not None:
         return format_advice(advice, service, node_name(view, trouble.task.node_id) if trouble.task is not None else "")
-    again = f"if the cause is gone, {retry_step(view, service)}"
+    again = Remedy(RemedyKind.RETRY, retry_step(view, service)).text
     fix = fix_of_stack(view, service.stack).text
     roll_back = ""
     if _has_working_target(service):

@@ -7,7 +7,8 @@ from collections.abc import Iterable, Iterator
 from stackd.api.control.commits import CommitState
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.base.ids import COMMIT_DIGITS, NodeId
-from stackd.base.waiting import build_log_command, describe_wait
+from stackd.base.remedies import Remedy, RemedyKind
+from stackd.base.waiting import build_log_command, describe_wait, sync_retry_command
 from stackd.engine.state.images.build_retries import will_retry
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.builds import Build, BuildState
@@ -82,8 +83,8 @@ def _problem(view: View, source: Source, build: Build) -> ProblemView:
         what = f"the build of {build.subject} has failed for {commit}"
         why = describe_failure(view, source, build)
         step = f"run `{build_log_command(build.stack, build.commit)}` for its log"
-        retry = "--retry" if source.has_builder else "--build"
-        others = [fix_of_source(view, source).text, f"if the cause is gone, run `stackd sync {source.name} {retry}`"]
+        retry = sync_retry_command(source.name) if source.has_builder else f"stackd sync {source.name} --build"
+        others = [fix_of_source(view, source).text, Remedy(RemedyKind.RETRY, f"run `{retry}`").text]
     elif (choice := choose_builder(view, source, build)).obstacle:
         what = describe_wait(commit, WaitReason.BUILD, build.subject)
         why = choice.obstacle
