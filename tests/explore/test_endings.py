@@ -116,8 +116,7 @@ def test_readers_report_what_has_run_with_an_older_manager(case):
     shape, step = case.split()
     with simulation(shape_named(shape), 1) as (run, advance):
         commands, _ = advance(fail(run, step, OlderManager(run.world)))
-        # Such a manager doesn't tell `wait` that a write check is about to bring a revert.
-        check_against_processes(run, commands[:2] if step == "early-crash" else commands)
+        check_against_processes(run, commands)
 
 
 @pytest.mark.parametrize("seconds", [1, 2, 4, 7])

@@ -28,7 +28,11 @@ def infer_ending(
     if "proceeds" in updates:
         return EndingView(state="failed", remaining=Remaining.UPDATES)
     remaining = Remaining.REVERT if "returns" in updates else Remaining.NOTHING
-    failed, revert = _find(daemon, lambda revision: is_ours(revision) and revision.result in ("failed", "rolled_back"))
+    find_failed = partial(_find, daemon, lambda revision: is_ours(revision) and revision.result in ("failed", "rolled_back"))
+    failed, revert = find_failed()
+    if failed is None and updates == {""}:
+        _await_write_check(daemon, is_ours)
+        failed, revert = find_failed()
     if failed is None:
         return EndingView(state="failed", remaining=remaining)
     find_again = partial(_find, daemon, lambda revision: revision.id == failed.id)
@@ -43,6 +47,14 @@ def infer_ending(
     if revert.may_reinstate or (revert.result == "rolling" and "waits" not in updates):
         remaining = Remaining.REVERT
     return EndingView(state="rolled_back", remaining=remaining, failed=failed.id, revert=revert.id)
+
+
+def _await_write_check(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> None:
+    """Wait for the result of a revision with a failed service. It comes only after a write check, which may bring a revert."""
+    find = partial(_find, daemon, lambda revision: is_ours(revision) and revision.result == "rolling" and revision.may_revert)
+    for undecided, _ in polls(find, REVERT_TIME):
+        if undecided is None:
+            return
 
 
 def _find(daemon: Daemon, is_ours: Callable[[RevisionView], bool]) -> tuple[RevisionView | None, RevisionView | None]:
