@@ -164,11 +164,10 @@ def ending_of_revision(view: View, revision: Revision) -> EndingView:
     return ending
 
 
-def ending_of_release(view: View, history: Sequence[Release], release: Release) -> EndingView:
-    """Return the ending of a release's deployment, with the state of that stack alone."""
+def ending_of_release(view: View, history: Sequence[Release], release: Release, whole: EndingView | None) -> EndingView:
+    """Return a release's ending: the state of that stack alone, and the rest from its deployment's, while that is kept."""
     state = release.state.value
-    revision = view.revisions.get(release.revision)
-    ending = ending_of_revision(view, revision) if revision is not None else EndingView(state=state)
+    ending = whole or EndingView(state=state)
     if rollback_of(history, release) is not None:
         return _after_rollback(ending, state)
     if has_deferred_failure(view, release):

@@ -63,13 +63,13 @@ def release_view(view: View, history: Sequence[Release], release: Release) -> St
         is_held=hold is not None and hold.release == release.number,
         restores=release.restores,
         stayed=release.stayed,
-        ending=ending_of_release(view, history, release),
     )
     if (rollback := rollback_of(history, release)) is not None:
         shown = replace(shown, rolled_back_by=str(rollback.principal))
     before = [one for one in history if one.number < release.number][-1:]
     services = {view.full_service_name(stack, name) for one in (*before, release) for name in release_images(view, one)}
-    return _with_details(view, shown, services)
+    shown = _with_details(view, shown, services)
+    return replace(shown, ending=ending_of_release(view, history, release, shown.ending))
 
 
 def _with_details(view: View, shown: StackReleaseView, services: Set[str]) -> StackReleaseView:
@@ -84,6 +84,7 @@ def _with_details(view: View, shown: StackReleaseView, services: Set[str]) -> St
         back_from=whole.back_from,
         approved_by=whole.approved_by,
         may_revert=whole.may_revert,
+        ending=whole.ending,
         remains=tuple(remains for remains in whole.remains if remains.stack in shown.stacks),
         changes=tuple(one for one in whole.changes if one.service in services),
         evidence=tuple(one for one in whole.evidence if one.task.rpartition(".")[0] in services),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from stackd.api.control.revisions import EvidenceView
+from stackd.api.control.revisions import EndingView, EvidenceView
 from stackd.api.control.service import HISTORY, HistoryRequest
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_revision
@@ -19,6 +19,14 @@ def test_history_lists_past_deployments_with_their_results(stackd: CliRunner) ->
         "8c0d2e1f9a7b   main     2 minutes ago   rolled back   7.0s   ann      shop: web 1.26\n"
     )
     assert stackd.control.calls == [(HISTORY, HistoryRequest(source="main", limit=2, passed=True))]
+
+
+def test_history_shows_the_ending_and_infers_it_only_for_an_older_manager(stackd: CliRunner) -> None:
+    failing = a_revision(result="rolling", ending=EndingView(state="failed", remaining="updates"))
+    stackd.control.revision_list = (failing, a_revision(rolled_back_by="local-user:ben"))
+    first, second = stackd("history").out.splitlines()[1:]
+    assert " failed " in first
+    assert " converged, then rolled back " in second
 
 
 def test_history_includes_rejected_and_superseded_commits(stackd: CliRunner) -> None:

@@ -53,6 +53,15 @@ def test_rollback_that_holds_counts_only_for_a_commit_that_concerns_no_stack(tel
     tell(story, settings)
 
 
+def test_release_has_the_ending_of_its_own_stack(tell):
+    async def story(team):
+        await team.push(shop=app("bad"), blog=app("app:2"))
+        for stack, state in (("shop", "failed"), ("blog", "converged")):
+            assert (await team.read(f"history {stack}"))["items"][0]["ending"]["state"] == state
+
+    tell(story)
+
+
 def test_history_marks_only_the_release_that_was_rolled_back(tell):
     async def story(team):
         rejected = await team.push(shop=app("app:2"))
