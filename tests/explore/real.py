@@ -18,11 +18,20 @@ from tests.explore.shapes import Build
 from tests.explore.world import HEALTHY_SECONDS, KILLED, MIGRATION_SECONDS, NODES, UNHEALTHY_SECONDS, Command, Process
 from tests.support.builders.sources import Repository
 from tests.support.hosts.cluster import cluster_of
+from tests.support.hosts.node import STACKD
 
 _UNKNOWN_EXIT_CODE = -1
 _HEALTHY = "dev/shm/healthy"
 _MISSING_MOUNT = {"type": "bind", "source": "/nonexistent/image", "target": "/mnt", "read_only": True}
 """These tasks run without images. A node rejects this mount at the same step as an image that it can't pull."""
+
+DATA_MOUNT = "data:/dev/shm/data"
+"""The `data_mount` of a shape with a volume. Only a task's own /dev/shm takes a mount point without a change to the host."""
+
+_DATABASE = "/dev/shm/data/rows.db"
+"""A variable names this file, so that stackd takes the volume for a database's."""
+
+_WRITE = f"test -d /dev/shm/data && date >> {_DATABASE}"
 
 
 def _without_images(text):
@@ -33,9 +42,14 @@ def _without_images(text):
 
 
 @contextmanager
-def real_world(directory, nodes=NODES):
-    with cluster_of(len(nodes)) as cluster, ExitStack() as commands:
+def real_world(directory, nodes=NODES, *, daemon=STACKD, command_line=STACKD):
+    """Provide a cluster. `daemon` and `command_line` are programs, which may be those of different releases."""
+    with cluster_of(len(nodes), started=False) as cluster, ExitStack() as commands:
+        for node in cluster.nodes:
+            node.program = daemon
+        cluster.start()
         cluster.form(managers=1)
+        cluster[0].program = command_line
         yield RealWorld(cluster, directory, commands)
 
 
@@ -43,6 +57,7 @@ class RealWorld:
     """Implements `World`, without deployment windows, requests to routes and a git host."""
 
     def __init__(self, cluster, directory, commands):
+        self.crash_seconds = 1
         self._killed = set()
         self.repository = str(directory)
         self._cluster, self._manager, self._commands = cluster, cluster[0], commands
@@ -67,14 +82,20 @@ class RealWorld:
             "smoke": f"sleep 1; busybox wget -qO- http://web:{build.port}/page",
             "cron": "sleep 1",
         }
-        script = jobs.get(role) or {"crash": "sleep 1; exit 1", "sick": "exec sleep 9999"}.get(build.kind, serves)
+        serves = f"{_WRITE}; {serves}"
+        crashes = f"sleep {self.crash_seconds}; exit 1"
+        faults = {"crash": f"{_WRITE}; {crashes}", "early-crash": crashes, "sick": "exec sleep 9999"}
+        script = jobs.get(role) or faults.get(build.kind, serves)
         check = {"test": f"test -e /{_HEALTHY}", "start_period": f"{UNHEALTHY_SECONDS}s", "start_interval": "1s", "retries": 1}
         return ({} if role in jobs else {"healthcheck": check}) | {
             "image": "sample",
             "volumes": [_MISSING_MOUNT] if build.kind == "unpullable" else [],
             "command": ["sh", "-c", script],
             "init": True,
-            "environment": {"EXPLORED": f"{self.repository} {build} " + "{{.Task.Name}} {{.Node.Hostname}}"},
+            "environment": {
+                "EXPLORED": f"{self.repository} {build} " + "{{.Task.Name}} {{.Node.Hostname}}",
+                "DATABASE": _DATABASE,
+            },
         }
 
     def push(self, files):
@@ -90,6 +111,8 @@ class RealWorld:
                 await asyncio.sleep(0.1)
                 command.exit_code = process.poll()
                 command.output += (process.stderr.buffer.read() or b"").decode()
+            self.processes()  # what serves by now must not seem to have come later
+            command.ended_at = self.now()
 
         self._followers.append(asyncio.create_task(follow()))
         while command.exit_code is None and " up to date, " not in command.output:
