@@ -16,6 +16,7 @@ from stackd.cli.servers.server import MANAGER, release_of
 from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS
 from stackd.gitops.layout.discovery import project_name
 from stackd.gitops.onboarding.stack_needs import denied_host_access
+from stackd.ingress.reachability import addresses_of
 from stackd.launch.application import Application
 from stackd.launch.findings import NO, YES, Finding, Findings, Kind, bad_answer
 from stackd.security.internal_ca import is_private_name
@@ -206,18 +207,11 @@ def _running_containers(session: Session) -> str | None:
 
 
 def _check_dns(host: str, addresses: list[str], findings: Findings) -> None:
-    found = _resolve(host)
-    if not any(found & _resolve(address) for address in addresses):
-        state = f"points at {', '.join(sorted(found))}" if found else "has no address"
+    found = addresses_of(host)
+    if all(set(found).isdisjoint(addresses_of(address)) for address in addresses):
+        state = f"points at {', '.join(found)}" if found else "has no address"
         text = f"{host} {state}. Point it at {addresses[0]}, unless a CDN or a router forwards its requests there."
         findings.obstruct(f"dns:{host}", text)
-
-
-def _resolve(host: str) -> set[str]:
-    try:
-        return {str(entry[4][0]) for entry in socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)}
-    except OSError:
-        return set()
 
 
 def _is_open(address: str, port: int) -> bool:

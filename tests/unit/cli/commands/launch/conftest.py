@@ -61,7 +61,7 @@ def launch(stackd, shop, tmp_path, monkeypatch):
     monkeypatch.setattr(workflow, "prepare_first_server", lambda *_, **__: True)
     monkeypatch.setattr(workflow, "find_access", lambda _: None)
     monkeypatch.setattr(surroundings, "_is_open", lambda *_: False)
-    monkeypatch.setattr(surroundings, "_resolve", lambda host: {ADDRESS if host == "good.example.org" else host})
+    monkeypatch.setattr(surroundings, "addresses_of", lambda host: [ADDRESS if host == "good.example.org" else host])
 
     def run(*arguments):
         before = shop.git("status", "--short", "--ignored")
