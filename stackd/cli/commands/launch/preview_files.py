@@ -23,8 +23,7 @@ from stackd.cli.commands.launch.values import given_files
 from stackd.cli.commands.objects.sops_files import replace_file, run_editor
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.local_commit import open_commit
-from stackd.cli.local_repository import git_lines, repository_root
-from stackd.cli.ssh_remotes import repositories_at
+from stackd.cli.local_repository import git_lines, repositories_of, repository_root
 from stackd.gitops.git.remote import repository_of
 from stackd.gitops.layout.file_lists import declared_stacks
 from stackd.gitops.settings.file import SETTINGS_FILE, load_settings
@@ -48,9 +47,7 @@ def find_checkout(source: SourceView) -> Path | None:
     top = repository_root(Path.cwd())
     if top is None or source.path:
         return None
-    urls = [url for remote in git_lines(top, "remote") for url in git_lines(top, "remote", "get-url", "--", remote)]
-    known = {name for url in urls for name in repositories_at(url)}
-    return top if repository_of(source.location) in known else None
+    return top if repository_of(source.location) in repositories_of(top) else None
 
 
 @dataclass(slots=True)
