@@ -106,9 +106,7 @@ def _builds_program(application: Application, service: Service) -> bool:
 
 def _has_lost_front(application: Application) -> bool:
     """Return True if the service on port 80 or 443 is left out. The remaining ports then say nothing about the site."""
-    documents = application.loaded.document.services
-    omitted = (documents[name] for name in documents.keys() - application.services.keys())
-    return any(port.value.published in PROXY_PORTS for document in omitted for port in document.ports)
+    return any(port.value.published in PROXY_PORTS for service in application.omitted for port in service.document.ports)
 
 
 def _is_published(service: Service) -> bool:
