@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 
 from stackd.base.errors import Refused
@@ -48,14 +48,11 @@ def settle_unpushed_launches(session: Session, facts: PublicFacts) -> None:
     """Do the same for what an earlier run has committed, but not pushed."""
     checkout = session.checkout
     for commit in checkout.unpushed_launches():
-        readable = [item for path, data in _encrypted_files(session, commit) for item in readable_in(path, data)]
+        readable: list[Readable] = []
+        for path in filter(is_meant_encrypted, checkout.written_by(commit)):
+            readable += readable_in(path, checkout.read_committed(commit, path))
         remedy = f"take the commit {commit} out of {checkout.local_branch}, remove that file, and {BUILD_SECRETS}"
         session.interview.settle(partial(review_readable, readable, facts, remedy))
-
-
-def _encrypted_files(session: Session, commit: str) -> Iterator[tuple[str, bytes]]:
-    for path in filter(is_meant_encrypted, session.checkout.written_by(commit)):
-        yield path, session.checkout.read_committed(commit, path)
 
 
 def check_as_reviewed(files: Mapping[str, bytes], reviewed: Mapping[str, bytes]) -> None:
