@@ -42,7 +42,9 @@ def check_server(target: Target) -> None:
 def review_server(session: Session, outline: Application | None, answers: Mapping[str, str]) -> list[Finding]:
     """Return what can be said about the server before any question. A busy web port stops only what surely gets a route."""
     findings = Findings(answers)
-    _note_version(session, findings)
+    if not session.supports_public_ports:
+        cause = f"the server has stackd {session.server_version}, so a port that a later commit adds will be public"
+        findings.note("version", f"{cause}. To prevent that, upgrade it, and run `stackd launch` again.")
     if session.is_deployed:
         return findings.items
     if outline is not None:
@@ -119,12 +121,6 @@ def oldest_version(target: Target) -> str:
     if target.server and not versions:
         versions = [target.server.version()]
     return min(versions, key=release_of, default=__version__)
-
-
-def _note_version(session: Session, findings: Findings) -> None:
-    if not session.supports_public_ports:
-        cause = f"the server has stackd {session.server_version}, so a port that a later commit adds will be public"
-        findings.note("version", f"{cause}. To prevent that, upgrade it, and run `stackd launch` again.")
 
 
 def _check_name(session: Session, name: str) -> None:
