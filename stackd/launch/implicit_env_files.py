@@ -74,19 +74,16 @@ def _named_files(application: Application, service: Service, builds: list[Build]
 
 def _uncommitted_files(application: Application) -> list[str]:
     """Return the env files that only the checkout has, or for which git has an example. Those of inner folders come last."""
-    paths = {*application.repository.untracked, *_with_examples(application)}
-    found = [path for path in paths if is_env_file(path) and not application.repository.has_file(path)]
-    return sorted(found, key=lambda path: (path.count("/"), path))
-
-
-def _with_examples(application: Application) -> Iterator[str]:
+    paths = set(application.repository.untracked)
     for path in application.env_like_paths:
         folder, name = posixpath.split(path)
         original = _EXAMPLE.sub("", name)
         if original == "env":
             original = VARIABLES_FILE
         if original != name:
-            yield joined(folder, original)
+            paths.add(joined(folder, original))
+    found = [path for path in paths if is_env_file(path) and not application.repository.has_file(path)]
+    return sorted(found, key=lambda path: (path.count("/"), path))
 
 
 def _is_read_by(application: Application, service: Service, builds: list[Build], path: str) -> bool:
