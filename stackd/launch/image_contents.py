@@ -65,7 +65,8 @@ def stage_named(stages: list[Stage], name: str) -> Stage | None:
 def _apply(stage: Stage, instruction: dockerfile.Instruction, stages: list[Stage]) -> None:
     rest = instruction.rest
     known = {name: value for name, value in stage.variables.items() if value}  # the build may set the others
-    words = _operands(" ".join(dockerfile.expand(word, known) for word in rest.split()))
+    expanded = " ".join(dockerfile.expand(word, known) for word in rest.split())
+    words = [word for word in _WORD.findall(expanded) if not word.startswith("--")]
     match instruction.keyword:
         case "RUN":
             script = [line for line in instruction.body if not line.lstrip().startswith("#")]
@@ -101,7 +102,3 @@ def _copy(stage: Stage, words: list[str], written: str, stages: list[Stage]) -> 
     elif other := stage_named(stages, origin):
         stage.steps = list(dict.fromkeys((*stage.steps, *other.steps)))
         stage.inputs = list(dict.fromkeys((*stage.inputs, *other.inputs)))
-
-
-def _operands(text: str) -> list[str]:
-    return [word for word in _WORD.findall(text) if not word.startswith("--")]
