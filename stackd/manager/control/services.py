@@ -9,6 +9,7 @@ from contextlib import suppress
 import msgspec
 
 from stackd.api.control import service as control
+from stackd.api.control.revisions import EndingView
 from stackd.api.control.urls import URLS, Urls, UrlsRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
@@ -118,12 +119,17 @@ class ServiceHandlers:
     def _services(self, request: control.ListRequest) -> control.Services:
         selected = self._select(request)
         service_results = self._service_results(request, selected)
+        ending: EndingView | None = self._show.whole(
+            "the ending of a deployment",
+            lambda: ending_of_deployments(self._view, self._deployments(request), service_results),
+            lambda _: None,  # a command then infers it, as with an older manager
+        )
         return control.Services(
             items=tuple(map(self._show.service, selected)),
             index=self._writer.applied.index,
             results=self._results(request),
             service_results=service_results,
-            ending=ending_of_deployments(self._view, self._deployments(request), service_results),
+            ending=ending,
         )
 
     def _deployments(self, request: control.ListRequest) -> list[Revision]:
