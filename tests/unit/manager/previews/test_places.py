@@ -187,6 +187,7 @@ def test_the_steps_for_a_preview_without_a_builder_change_its_parent(forge):
         repository = await Repository(manager, forge).start(1)
         await push(repository, 1, BUILT, "build: true")
         (problem,) = (await repository.call(STATUS, Empty())).problems
-        assert (problem.next, problem.other_steps) == ("run `stackd source update main --builder NODE`", ())
+        assert problem.next == "run `stackd source update main --auto-builder`"
+        assert problem.other_steps == ("run `stackd source update main --builder NODE`",)
 
     play(story)
