@@ -200,12 +200,25 @@ def stop_proxy(folder: Path) -> None:
     after a timeout.
     """
     for number in (signal.SIGTERM, signal.SIGKILL):
-        for pid in _processes(folder):
+        signalled = _processes(folder)
+        for pid in signalled:
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
         deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
-        while _processes(folder) and time.monotonic() < deadline:
+        while time.monotonic() < deadline:
+            if not _processes(folder) and all(map(_has_exited, signalled)):
+                break
             time.sleep(0.01)
+
+
+def _has_exited(pid: int) -> bool:
+    """Return True once all threads of a process have ended. It loses its command line before it closes its sockets."""
+    try:
+        threads = os.listdir(f"/proc/{pid}/task")
+        state = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[0]
+    except OSError:
+        return True
+    return state == b"Z" and len(threads) == 1
 
 
 def _processes(folder: Path) -> list[int]:
