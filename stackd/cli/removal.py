@@ -82,7 +82,7 @@ def _effects(stack: StackView, services: set[str], status: StatusView, volumes: 
         yield f"  removes the services {', '.join(sorted(services))}"
     if served := sorted({route.name for route in status.names if route.service in services}):
         yield f"  stops serving {', '.join(served)}"
-    yield "  removes its networks, configs and secrets"
+    yield "  removes its networks, configs and secrets, once no other stack uses them"
     for volume in volumes:
         is_own = volume.name.startswith(f"{stack.name}_")
         is_mounted = any(user in services or user.rpartition(".")[0] in services for user in volume.used_by)

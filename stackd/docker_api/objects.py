@@ -12,6 +12,7 @@ from stackd.docker_api.fields import common_fields, format_time, with_stack
 from stackd.docker_api.filters import Filters
 from stackd.docker_api.ingress_network import ingress_network, ingress_user, is_ingress
 from stackd.docker_api.request import DockerApiRequest, find_one
+from stackd.engine.admit.references import is_available
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Config, Network, Secret
 from stackd.engine.state.view import View
@@ -32,7 +33,8 @@ _FILTER_VALUES = {"type": ("custom", "builtin"), "dangling": (*_YES, "false", "0
 
 def _all_networks(view: View) -> list[Network]:
     ingress = ingress_network(view)
-    return [*(network for network in view.networks.values() if not network.removing), *([ingress] if ingress else ())]
+    networks = [network for network in view.networks.values() if is_available(view, ExternalKind.NETWORK, network)]
+    return [*networks, ingress] if ingress else networks
 
 
 def network_named(view: View, word: str) -> Network:
@@ -157,9 +159,9 @@ def network_object(view: View, network: Network, request: DockerApiRequest) -> B
 
 
 def rows_of(view: View, kind: ExternalKind) -> list[Config | Secret]:
-    """Return all configs or secrets that aren't being removed, sorted by name."""
+    """Return all configs or secrets that are available, sorted by name."""
     rows: list[Config | Secret] = [*view.configs.values()] if kind is ExternalKind.CONFIG else [*view.secrets.values()]
-    return sorted((row for row in rows if not row.removing), key=lambda row: row.name)
+    return sorted((row for row in rows if is_available(view, kind, row)), key=lambda row: row.name)
 
 
 def file_named(view: View, kind: ExternalKind, word: str) -> Config | Secret:

@@ -14,7 +14,7 @@ from stackd.base.ids import SpecDigest
 from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Config, Network, Secret
+from stackd.engine.state.model import Config, Network, Secret, Service
 from stackd.engine.state.networks.conflicts import awaited_networks
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.view import View
@@ -45,6 +45,31 @@ def services_using(view: View, kind: ExternalKind, name: str) -> list[str]:
         and (row := view.specs.get(service.spec)) is not None
         and name in names_in(row.spec, kind)
     )
+
+
+def services_needing(view: View, kind: ExternalKind, name: str) -> list[Service]:
+    """Return the services that use an object now, or will in their queued update. A route uses its secrets too."""
+    services = (service for service in view.services.values() if not service.is_shutting_down)
+    return [
+        service for service in services if name in _names_of(view, service, kind) | _names_of(view, service.submitted, kind)
+    ]
+
+
+def _names_of(view: View, service: Service, kind: ExternalKind) -> set[str]:
+    row = view.specs.get(service.spec)
+    names = names_in(row.spec, kind) if row is not None else set()
+    if kind is ExternalKind.SECRET:
+        names |= _route_secrets(service)
+    return names
+
+
+def _route_secrets(service: Service) -> set[str]:
+    return {name for route in service.settings.routes for name in (route.tls, route.users)}
+
+
+def is_available(view: View, kind: ExternalKind, row: NamedObject) -> bool:
+    """Return True if an object has a definition, or has outlived it because services still use it."""
+    return not row.removing or bool(services_needing(view, kind, row.name))
 
 
 def tasks_using(view: View, kind: ExternalKind, name: str) -> int:
@@ -120,13 +145,16 @@ def _marked_for_removal(view: View) -> Iterator[tuple[ExternalKind, NamedObject]
 def _names_in_use(view: View) -> dict[ExternalKind, set[str]]:
     """Return, by kind, the object names used by unfinished tasks and by the current, previous and pending service specs."""
     digests = {task.spec for task in view.tasks.values() if not is_terminal(view.status_of(task.id).state)}
+    route_secrets: set[str] = set()
     for service in view.services.values():
         if not service.is_shutting_down:
+            route_secrets |= _route_secrets(service) | _route_secrets(service.submitted)
             digests.update((service.spec, service.submitted.spec))
             if service.previous is not None:
                 digests.add(service.previous.spec)
     specs = [row.spec for digest in digests if (row := view.specs.get(digest)) is not None]
     needed = {kind: set().union(*(names_in(spec, kind) for spec in specs)) for kind in ExternalKind}
+    needed[ExternalKind.SECRET] |= route_secrets
     needed[ExternalKind.NETWORK] |= {
         network.name for network in view.networks.values() if attached_container_names(view, network)
     }

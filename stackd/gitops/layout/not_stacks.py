@@ -16,6 +16,7 @@ from stackd.base.errors import Problem, SpecErrors
 from stackd.gitops.layout.candidates import NEEDS_INCLUDE, is_variant
 from stackd.gitops.layout.discovery import StackFile, is_conventional
 from stackd.spec import nodes
+from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.load import parse
 
@@ -105,9 +106,18 @@ def _reason_of_its_own(file: StackFile, text_of: Callable[[StackFile], bytes]) -
     if is_conventional(file.path):
         return ""
     text = text_of(file)
+    if _has_only_networks(text):
+        return f"has no services; declare networks that belong to no stack in the cluster file, {CLUSTER_FILE}"
     if _is_other_yaml(text):
         return "is not a Compose file"
     return NEEDS_INCLUDE if is_variant(file.path) and "." in file.name and declared_name(text) == "" else ""
+
+
+def _has_only_networks(text: bytes) -> bool:
+    root = yaml_root(text)
+    if not isinstance(root, nodes.Mapping):
+        return False
+    return {name for name in root.entries if not name.startswith("x-")} - {"version", "name"} == {"networks"}
 
 
 def _is_part_of(path: str, user: str) -> bool:

@@ -32,6 +32,7 @@ from stackd.engine.state.store import Store, View
 from stackd.manager import views
 from stackd.manager.core.lookup import node_name
 from stackd.manager.deploy.blocked_placements import blocked_placement_warnings
+from stackd.manager.deploy.kept_objects import kept_object_warnings
 from stackd.manager.deploy.moved_tags import left_behind_warnings, moved_tag_warnings, moved_tags
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume, orphan_warnings, orphaned_volumes, with_path_losses
 from stackd.manager.deploy.plan_changes import ReadArchive
@@ -150,6 +151,7 @@ def make_plan(
             *orphan_warnings(orphans),
             *rejected_value_warnings(after, (stack.name for stack in touched), command.label),
             *_rename_warnings(services),
+            *kept_object_warnings(before, states.submitted, stacks),
             *planned_port_warnings(before, after, (stack.name for stack in touched)),
             *lookup_warnings(after, prepared.lookups, stacks),
             *left_behind_warnings(before, prepared, moved),

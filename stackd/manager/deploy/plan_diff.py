@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from stackd.api.views import ChangeView, FileChangeView, ObjectPlanView
 from stackd.base.ids import NodeId, SpecDigest
 from stackd.engine.admit.commands.services.stack_objects import objects_of
-from stackd.engine.admit.references import NamedObject, names_in
+from stackd.engine.admit.references import NamedObject, find_object, is_available, names_in
 from stackd.engine.slots.slots import is_live, is_running, node_matches
 from stackd.engine.state.model import Network, Service
 from stackd.engine.state.view import View
@@ -199,8 +199,14 @@ def object_plans(states: PlannedStates, stacks: Collection[str], diffs: Iterable
                 fields = _changed_keys(old[name], new[name])
                 if fields and not (name in shown and fields == ("content",)):
                     yield ObjectPlanView(kind=kind.value, name=name, stack=stack, action="update", fields=fields)
-            elif name not in shown:
+            elif name not in shown and (name in new or not _stays(states.submitted, kind, name)):
                 yield ObjectPlanView(kind=kind.value, name=name, stack=stack, action="create" if name in new else "remove")
+
+
+def _stays(view: View, kind: ExternalKind, name: str) -> bool:
+    """Return True if an object that has left its stack isn't removed, because it has other users or another owner."""
+    row = find_object(view, kind, name)
+    return row is not None and is_available(view, kind, row)
 
 
 def _objects_by_name(view: View, kind: ExternalKind, stacks: Iterable[str]) -> dict[str, NamedObject]:

@@ -9,12 +9,14 @@ from stackd.api.views import AttachmentView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.admit.inputs import AttachContainer, DetachContainer
+from stackd.engine.admit.references import is_available
 from stackd.engine.state.model import AttachedContainer, Network
 from stackd.engine.state.values import PrincipalKind
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
+from stackd.spec.stack import ExternalKind
 
 
 class AttachedContainerHandlers:
@@ -29,7 +31,7 @@ class AttachedContainerHandlers:
     async def find_network(self, request: cluster.FindNetworkRequest, caller: Caller) -> cluster.FoundNetwork:
         """Return what a node must know of a network before it creates a container on it. Raises NotFound."""
         network = self._writer.view.networks.get(self._name_of(request.network))
-        if network is None or network.removing:
+        if network is None or not is_available(self._writer.view, ExternalKind.NETWORK, network):
             raise NotFound("object.unknown", f'no network named "{request.network}"')
         spec = network.spec
         return cluster.FoundNetwork(id=network.id, name=network.name, attachable=spec.attachable, internal=spec.internal)

@@ -57,6 +57,8 @@ def check(document: StackDocument, stack: str, problems: PathProblems, suffix: s
 def _report_no_services(document: StackDocument, problems: PathProblems) -> None:
     message = "the stack has no services"
     hint = "add a service, such as services: {web: {image: nginx}}; to remove the stack, delete its file"
+    if document.networks:
+        hint += "; declare networks that belong to no stack in the cluster file"
     if document.inactive:
         message = "no service has an active profile"
         hint = "add a profile to COMPOSE_PROFILES, or add a service without profiles"

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
 from stackd.engine.admit.commands.access.environment_keys import check_key_is_unshared
+from stackd.engine.admit.commands.cluster.takeovers import take_over
 from stackd.engine.admit.commands.nodes.membership import admit_node, update_node
 from stackd.engine.admit.commands.releases.changed_keys import CHANGES_KEPT
 from stackd.engine.admit.commands.sources.lifecycle import check_source_may_deploy
@@ -93,7 +94,8 @@ def _apply_changes(
             _set_labels(draft, dirty, replace(node, labels=kept.get(node.name, node.labels)), principal)
     for path, command in changes.commands:
         with _blamed_on(path):
-            apply(cast("Input", command))
+            for step in take_over(draft, cast("Input", command)):
+                apply(step)
     _declare(draft, nodes=nodes)
     dirty.capacity_changed = True  # pending tasks may wait for other nodes now
     owned = dict(fingerprints(draft, changes.owned)) | dict.fromkeys(changes.differing, "")

@@ -8,6 +8,7 @@ import msgspec
 
 from stackd.base.ids import NetworkId, NodeId
 from stackd.engine.admit.inputs import Applied, AttachContainer, DetachContainer
+from stackd.engine.admit.references import is_available
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.allocate.ipam import AddressAllocator, AllocationError
 from stackd.engine.schedule.network_drivers import ENCRYPTED, any_node_encrypts
@@ -19,6 +20,7 @@ from stackd.engine.state.status import NetworkStatus, TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PrincipalKind
 from stackd.engine.state.view import View
+from stackd.spec.stack import ExternalKind
 
 ALIASES_MAX, ALIAS_LENGTH_MAX = 64, 253
 
@@ -79,7 +81,7 @@ def _attachable_network(view: View, name: str, node_id: NodeId) -> tuple[Network
     """Return a network and its status. Raises Refusal if containers on the given node cannot attach to it."""
     network = view.networks.get(name)
     status = view.network_statuses.get(network.id) if network is not None else None
-    if network is None or status is None or network.removing:
+    if network is None or status is None or not is_available(view, ExternalKind.NETWORK, network):
         raise Refusal("object.unknown", f'no network named "{name}"', "run `stackd network ls` to list the networks")
     if not has_managed_addresses(network.spec):
         text = f'network "{name}" uses the driver {network.spec.driver} and is local to each node'

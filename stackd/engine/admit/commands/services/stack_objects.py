@@ -1,7 +1,7 @@
 """Deployment of a stack's networks, configs and secrets, and checks of its external references.
 
 A stack owns the objects that its file defines. Taking over an object from another stack or a user requires --adopt. Objects
-that are no longer in the file are deleted once they are unused.
+that are no longer in the file are deleted once they are unused, and any stack can use them until then.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ from stackd.engine.admit.references import NamedObject, delete_object, find_obje
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Network, Secret
+from stackd.engine.state.model import Config, Network, Secret
 from stackd.engine.state.model.manifest import FileManifest, StackManifest
 from stackd.engine.state.networks.properties import PREDEFINED
+from stackd.engine.state.sources.cluster_file_entries import declaration
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.values.source_previews import OVERLAY_HINT
@@ -54,6 +55,12 @@ class StackObjects:
         known = self._draft.networks.get(spec.name)
         if known is not None and known.stack == stack.name and known.spec == spec and not known.removing:
             return False  # fast path: usually only one of hundreds of stacks has changed
+        if (
+            known is not None
+            and self._is_declared(ExternalKind.NETWORK, known)
+            and _unlabelled(known.spec) == _unlabelled(spec)
+        ):
+            return False
         present = self._existing(stack, ExternalKind.NETWORK, spec.name)
         assert present is None or isinstance(present, Network)
         if present is None:
@@ -78,6 +85,9 @@ class StackObjects:
 
     def _put_file(self, stack: StackManifest, kind: ExternalKind, file: FileManifest) -> bool:
         check_file(self._draft, kind, file)
+        known = find_object(self._draft, kind, file.name)
+        if isinstance(known, Config | Secret) and self._is_declared(kind, known) and known.digest == file.digest:
+            return False
         present = self._existing(stack, kind, file.name)
         if present is None:
             put_file(self._draft, kind, file, stack.name)
@@ -88,6 +98,12 @@ class StackObjects:
         if isinstance(present, Secret):
             fields |= {"driver": file.driver, "driver_options": file.driver_options}
         return self._update(present, stack, **fields)
+
+    def _is_declared(self, kind: ExternalKind, row: NamedObject) -> bool:
+        """Return True if the cluster file has an object. A stack may repeat its definition, as the releases from before it
+        moved there do, to which a rollback returns.
+        """
+        return not row.stack and f"{kind}s.{row.name}" in dict(declaration(self._draft).owned)
 
     def _update(self, present: NamedObject, stack: StackManifest, **fields: object) -> bool:
         draft = self._draft
@@ -108,6 +124,8 @@ class StackObjects:
         if present.stack and self._is_released_by(present.stack, kind, name):
             return present
         owner = f'stack "{present.stack}"' if present.stack else "no stack: it was created manually"
+        if self._is_declared(kind, present):
+            owner = "the cluster file"
         hint = "rename the network, config or secret"
         if origin_of_source(self._draft, stack.owner.source) is None:
             hint += ", reference it with `external: true`, or take it over with --adopt"
@@ -189,8 +207,7 @@ def check_externals(view: View, stack: StackManifest) -> None:
     for external in stack.externals:
         if external.kind is ExternalKind.NETWORK and external.name in PREDEFINED:
             continue
-        present = find_object(view, external.kind, external.name)
-        if present is None or present.removing:
+        if find_object(view, external.kind, external.name) is None:
             arguments = external.name if external.kind is ExternalKind.NETWORK else f"{external.name} FILE"
             message = f'stack "{stack.name}" needs the {external.kind} "{external.name}", which is not in the cluster'
             hint = f"create it with `stackd {external.kind} create {arguments}`, or deploy the stack that defines it"
