@@ -1,4 +1,7 @@
-"""Frees the layers of ended tasks while a disk is filling, and finds out what takes the rest (design/builds)."""
+"""Frees the layers of ended tasks while a disk is filling, and finds out what takes the rest (design/builds).
+
+The node acts by itself, because a manager with a full disk can't decide anything.
+"""
 
 from __future__ import annotations
 

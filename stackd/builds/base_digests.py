@@ -1,4 +1,7 @@
-"""Finds out which digest each base image had in a build, so that the leader can tell when its tag moves. No I/O."""
+"""Finds out which digest each base image had in a build, so that the leader can tell when its tag moves. No I/O.
+
+The registry can't supply the digests, because Docker may have used an older local copy.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Builds the image of a pull request, from only the base images that it may use (design/sources). Blocks."""
+"""Builds the image of a pull request, from only the base images that it may use (design/sources). Blocks.
+
+Merely withholding logins wouldn't hide a private image that the node has cached.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
 """Finds the proxy's sessions that wait for a task that has ended (design/routes).
 
 A task's network can vanish before its connections are closed. Their clients would then wait for the proxy's timeout.
+
+HAProxy's `shutdown sessions` would make an HTTP/2 client repeat a POST, and `on-marked-down` would cut the requests of a server
+that has only closed its listener.
 """
 
 from __future__ import annotations

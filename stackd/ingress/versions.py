@@ -1,4 +1,7 @@
-"""Chooses among a route's tasks while they have two versions, so that a page finds its assets (design/routes). Pure."""
+"""Chooses among a route's tasks while they have two versions, so that a page finds its assets (design/routes). Pure.
+
+A relieved task isn't marked as HAProxy's `backup`, which is used only once all other servers are marked down.
+"""
 
 from __future__ import annotations
 

@@ -12,6 +12,8 @@ peer or name server delays no other peer. Each new connection gets a fresh TLS c
 certificates rotate without disconnecting.
 
 The transport only detects dead connections. Raft's own heartbeats determine whether a peer is healthy.
+
+Two members share one connection, because the library needs messages in order and without duplicates.
 """
 
 from __future__ import annotations

@@ -9,6 +9,8 @@ key-encryption key rewraps the other keys. With autolock, it is called the unloc
 can be decrypted without it.
 
 Every change is written to the key file before it takes effect in memory.
+
+Log keys never cross the network, and no command rotates them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The part of Compose's life cycle that both executors share (design/stack-files). Pure."""
+"""The part of Compose's life cycle that both executors share (design/stack-files). Pure.
+
+Kept anonymous volumes don't become named ones, because many are caches, and each would keep its task from leaving a lost node.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Divides the host's processes and threads so that stackd keeps room to fork, and detects that none are left."""
+"""Divides the host's processes and threads so that stackd keeps room to fork, and detects that none are left.
+
+systemd's default, 15% of `pid_max`, could break large programs.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 A running task can swap any of its files meanwhile. So each name is opened relative to its folder and without following links,
 and a file is opened for reading only once it is known to be a regular one.
+
+`docker diff` isn't used, because it can't limit its work.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 A bind mount refers to the socket file itself, and a new listener always creates a new file. So once a task needs the socket, a
 helper process (`socket_keeper`) holds it open and hands it to the next daemon. Connections wait in its backlog in between.
+
+Mounting the socket's directory wouldn't do, because programs expect a file at `/var/run/docker.sock`.
 """
 
 from __future__ import annotations

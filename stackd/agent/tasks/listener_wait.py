@@ -1,4 +1,7 @@
-"""Keeps a task STARTING until it listens on the ports that its assignment names (design/releases), and then for its request."""
+"""Keeps a task STARTING until it listens on the ports that its assignment names (design/releases), and then for its request.
+
+A release fails only at its deadline, because programs often set themselves up on 127.0.0.1 first.
+"""
 
 from __future__ import annotations
 

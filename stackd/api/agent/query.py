@@ -3,6 +3,8 @@
 USAGE = Query(UsageRequest, UsageReport, features=(LEVEL_6_SPECS,))     api/agent/messages.py
 @USAGE.handler                                                          agent/session/queries.py
 await session.queries.ask(USAGE, UsageRequest())                        on the leader
+
+Each query has its own tags, because released agents couldn't decode a general envelope with a method name.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 The certificate is short-lived, and neither it nor its key is written to a file. A command that runs longer than the certificate
 is valid logs in again.
+
+Caching the certificate would put a key on the runner's disk to save one request.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 A process logs in once to each destination. ssh then forwards a Unix socket in a private folder to each address that is needed.
 TLS runs through it, from the client to the manager. No command runs on the host, so the account needs no shell.
+
+`ssh -W` would log in for each request of the dashboard, and running commands on the server would bypass the user's role.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ A manager normally finds its removal in its Raft log, or gets a worker's certifi
 again before it came back: the leader sends it no entries, and its certificate already has the right role.
 
 A recovery from a lost quorum leaves no such trace either. Only the manager that has continued knows of it, by its newer epoch.
+
+The question isn't a Raft message, because Raft refuses a removed manager's connection.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Stores which paths between nodes are blocked, from the nodes' reports (`state.networks.blocked_paths`)."""
+"""Stores which paths between nodes are blocked, from the nodes' reports (`state.networks.blocked_paths`).
+
+A derived verdict would vanish at each election, and a release could then stop its last reachable task.
+"""
 
 from __future__ import annotations
 

@@ -11,6 +11,8 @@ password of a database that stays. `Release.revert.compared` lists these service
 
 Unless a task of the new version passes at that time, its reinstatement is a *trial* beside the old tasks, where the service
 allows that. A failed trial is undone. A service doesn't converge during a comparison, so the revert has no result yet.
+
+A trial is an ordinary release, because a task outside any release would need an exception in the updater and the routes.
 """
 
 from __future__ import annotations

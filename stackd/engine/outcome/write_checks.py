@@ -2,6 +2,9 @@
 
 Invariant: from the question to the nodes until the old version has taken over, or the service is known to stay, no task of a
 later version starts (`SlotSet.release`). The release gets its result only after the verdict (`revert_extent`).
+
+Only a mount with a database is checked, because a service that has only uploads keeps its schema elsewhere. The baseline is the
+old task's stop, because the new task's start would miss a restore or a move in between.
 """
 
 from __future__ import annotations

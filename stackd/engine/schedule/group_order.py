@@ -1,6 +1,8 @@
 """The order in which groups of pending tasks choose their nodes: those with the fewest choices first.
 
 It doesn't depend on IDs, which differ between a plan and its deployment.
+
+The scheduler never makes room by stopping other tasks, which may be serving.
 """
 
 from __future__ import annotations

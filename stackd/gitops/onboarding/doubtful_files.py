@@ -1,4 +1,7 @@
-"""Finds the Compose files of which only their owner knows how they are deployed, for `stackd import repo`. Does no I/O."""
+"""Finds the Compose files of which only their owner knows how they are deployed, for `stackd import repo`. Does no I/O.
+
+The import leaves them out, because their order is in a deployment script, and a wrong guess would be deployed.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """Tells whether a later commit descends from a commit, and still has its changes. No I/O.
 
 Loaded stacks are compared, not lines: two pipelines often change neighboring lines, which a textual merge calls a conflict.
+
+The client can't compare, because CI jobs have shallow checkouts and lack the source's variables.
 """
 
 from __future__ import annotations

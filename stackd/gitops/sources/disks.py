@@ -1,6 +1,8 @@
 """Tells an unmounted disk from deleted files, by remembering the mount points that a directory's stacks were read from.
 
 The record is on the manager's own disk, so it also covers a host that starts without the mount.
+
+Device numbers can't identify the disks, because they change between boots.
 """
 
 from __future__ import annotations

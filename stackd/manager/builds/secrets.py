@@ -1,4 +1,7 @@
-"""Decrypts the secrets of a build just before the leader sends it to the builder. Nothing stores them (design/builds)."""
+"""Decrypts the secrets of a build just before the leader sends it to the builder. Nothing stores them (design/builds).
+
+`sync --build` never gets these secrets from the leader, because every deployer could then read them.
+"""
 
 from __future__ import annotations
 

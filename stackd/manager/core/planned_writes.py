@@ -1,6 +1,9 @@
 """Writes that happen only while a reviewed plan still describes them (design/sources).
 
 Planning is too slow for the writer loop. So a plan is made beside it, and the loop checks the plan's `Precondition`.
+
+The entries of a cluster file are in the plan's digest, but not in the precondition. Nothing is reserved, so other stacks can
+still take the room that the plan counted on.
 """
 
 from __future__ import annotations

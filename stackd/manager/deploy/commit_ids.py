@@ -1,4 +1,7 @@
-"""Gives each service that uses `${STACKD_COMMIT}` the ID of the commit that last changed it (design/builds). No I/O."""
+"""Gives each service that uses `${STACKD_COMMIT}` the ID of the commit that last changed it (design/builds). No I/O.
+
+`git log` can't supply the ID, because one file defines several services.
+"""
 
 from __future__ import annotations
 

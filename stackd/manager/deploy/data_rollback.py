@@ -1,6 +1,8 @@
 """Rollbacks with data: download the snapshots, deploy the revision with the data's users stopped, and exchange the content.
 
 Each step is stored, and may be repeated, so that a new leader continues (design/volumes).
+
+A repeated exchange would undo itself, so the node remembers it under the rollback's token.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Has the nodes of a rolling update pull its image before their turn (design/releases).
 
 This only saves time, so nothing is stored or retried: a task whose node lacks the image pulls it, and reports any error.
+
+Preparing all tasks ahead instead would reserve memory and an address for each.
 """
 
 from __future__ import annotations

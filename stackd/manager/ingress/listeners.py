@@ -1,6 +1,8 @@
 """The port and protocol on which each task serves a route. Pure.
 
 They describe the program, so a task keeps those of its own version while an update, a canary or a rollback is under way.
+
+They aren't in the task spec, because correcting a port would then replace tasks.
 """
 
 from __future__ import annotations

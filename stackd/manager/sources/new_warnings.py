@@ -1,4 +1,7 @@
-"""Tells the warnings that a commit has brought from those that its source already had. No I/O."""
+"""Tells the warnings that a commit has brought from those that its source already had. No I/O.
+
+Standing warnings in every CI log would hide a new one.
+"""
 
 from __future__ import annotations
 

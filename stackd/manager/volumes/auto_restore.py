@@ -2,6 +2,8 @@
 
 The last backup is restored on another node and the services move there. If the lost node returns, its copy is kept but is not
 mounted. A node that has left the cluster isn't lost. `manager.views.services.auto_restores` announces each restore.
+
+That announcement is a problem of its own, because the service's alert may have been sent before the restore had a time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Decides for which service a node may back up or restore a host folder, and warns of those that aren't backed up. No I/O."""
+"""Decides for which service a node may back up or restore a host folder, and warns of those that aren't backed up. No I/O.
+
+Folders on file servers aren't backed up, because a node can't pause the writers on other hosts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Keeps a limited user's backup from pausing or stopping the tasks of other stacks (design/access). No I/O."""
+"""Keeps a limited user's backup from pausing or stopping the tasks of other stacks (design/access). No I/O.
+
+A schedule has the limits of every user who may have written it, because settings don't record their author.
+"""
 
 from __future__ import annotations
 

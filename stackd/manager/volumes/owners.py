@@ -1,4 +1,8 @@
-"""Decides whose snapshots a cluster makes: its own, which its rebuild will recognize, or those of a trial. No I/O."""
+"""Decides whose snapshots a cluster makes: its own, which its rebuild will recognize, or those of a trial. No I/O.
+
+A trial is recognized automatically, because a user who forgot an option would spoil the target. This only prevents mistakes,
+since the target's password gives access to every snapshot.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """Keeps the load balancer rules of a node's tasks in line with the backends of the virtual IPs (design/networks).
 
 The kernel balances by itself, so no packet waits for the daemon.
+
+A fixed subset of backends for each client would need fewer changes, but one busy proxy would load only its subset.
 """
 
 from __future__ import annotations

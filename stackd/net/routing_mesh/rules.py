@@ -8,6 +8,8 @@ A new connection from another host is accepted only if it is for a mesh port, or
 
 The ICMP error for a packet that is too large for the mesh's device must reach its sender, so it doesn't take the connection's
 route. Open connections depend on it when the MTU shrinks.
+
+Each forwarding host has its own conntrack zone, because a load balancer may use one source port towards several nodes.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 This applies only to stacks with `dialect: compose` or `env_file: compose`, so the meaning of other files doesn't change.
 `dotenv` has the syntax of their env files, and `interpolate` the rule for a lone dollar sign.
+
+`COMPOSE_PROJECT_NAME` doesn't name the stack, because choosing the dialect would then rename stacks and their volumes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The columns of the table of `x-stackd` keys."""
+"""The columns of the table of `x-stackd` keys.
+
+Only the settings with `to_agent` reach the nodes, or scaling a service would resend all of its assignments.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The build that a service's image tag stood for when the service was defined. No I/O."""
+"""The build that a service's image tag stood for when the service was defined. No I/O.
+
+A local image is pinned by its ID on each node, because nodes that build for themselves get different IDs.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 If the program is to be process 1, this process starts a second PID namespace inside that of the task's init process. The init
 process is then invisible to the task, but the kernel still kills the whole task if the init process dies.
+
+`PR_SET_PDEATHSIG` can't replace the nesting, because the kernel clears it when an entrypoint changes its user.
 """
 
 from __future__ import annotations

@@ -5,6 +5,8 @@ with the daemon; the monitors keep running.
 
 A request is one packet with the path of the task directory and two file descriptors: the monitor's socket and its error log.
 The first message on that socket is the monitor's PID, with a pidfd.
+
+The daemon itself can't fork safely, since it has threads and gRPC.
 """
 
 from __future__ import annotations

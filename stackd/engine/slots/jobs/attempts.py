@@ -1,4 +1,7 @@
-"""Read-only queries about the attempts of a job that a change must not interrupt (design/sources)."""
+"""Read-only queries about the attempts of a job that a change must not interrupt (design/sources).
+
+If a long pull ends just as a change replaces the task, the program is stopped in its first moments.
+"""
 
 from __future__ import annotations
 

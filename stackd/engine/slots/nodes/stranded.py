@@ -4,6 +4,8 @@ Silence doesn't tell a dead host from a stopped daemon. So such a task is evicte
 that is down. But until another takes its place, it gets the traffic that no other replica can take, and is adopted if its node
 returns with it. Adoption is the only case in which a desired state falls. The node never sees that, because it has had no
 session since the eviction.
+
+Keeping the node up while its host answers would let a host that boots without its daemon keep its share of the requests.
 """
 
 from __future__ import annotations

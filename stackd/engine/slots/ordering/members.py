@@ -1,6 +1,8 @@
 """Finds the members of a replicated system, and those that are missing (design/volumes). `update.rule` says who may stop.
 
 A member is a replica with its own copy of the data. Replicas of a service that share all their copies are one member.
+
+Groups of services aren't guessed from their names, because some numbered services must restart together.
 """
 
 from __future__ import annotations

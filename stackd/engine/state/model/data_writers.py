@@ -1,4 +1,7 @@
-"""The record of the versions that have opened data for writing (design/releases)."""
+"""The record of the versions that have opened data for writing (design/releases).
+
+A version is stored as a digest, because keeping its task spec would keep its secrets.
+"""
 
 from __future__ import annotations
 

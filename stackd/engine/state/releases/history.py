@@ -1,6 +1,8 @@
 """Lookups in the releases of stacks: the current one, the rollback targets and their content (design/releases). No I/O.
 
 A stack without stored releases, as after an upgrade, has those that the revisions imply.
+
+A revision from below feature level 8 doesn't know which stacks it changed, so it is judged and reverted as a whole.
 """
 
 from __future__ import annotations

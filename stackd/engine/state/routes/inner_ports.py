@@ -1,6 +1,8 @@
 """Finds the ports on which an inner tier serves other services (design/releases).
 
 An inner tier has no route and no published port, so only its sockets show where its clients connect.
+
+Other services wait for no such ports, because a metrics port would delay a route that is already served.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 The cluster takes one step when every node has reported the current stage. Nodes in neighbouring stages can talk to each other,
 so no step loses traffic, in either direction (design/networks).
+
+A step also waits for a node that is down, whose kernel may still carry traffic.
 """
 
 from __future__ import annotations

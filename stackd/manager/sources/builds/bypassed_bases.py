@@ -1,4 +1,7 @@
-"""Reads a stack without the inactive bases whose builds have failed, where existing images stand in (design/builds). No I/O."""
+"""Reads a stack without the inactive bases whose builds have failed, where existing images stand in (design/builds). No I/O.
+
+A base that was ever built gets no stand-in, which would silently bring back older code.
+"""
 
 from __future__ import annotations
 

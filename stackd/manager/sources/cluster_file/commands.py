@@ -1,4 +1,7 @@
-"""Turns the entries of a cluster file into the engine's ordinary commands, with the checks that their RPCs make."""
+"""Turns the entries of a cluster file into the engine's ordinary commands, with the checks that their RPCs make.
+
+These are part of the commit's own command. Otherwise they could rename a label although the stack that needs it is refused.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
 """The state of a commit, read from the stacks that it changed. Commit statuses and `sync --commit` both report this.
 
 A message has no countdown, because it is posted to the forge whenever it changes.
+
+A message has no log lines, because a forge has other readers than the cluster.
 """
 
 from __future__ import annotations
