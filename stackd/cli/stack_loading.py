@@ -21,6 +21,7 @@ from stackd.gitops.layout.load_options import override_texts, read_hint, with_so
 from stackd.gitops.settings.file import NO_SETTINGS, SourceSettings
 from stackd.gitops.snapshot import Packer
 from stackd.gitops.trees.directory import DirectoryFiles
+from stackd.spec.defaults import ALL_STACKS
 from stackd.spec.diagnostics.problems import in_file_order
 from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import FileText, LoadContext
@@ -47,6 +48,7 @@ class StackFile:
     """The services whose images `--build` has made for other builds to use."""
     bypassed_bases: tuple[str, ...] = ()
     """Those for which it has taken an existing image."""
+    revert_group: str = ALL_STACKS
 
     @property
     def folder(self) -> str:
@@ -113,7 +115,8 @@ def load_candidate(
             hint = "-f paths are relative to the current directory"
         return None, (Problem(error.code, error.message, error.position or Position(candidate.display_path), hint),)
     is_named = selection.name or candidate.in_source.is_declared or loaded.sources.scalar("name")
-    return StackFile(candidate.display_path, loaded, inputs, is_name_guessed=not is_named), loaded.warnings
+    group = candidate.settings.rules_for(loaded.spec.name, candidate.in_source.path).revert_group
+    return StackFile(candidate.display_path, loaded, inputs, is_name_guessed=not is_named, revert_group=group), loaded.warnings
 
 
 def read_inputs(candidate: Candidate, selection: StackSelection, environment: Mapping[str, str]) -> StackInputs:

@@ -86,6 +86,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     """The stacks and services whose images the client has built for other builds to use."""
     bypassed_bases: tuple[tuple[str, str], ...] = ()
     """Those for which it has taken an existing image, because a build has failed."""
+    revert_groups: tuple[tuple[str, str], ...] = ()
+    """Each stack whose `revert_group` isn't `all`, with that value."""
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):

@@ -21,9 +21,11 @@ from stackd.cli.render.humanize import count
 from stackd.cli.render.plan import refusal_error, summary
 from stackd.cli.stack_loading import StackFile
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
+from stackd.spec.defaults import ALL_STACKS
 from stackd.spec.diff.key_positions import key_positions
 
 _RETRY_LEVEL = 9
+_REVERT_GROUPS_LEVEL = 12
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,6 +40,8 @@ class ApplyOptions:
     preview: Duration = Duration(0)
     reverts: bool = False
     keeps_failure: bool = False
+    revert_group: str = ""
+    """The value for all stacks, or "" to let `.stackd.yaml` decide."""
     fails_fast: bool = False
     retries: bool = False
     asks: bool = True
@@ -121,7 +125,16 @@ class ApplyWorkflow:
         if options.retries and plan.known_level < _RETRY_LEVEL:
             message = "cannot use --retry: the manager runs an older stackd"
             raise Refused("cluster.upgrading", message, hint="upgrade all managers")
+        if self._revert_groups(files) and plan.known_level < _REVERT_GROUPS_LEVEL:
+            message = "cannot revert stacks separately: the manager runs an older stackd"
+            raise Refused("cluster.upgrading", message, hint="upgrade all managers, or pass `--revert-group all`")
         return plan
+
+    def _revert_groups(self, files: Sequence[StackFile]) -> tuple[tuple[str, str], ...]:
+        if len(files) < 2:  # there is nothing to divide, so an older cluster can take the stack too
+            return ()
+        chosen = ((file.spec.name, self.options.revert_group or file.revert_group) for file in files)
+        return tuple((stack, group) for stack, group in chosen if group != ALL_STACKS)
 
     def _report_plan(self, plan: PlanView, takeover: Takeover | None) -> None:
         for line in takeover.describe() if takeover else ():
@@ -160,6 +173,7 @@ class ApplyWorkflow:
             base_version=base_version,
             reverts=options.reverts,
             keeps_failure=options.keeps_failure,
+            revert_groups=self._revert_groups(files),
             retries=options.retries,
             as_written=options.as_written,
             refreshes_images=options.refreshes_images,

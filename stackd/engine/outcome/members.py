@@ -77,12 +77,15 @@ class Scope(NamedTuple):
 
 def judged_stacks(view: View, revision: Revision) -> set[str] | None:
     """Return the stacks that decide a revision's result. None means all, as for an `apply`, which names its stacks. A commit
-    that changed none is judged by those that it `concerns`, or else by all, except those whose manual changes it has kept.
+    that changed none is judged by those that it `concerns`, or else by all that aren't `independent`. The stacks whose manual
+    changes it has kept don't count.
     """
     if affected := affected_stacks(view, revision):
         return affected
-    if revision.concerns or revision.drifted:
-        return set(revision.concerns or revision.stacks).difference(revision.drifted)
+    if revision.concerns:
+        return set(revision.concerns).difference(revision.drifted)
+    if revision.drifted or (revision.independent and not revision.changed):
+        return set(revision.stacks).difference(revision.drifted, revision.independent)
     return None
 
 

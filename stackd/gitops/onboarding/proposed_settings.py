@@ -22,6 +22,7 @@ from stackd.gitops.settings.file import DeployRules, SourceSettings
 from stackd.gitops.settings.patterns import pattern_for
 from stackd.gitops.snapshot import SourceTree
 from stackd.spec.compose.dialect import FILE_LIST, PROJECT_NAME, listed_files
+from stackd.spec.defaults import ALONE
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.extension.defaults import PROPOSED_DEFAULTS
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, SWARM_DIALECT
@@ -187,7 +188,7 @@ def _settings_for(
             stacks[names[file.path]] = replace(rules, files=file.paths if file.is_declared else None)
     single, paths = [file for file in files if not file.is_declared], set(tree.paths())
     return SourceSettings(
-        top=replace(_RULES[usual], defaults=PROPOSED_DEFAULTS),
+        top=replace(_RULES[usual], defaults=PROPOSED_DEFAULTS, revert_group=ALONE),
         stacks=stacks,
         skips_errors=True,
         promotes_stacks=True,
@@ -214,6 +215,7 @@ def settings_document(settings: SourceSettings) -> dict[str, Any]:
     document = {
         "defaults": settings.top.defaults,
         **_rules_document(settings.top),
+        "revert_group": settings.top.revert_group,
         "overrides": "merge" if settings.merges_overrides else "",
         "on_error": "skip-stack" if settings.skips_errors and not settings.top.defaults else "",
         "include": list(settings.include),

@@ -17,7 +17,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.gitops.settings.windows import DeployWindow, parse_days
 from stackd.spec import nodes
-from stackd.spec.defaults import SOURCE_DEFAULTS
+from stackd.spec.defaults import ALL_STACKS, SOURCE_DEFAULTS
 from stackd.spec.diagnostics.problems import Problems, in_file_order
 from stackd.spec.extension.defaults import read_defaults
 from stackd.spec.files import Files
@@ -52,6 +52,8 @@ class DeployRules:
     defaults: str | None = None
     builds: bool | None = field(default=None, repr=False)
     """Left out of the text that stored digests of commits hash. It matters only through the stacks, which they hash too."""
+    revert_group: str | None = field(default=None, repr=False)
+    """Left out of that text too, so that the digests of earlier releases stay valid."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +68,7 @@ class StackRules:
     dialect: str = ""
     defaults: str = ""
     builds: bool = False
+    revert_group: str = ALL_STACKS
 
 
 _STACK_RULES = tuple(rule.name for rule in fields(StackRules))
@@ -245,6 +248,7 @@ def _rules(configured: Mapping[str, Any]) -> DeployRules:
         dialect=configured.get("dialect"),
         defaults=str(configured["defaults"]) if "defaults" in configured else None,
         builds=configured.get("build"),
+        revert_group=configured.get("revert_group"),
         only=tuple(configured["only"]) if "only" in configured else None,
         files=tuple(map(posixpath.normpath, configured["files"])) if "files" in configured else None,
     )

@@ -18,6 +18,7 @@ from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Refused
 from stackd.engine.admit.commands.releases.previews import preview_id_of
 from stackd.engine.admit.inputs import Applied, ApplyStacks, ForceUpdate
+from stackd.engine.state.sources.stack_groups import RevertGroups
 from stackd.engine.state.values import Owner
 from stackd.engine.state.values.environments import DeployEnvironment
 from stackd.engine.state.view import View
@@ -35,6 +36,7 @@ from stackd.manager.deploy.guessed_names import foreign_stack_warnings, reposito
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.moved_tags import on_earlier_push, outdated_warnings
 from stackd.manager.deploy.retries import retry_stacks
+from stackd.manager.deploy.revert_groups import find_moves
 from stackd.manager.deploy.route_networks import with_route_networks
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor, encrypted_env_warnings
 from stackd.manager.deploy.staging import PreparedStacks, deploy, prepare
@@ -127,6 +129,9 @@ class DeployHandlers:
             environment=environment,
             ignored_keys=ignored_keys if request.lists_compose_keys else (),
         )
+        if request.revert_groups:
+            division = RevertGroups(chosen=request.revert_groups, moves=find_moves(self._view, prepared, command.stack_names))
+            command = msgspec.structs.replace(command, revert_groups=division)
         reply = accepted(await deploy(self._writer, prepared, command))
         for name in restarted:
             await self._writer.execute(ForceUpdate(name=name, principal=caller.principal))

@@ -74,6 +74,11 @@ from stackd.cli.wait.verdict import RolloutExpectation
     default="keep",
     help="Keep a failed deployment, or revert each stack to its last working version. If omitted, the files decide.",
 )
+@click.option(
+    "--revert-group",
+    type=click.Choice(("alone", "all")),
+    help="Revert only the stacks that fail, or all together. If omitted, .stackd.yaml decides, which can also name groups.",
+)
 @click.option("--fail-fast", is_flag=True, help="Exit with 5 at a service's third crash. The deployment continues.")
 @click.option("--retry", is_flag=True, help="Try a paused update or a failed migration again, although its file is unchanged.")
 @preview_option
@@ -91,6 +96,7 @@ def apply(
     build: bool,
     in_place: bool,
     on_failure: str,
+    revert_group: str | None,
     fail_fast: bool,
     retry: bool,
     preview: Duration,
@@ -130,6 +136,7 @@ def apply(
         preview=preview,
         reverts=on_failure == "revert",
         keeps_failure=is_chosen and on_failure == "keep",
+        revert_group=revert_group or "",
         fails_fast=fail_fast,
         retries=retry,
         asks=not yes,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 from shutil import which
 
@@ -9,6 +10,8 @@ import click
 
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.options import example
+from stackd.cli.enclosing_source import enclosing_source
+from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.spec.extension.defaults import PROPOSED_DEFAULTS
 from stackd.spec.schema import schema_text
 from stackd.spec.syntax.shorthand import stack_name
@@ -53,6 +56,11 @@ services:
 root, as a host process. It returns a fixed text, so that it exposes no files.
 """
 
+_SETTINGS = """\
+# Settings for the stacks in this directory. They count only at the root of a source, so move them there if you add one.
+revert_group: alone                # if one stack of a commit fails, the others stay deployed
+"""
+
 
 @click.command(epilog=example("stackd new shop", "stackd new shop --directory stacks/shop"))
 @click.argument("name")
@@ -64,16 +72,22 @@ root, as a host process. It returns a fixed text, so that it exposes no files.
 def new(name: str, directory: Path | None) -> None:
     """Create a starter stack file.
 
-    Also writes the JSON schema, for completion and validation in editors. Existing files are never overwritten.
+    Also writes the JSON schema, for completion and validation in editors, and a .stackd.yaml if the stack begins a project.
+    Existing files are never overwritten.
     """
     name = stack_name(name)
     folder = directory or Path(name)
+    begins_project = _begins_project(folder)
     _write(folder / "stack.yaml", _STARTER.format(schema=_SCHEMA_FILE, name=name, folder=folder, defaults=PROPOSED_DEFAULTS))
     schema = folder / _SCHEMA_FILE
     if not schema.exists():
         _write(schema, schema_text())
+    if begins_project:
+        _write(folder / SETTINGS_FILE, _SETTINGS)
     click.echo(f"{folder / 'stack.yaml'}")
     click.echo(f"Run it with: stackd up {folder}", err=True)
+    if enclosing_source(folder)[1].top.revert_group is None:
+        click.echo(f"To let each stack fail alone, set `revert_group: alone` in the repository's {SETTINGS_FILE}.", err=True)
     if which("python3") is None:
         click.echo("This stack needs Docker, because python3 is not installed on this host.", err=True)
 
@@ -86,6 +100,13 @@ def schema(of: str) -> None:
     The schema uses draft-07, and is meant for editors and other tools.
     """
     click.echo(schema_text(of), nl=False)
+
+
+def _begins_project(folder: Path) -> bool:
+    """Return True if settings in `folder` would neither hide those of a repository around it, nor apply to other stacks."""
+    if any(os.path.exists(parent / name) for parent in folder.absolute().parents for name in (".git", SETTINGS_FILE)):
+        return False
+    return all(path.name == ".git" for path in folder.glob("*"))
 
 
 def _write(path: Path, text: str) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.base.records import Pairs, Record
+from stackd.engine.state.sources.stack_groups import RevertGroups
 
 
 class ReportCandidate(Record):
@@ -31,3 +32,4 @@ class ReportDefinitions(Record):
     revision: RevisionId
     definitions: Pairs
     pending: tuple[str, ...]
+    revert_groups: RevertGroups | None = None

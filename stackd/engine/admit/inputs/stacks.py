@@ -11,6 +11,7 @@ from stackd.base.time import Duration
 from stackd.engine.admit.inputs.cluster_file import ClusterChanges
 from stackd.engine.state.model import Blob, SpecRow
 from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.sources.stack_groups import RevertGroups
 from stackd.engine.state.values import Principal, StackKeys, UserRole, VolumeLocation
 from stackd.engine.state.values.environments import DeployEnvironment
 from stackd.engine.state.values.notices import AppliedCommit, ReturnedCode
@@ -45,6 +46,7 @@ class DeployRevision(Record, kw_only=True):
     - `reverts`: revert the stacks if they fail. The source's settings can also enable this.
     - `ignored_keys`: the Compose keys that stay ignored. A stack without an entry keeps its list.
     - `environment`: None leaves the stacks in their environments, and previews as they are.
+    - `revert_groups`: which stacks are reverted together, or None if no stack has a `revert_group`.
     """
 
     label: str
@@ -60,6 +62,7 @@ class DeployRevision(Record, kw_only=True):
     reverts: Annotated[bool, since(4)] = False
     ignored_keys: Annotated[tuple[StackKeys, ...], since(6)] = ()
     environment: Annotated[DeployEnvironment | None, since(6)] = None
+    revert_groups: Annotated[RevertGroups | None, since(12)] = None
 
     def leaves(self, stack: str) -> bool:
         """Return True if a stack keeps its release, and at most has manual changes undone."""

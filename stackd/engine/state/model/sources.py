@@ -183,6 +183,8 @@ class Revision(Record, tag="revision"):
     """The builds that have kept other parts of its commit from being deployed."""
     revert: Annotated[RevertDecision | None, since(REVERT_DECISIONS_LEVEL)] = None
     """The decision about its automatic revert, once it has failed and if it `may_revert`."""
+    independent: Annotated[tuple[str, ...], since(12)] = ()
+    """The `changed` stacks with a `revert_group`. If it changed none, all such stacks, which don't decide its result."""
 
     @property
     def kind(self) -> RevisionKind:

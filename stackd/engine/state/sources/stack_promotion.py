@@ -15,7 +15,7 @@ from stackd.base.time import Instant, after
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.model.promotion_candidates import Candidate
 from stackd.engine.state.sources.progress import waits_of
-from stackd.engine.state.sources.stack_groups import linked_stacks, split_by_group
+from stackd.engine.state.sources.stack_groups import RevertGroups, divide_groups, linked_stacks, split_by_group
 from stackd.engine.state.values import PrincipalKind, RevisionState, TrialState
 from stackd.engine.state.view import View
 
@@ -72,6 +72,14 @@ def unlink_promoted(candidates: dict[str, Candidate], pending: Set[str]) -> None
         candidates[name] = replace(candidates[name], group="", is_unread=False)
 
 
+def _divide_links(candidates: dict[str, Candidate], suffix: str, division: RevertGroups) -> None:
+    """Keep only the links between stacks that would be reverted together. `division` has their names with `suffix`."""
+    linked = {name + suffix: row.group for name, row in candidates.items() if row.group}
+    for group in divide_groups(linked, division):
+        members = sorted(stack.removesuffix(suffix) for stack in group)
+        candidates.update({name: replace(candidates[name], group=members[0]) for name in members})
+
+
 def as_changed(row: Candidate, offer: Revision) -> Candidate:
     """Return a candidate that the commit of `offer` has changed."""
     approval = row.approval if row.approval is not None and row.approval.commit == offer.label else None
@@ -79,7 +87,12 @@ def as_changed(row: Candidate, offer: Revision) -> Candidate:
 
 
 def after_reading(
-    view: View, source: Source, offer: Revision, definitions: Mapping[str, str], pending: Set[str]
+    view: View,
+    source: Source,
+    offer: Revision,
+    definitions: Mapping[str, str],
+    pending: Set[str],
+    division: RevertGroups | None,
 ) -> dict[str, Candidate]:
     """Return the candidates once `source` has read the commit of `offer`. It found `definitions`, and doesn't run those that
     are `pending`. A change that the upstream hasn't run, such as one to production's overlay, is linked to its commit here.
@@ -100,6 +113,8 @@ def after_reading(
         untested[offer.label] |= {name for name, row in known.items() if row.is_unread}
     for stacks in untested.values():
         link(rows, stacks)
+    if division is not None:
+        _divide_links(rows, source.suffix, division)
     unlink_promoted(rows, pending)
     return rows
 

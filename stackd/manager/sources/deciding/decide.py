@@ -19,6 +19,7 @@ from stackd.engine.admit.inputs import DeployCommit, Rejected
 from stackd.engine.state.model.manifest import manifest_of
 from stackd.engine.state.releases.definitions import as_running
 from stackd.engine.state.sources.previews import origin_of_source
+from stackd.engine.state.sources.stack_groups import RevertGroups
 from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Wait, WaitReason
 from stackd.engine.state.values.pending_changes import WHOLE_COMMIT, Consent
@@ -33,6 +34,7 @@ from stackd.manager.deploy.orphaned_volumes import (
     skipped_stack_refusal,
     with_path_losses,
 )
+from stackd.manager.deploy.revert_groups import find_moves
 from stackd.manager.sources.builds.matching import build_waits
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.approvals import DeployablePart, deployable_part, deployed_manifests, differing_stacks
@@ -163,6 +165,19 @@ class _DraftedCommit:
     def _refused(self, refusal: Rejected, verdict: GateVerdict) -> Decision:
         return replace(self._decision, outcome=refusal, verdict=GateVerdict(report=verdict.report))
 
+    # Groups
+
+    @cached_property
+    def _revert_groups(self) -> RevertGroups | None:
+        if not (chosen := self._selection.revert_groups()):
+            return None
+        return RevertGroups(chosen=chosen, moves=self._moves())
+
+    def _moves(self) -> tuple[tuple[str, ...], ...]:
+        deployed = deployed_manifests(self._view, self._source)
+        changed = {stack.name for stack in self._whole.stacks if deployed.get(stack.name) != stack}
+        return find_moves(self._view, self._drafted.prepared, changed, self._whole.prune)
+
     # Gates
 
     def _pass_gates(self) -> tuple[DeployablePart | None, GateVerdict]:
@@ -174,7 +189,7 @@ class _DraftedCommit:
         if self._snapshot.settings.skips_errors:
             changed = self._drafted.changed
             awaited += image_waits(self._view, self._source, changed, changed.manifests, self._now.wall, by_stack=True)
-        gates = Gates(self._view, self._selection.commit, self._changes, awaited, self._now)
+        gates = Gates(self._view, self._selection.commit, self._changes, awaited, self._now, self._revert_groups)
         part, verdict = deployable_part(self._view, self._whole, self._drafted.prepared, gates)
         if self._options.is_plan:
             return everything, verdict
@@ -278,6 +293,7 @@ class _DraftedCommit:
             places=tuple(self._places()),
             left=(*sorted(waiting), *skipped) if self._view.supports(WAITS_LEVEL) else (),
             reverts=snapshot.settings.reverts and self._view.supports(REVERTS_LEVEL),
+            revert_groups=self._revert_groups,
             ignored_keys=tuple(keys for keys in self._whole.ignored_keys if keys.stack not in waiting),
         )
         command = with_adoption(view, command, self._drafted.changed, self._changes, self._options)

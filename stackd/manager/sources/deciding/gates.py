@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import ReportDefinitions
 from stackd.engine.state.sources.approvals import CommitApproval
+from stackd.engine.state.sources.stack_groups import RevertGroups
 from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.values import Approval, Wait, WaitReason
 from stackd.engine.state.values.pending_changes import SyncProgress
@@ -55,7 +56,16 @@ class Gates:
     `images` has the waits for missing images and builds that hold only their own stacks.
     """
 
-    def __init__(self, view: View, commit: SourceCommit, changes: CommitChanges, images: Iterable[Wait], now: Moment) -> None:
+    def __init__(
+        self,
+        view: View,
+        commit: SourceCommit,
+        changes: CommitChanges,
+        images: Iterable[Wait],
+        now: Moment,
+        division: RevertGroups | None,
+    ) -> None:
+        self._division = division
         self._view = view
         self._source = view.sources.get(commit.source)
         self._snapshot = commit.snapshot
@@ -82,7 +92,14 @@ class Gates:
         if self._source is None or self._offer is None:
             return self._verdict([wait for stack in sorted(changed) for wait in self._own_waits(stack)])
         gate = PromotionGate(
-            self._view, self._source, self._offer, self._snapshot, changed, self._changes.digest_of, self._now.cluster
+            self._view,
+            self._source,
+            self._offer,
+            self._snapshot,
+            changed,
+            self._changes.digest_of,
+            self._now.cluster,
+            self._division,
         )
         waits: list[Wait] = []
         for stack in sorted(changed):

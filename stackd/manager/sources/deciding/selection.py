@@ -22,6 +22,7 @@ from stackd.manager.sources.deciding.pending_changes import REMOVED
 from stackd.manager.sources.deciding.renamed_stacks import hint_after_renames, rename_warnings
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.promotion.commits import promotion_state
+from stackd.spec.defaults import ALL_STACKS
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +45,13 @@ class Selection:
     def skipped_stacks(self) -> set[str]:
         """Return the stacks that stay as they are because of an error, whether or not they were ever deployed."""
         return {*self.snapshot.kept_stacks(self.owned), *(broken.name for broken in self.snapshot.broken)}
+
+    def revert_groups(self) -> tuple[tuple[str, str], ...]:
+        """Return each stack that has a `revert_group` of its own, with that value. Removed and skipped stacks have one too."""
+        snapshot = self.snapshot
+        files = {**{broken.name: broken.file for broken in snapshot.broken}, **self.owned, **snapshot.stack_files}
+        chosen = ((stack, snapshot.settings.rules_for(stack, file).revert_group) for stack, file in sorted(files.items()))
+        return tuple((stack, group) for stack, group in chosen if group != ALL_STACKS)
 
     def without(self, refused: Mapping[str, Problem]) -> Selection:
         problems = dict(refused)

@@ -9,6 +9,7 @@ from stackd.base.time import Instant
 from stackd.engine.admit.inputs import ReportDefinitions
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.sources.stack_groups import RevertGroups
 from stackd.engine.state.sources.stack_promotion import after_reading, candidates_of, link, obstacles
 from stackd.engine.state.values import Approval, TrialState, Wait, WaitReason
 from stackd.engine.state.view import View
@@ -29,6 +30,7 @@ class PromotionGate:
         changed: Set[str],
         digest_of: Callable[[str], str],
         now: Instant,
+        division: RevertGroups | None,
     ) -> None:
         self._source = source
         self._skipped = {one.name for one in snapshot.broken}
@@ -40,7 +42,7 @@ class PromotionGate:
                 self.base_name(name): digest_of(name) for name in (*snapshot.stack_names(), *lacking, *self._skipped)
             }
             pending = frozenset(map(self.base_name, (*changed, *lacking, *self._skipped)))
-            self._candidates = after_reading(view, source, offer, definitions, pending)
+            self._candidates = after_reading(view, source, offer, definitions, pending, division)
             if self._candidates != known:
                 latest = latest_revision(view, source.name)
                 self.report = ReportDefinitions(
@@ -49,6 +51,7 @@ class PromotionGate:
                     revision=latest.id if latest is not None else RevisionId(""),
                     definitions=tuple(definitions.items()),
                     pending=tuple(sorted(pending)),
+                    revert_groups=division,
                 )
         if not snapshot.settings.promotes_stacks:  # the settings of another directory must not weaken this one's gate
             link(self._candidates, self._candidates)

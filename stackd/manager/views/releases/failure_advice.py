@@ -36,7 +36,12 @@ _COLLISION = re.compile(
 
 
 def advise_on_failure(view: View, failed: Release) -> Iterator[str]:
-    """Yield the advice for each service whose update in the release `failed` went wrong."""
+    """Yield the advice for each service whose update in the release `failed` went wrong, and for its group."""
+    if bystanders := _stacks_reverted_with(view, failed):
+        yield (
+            f"the revert of {failed.stack} also took back {', '.join(bystanders)}: to revert unrelated stacks separately, "
+            + ("set `revert_group: alone` in .stackd.yaml" if failed.source else "pass `--revert-group alone`")
+        )
     manifest = view.manifests.get(failed.manifest)
     if manifest is None:
         return
@@ -63,6 +68,17 @@ def advise_on_failure(view: View, failed: Release) -> Iterator[str]:
                 f"if two versions of {service.name} can use its files at once, like uploads and unlike a database, "
                 f"{setting} would have kept or brought back the previous version"
             )
+
+
+def _stacks_reverted_with(view: View, failed: Release) -> list[str]:
+    """Return the stacks that have returned with a failed release without failing, if no `revert_group` has asked for that."""
+    revision = view.revisions.get(failed.revision)
+    if failed.cause is None or revision is None or revision.revert is None or failed.stack in revision.independent:
+        return []
+    reverts = filter(None, map(view.revisions.get, revision.revert.revisions))
+    reverted = {stack for revert in reverts if failed.stack in (revert.changed or ()) for stack in revert.changed or ()}
+    releases = (release for stack in reverted.difference(revision.independent) for release in view.stored_releases(stack))
+    return sorted(release.stack for release in releases if release.revision == revision.id and release.cause is None)
 
 
 def sharing_setting(view: View, service: Service) -> str:

@@ -35,13 +35,15 @@ def deployment_result(view: View, revision: Revision) -> Finding:
 
 
 def _held_stacks_that_count(view: View, revision: Revision) -> list[str]:
-    """Return the held stacks by which a commit is judged: all, if it concerns no stack."""
+    """Return the held stacks by which a commit is judged: all that aren't independent, if it concerns no stack."""
     if not revision.held or revision.changed or revision.kind is not RevisionKind.DEPLOYMENT:
         return []
     source = view.sources.get(revision.source)
     if source is not None and changed_stacks(view, source, revision.label):
         return []
-    return [stack for stack in revision.held if stack in revision.concerns or not revision.concerns]
+    if revision.concerns:
+        return [stack for stack in revision.held if stack in revision.concerns]
+    return [stack for stack in revision.held if stack not in revision.independent]
 
 
 def refusal_of(view: View, revision: Revision) -> Finding | None:

@@ -174,6 +174,7 @@ class _Commit:
         if not self.stacks:
             self.stacks = frozenset(stacks_changed_elsewhere(view, source, commit))
             self._may_be_unchanged = bool(self.stacks)
+        self._independent = {stack for row in self._history if row.label == commit for stack in row.independent}
 
     def result(self) -> Finding:
         found = self._find()
@@ -223,7 +224,7 @@ class _Commit:
     def _rollback_of_stack(self, own: Revision) -> Finding | None:
         """Return the result of a stack that was rolled back while this commit was the source's newest."""
         rollbacks = takewhile(lambda row: row.kind is not RevisionKind.DEPLOYMENT, self._later(own))
-        stacks = sorted({name for row in rollbacks for name in row.changed or ()})
+        stacks = sorted({name for row in rollbacks for name in row.changed or () if self._concerns(name)})
         for name, history in release_histories(self._view, stacks).items():
             found = stack_result(self._view, name, history, own, as_it_runs=False)
             if found.state is CommitState.ROLLED_BACK:
@@ -276,7 +277,9 @@ class _Commit:
         return Finding(CommitState.ROLLED_BACK, f"rolled back to {back.label[:8]}{cause}", own.evidence)
 
     def _concerns(self, stack: str) -> bool:
-        return not self.stacks or stack in self.stacks
+        if self.stacks:
+            return stack in self.stacks
+        return stack not in self._independent
 
     def _undeployed_stacks(self) -> Iterable[str]:
         return undeployed_stacks(self._polled) if self._polled is not None else ()
@@ -307,8 +310,8 @@ class _Commit:
         return OVERTAKEN if upstream is None else self._unpromoted(upstream)
 
     def _refusal(self, polled: SourceStatus) -> Finding | None:
-        if polled.error_code == STACKS_SKIPPED and self.stacks:
-            skipped = next((one for one in polled.skipped if one.stack in self.stacks), None)
+        if polled.error_code == STACKS_SKIPPED and (self.stacks or self._independent):
+            skipped = next((one for one in polled.skipped if one.stack and self._concerns(one.stack)), None)
             return Finding(CommitState.REFUSED, f"skipped stack {skipped.stack}: {skipped.reason}") if skipped else None
         return self._refused(polled.error) if polled.error and is_refusal(polled.error_code) else None
 

@@ -25,7 +25,7 @@ from stackd.engine.state.images.build_history import build_time
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.releases.holds import holds_of
 from stackd.engine.state.sources.ownership import source_of
-from stackd.engine.state.sources.stack_groups import split_by_group
+from stackd.engine.state.sources.stack_groups import divide_groups
 from stackd.engine.state.sources.stack_promotion import candidates_of
 from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
@@ -65,6 +65,11 @@ def record_revision(
         changed.update(written)
     else:  # an `apply` or a partial rollback names its stacks, so all of them count
         changed.update(given.stack_names)
+    if len(groups := _groups_of(draft, given, changed)) > 1:
+        revision = replace(revision, groups=groups)
+    if given.revert_groups is not None:
+        independent = tuple(stack for stack, _ in given.revert_groups.chosen if stack in changed or not changed)
+        revision = replace(revision, independent=independent)
     if revision.kind is not RevisionKind.DEPLOYMENT:
         source = draft.sources.get(given.source)
         if source is not None:
@@ -73,10 +78,7 @@ def record_revision(
 
 
 def _with_change_details(view: View, revision: Revision, commit: DeployCommit, changed: Set[str]) -> Revision:
-    """Add the groups of a commit's changed stacks, the earlier commits since which they have waited, and their build time."""
-    groups = _groups_of(view, commit, changed)
-    if len(groups) > 1:
-        revision = replace(revision, groups=groups)
+    """Add the earlier commits since which a commit's changed stacks have waited, and their build time."""
     revision = replace(revision, origins=tuple((stack, origin) for stack, origin in commit.origins if stack in changed))
     if build_ns := build_time(view, commit.source, changed):
         revision = replace(revision, phases=(*revision.phases, (BUILD, build_ns)))
@@ -93,17 +95,19 @@ def _reverts_services(view: View, given: DeployRevision, changed: Set[str]) -> b
     return any(len(view.stored_releases(name)) > 1 for name in asking)
 
 
-def _groups_of(view: View, commit: DeployCommit, changed: Set[str]) -> tuple[tuple[str, ...], ...]:
-    """Divide a commit's changed stacks into the groups that are reverted together.
+def _groups_of(view: View, given: DeployRevision, changed: Set[str]) -> tuple[tuple[str, ...], ...]:
+    """Divide a deployment's changed stacks into the groups that are reverted together.
 
     A stack that has waited belongs to the push that changed it. A promoted stack keeps the group in which it was promoted.
     """
-    source = view.sources.get(commit.source)
-    groups = dict.fromkeys(changed, commit.label) | dict(commit.groups)
-    if source is not None and commit.promoted is not None:
-        candidates = candidates_of(view, source.name).values()
-        groups |= {candidate.stack + source.suffix: candidate.group for candidate in candidates if candidate.group}
-    return split_by_group(groups, changed)
+    earlier: dict[str, str] = {}
+    if isinstance(given, DeployCommit):
+        earlier.update(given.groups)
+        source = view.sources.get(given.source)
+        if source is not None and given.promoted is not None:
+            candidates = candidates_of(view, source.name).values()
+            earlier |= {candidate.stack + source.suffix: candidate.group for candidate in candidates if candidate.group}
+    return divide_groups({stack: earlier.get(stack, given.label) for stack in changed}, given.revert_groups)
 
 
 def _with_command_fields(view: View, revision: Revision, given: DeployRevision) -> Revision:

@@ -2,8 +2,8 @@
 
 The engine calls `revert_failed_releases` in the step after a failure, and again after a change of leader. A revert:
 
-1. finds the failed *group*, which is the stacks that one push has changed. They may depend on each other, so they are
-   reverted together, except for the stacks that were deployed again since;
+1. finds the failed *group*, which is the stacks that one push has changed, or those of them with one `revert_group`. They may
+   depend on each other, so they are reverted together, except for the stacks that were deployed again since;
 2. chooses for each service the version that worked just before;
 3. checks that the deployment is to blame, because otherwise the old versions would repair nothing;
 4. deploys the old versions like a user's rollback, which also keeps the source from deploying the failed versions again
@@ -161,8 +161,8 @@ def _last_whole_release(view: View, history: Sequence[Release]) -> ManifestDiges
 def _failed_groups(view: View) -> Iterator[Revision]:
     """Yield the failed revisions that have automatic revert enabled.
 
-    One revision deploys several groups if their pushes have waited for the same window or approval. Each failed group is
-    then yielded as a copy of the revision whose `changed` has only the group's stacks.
+    One revision deploys several groups if their pushes have waited for the same window or approval, or if its stacks have a
+    `revert_group`. Each failed group is then yielded as a copy of the revision whose `changed` has only the group's stacks.
     """
     for revision in view.revisions.values():
         if not revision.may_revert:

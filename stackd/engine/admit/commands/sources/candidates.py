@@ -131,7 +131,7 @@ def report_definitions(draft: Draft, given: ReportDefinitions) -> Applied:
         return Applied(changed=False)
     if (latest := latest_revision(draft, source.name)) is not None and latest.id != given.revision:
         return Applied(changed=False)
-    rows = after_reading(draft, source, offer, dict(given.definitions), set(given.pending))
+    rows = after_reading(draft, source, offer, dict(given.definitions), set(given.pending), given.revert_groups)
     is_changed = rows != candidates_of(draft, source.name)
     _store(draft, rows)
     return Applied(changed=is_changed)

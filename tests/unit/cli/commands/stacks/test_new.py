@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from stackd.gitops.settings.file import read_settings
 from stackd.spec.schema import schema_text
 from tests.support.fakes.cli_runner import CliRunner
 
@@ -91,3 +92,18 @@ def test_schema_prints_the_bundled_json_schema(stackd: CliRunner, folder: Path) 
     ended = stackd("schema")
     assert ended.out == schema_text()
     assert json.loads(ended.out)["$schema"] == "http://json-schema.org/draft-07/schema#"
+
+
+@pytest.mark.parametrize("existing", ["", "shop/.git"])
+def test_a_new_project_lets_its_stacks_fail_alone(stackd: CliRunner, folder: Path, existing: str) -> None:
+    (folder / existing).mkdir(parents=True, exist_ok=True)
+    assert "revert_group" not in stackd("new", "shop").err
+    assert read_settings((folder / "shop/.stackd.yaml").read_bytes()).top.revert_group == "alone"
+
+
+@pytest.mark.parametrize("existing", [".git", ".stackd.yaml", "shop/blog.yaml"])
+def test_new_only_names_the_setting_in_an_existing_project(stackd: CliRunner, folder: Path, existing: str) -> None:
+    (folder / "shop").mkdir()
+    (folder / existing).write_text("{}")
+    assert "set `revert_group: alone`" in stackd("new", "shop").err
+    assert not (folder / "shop/.stackd.yaml").exists()

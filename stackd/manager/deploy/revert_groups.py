@@ -1,0 +1,62 @@
+"""Finds the stacks that must be reverted together whatever their `revert_group` says (design/releases). No I/O.
+
+If a deployment moves a port from `shop` to `blog`, the old `shop` can't return beside the new `blog`. And if only `blog`
+returned, nothing would serve the port.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from stackd.base.ids import SpecDigest
+from stackd.engine.state.model import SpecRow
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.view import View
+from stackd.gitops.conflicts.environment_claims import ClaimKind, claims_of
+from stackd.manager.deploy.staging import PreparedStacks
+from stackd.spec.stack import ServiceSettings, TaskSpec
+
+_RENAME = "a stack's name"
+"""What a removed stack gives up and a new one takes. The two may be one application, which a revert must not leave absent."""
+
+
+def find_moves(
+    view: View, prepared: PreparedStacks, changed: Collection[str], removed: Collection[str] = ()
+) -> tuple[tuple[str, ...], ...]:
+    """Return each set of `changed` and `removed` stacks between which data, a host name or a port moves."""
+    unstored = {row.digest: row for row in prepared.specs}
+    wanted = {stack.name: set(_wanted_claims(view, stack, unstored)) for stack in prepared.manifests if stack.name in changed}
+    givers: defaultdict[str, set[str]] = defaultdict(set)
+    takers: defaultdict[str, set[str]] = defaultdict(set)
+    for stack in (*wanted, *removed):
+        before = set(_present_claims(view, stack))
+        after = wanted.get(stack, set())
+        for claim in before - after:
+            givers[claim].add(stack)
+        for claim in after - before:
+            takers[claim].add(stack)
+    if removed:
+        givers[_RENAME] = set(removed)
+    if added := {stack for stack in wanted if stack not in view.stacks}:
+        takers[_RENAME] = added
+    return tuple(sorted({tuple(sorted(givers[claim] | takers[claim])) for claim in givers.keys() & takers.keys()}))
+
+
+def _present_claims(view: View, stack: str) -> Iterator[str]:
+    for service in view.services_of_stack(stack):
+        if not service.removing and (row := view.specs.get(service.submitted.spec)) is not None:
+            yield from _claims(service.name, row.spec, service.submitted.settings)
+
+
+def _wanted_claims(view: View, stack: StackManifest, unstored: Mapping[SpecDigest, SpecRow]) -> Iterator[str]:
+    for service in stack.services:
+        if (row := unstored.get(service.spec) or view.specs.get(service.spec)) is not None:
+            yield from _claims(view.full_service_name(stack.name, service.name), row.spec, service.settings)
+
+
+def _claims(service: str, spec: TaskSpec, settings: ServiceSettings) -> Iterable[str]:
+    for claim in claims_of(service, spec, settings):
+        yield claim.what
+        if claim.kind is ClaimKind.HOST:  # a single path can move too
+            yield f"{claim.what} {claim.part}"

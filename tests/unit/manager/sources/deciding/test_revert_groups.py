@@ -1,0 +1,227 @@
+"""With `revert_group`, a failed stack costs the others of its commit, and later commits, nothing."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from stackd.base.errors import SpecErrors
+from stackd.gitops.settings.file import read_settings
+from tests.support.builders.gated_source import GatedSource
+from tests.support.builders.live_manager import play
+from tests.support.builders.planned_source import app
+from tests.unit.manager.sources.deciding.test_stack_groups import approve, images
+from tests.unit.manager.sources.promotion.stack_promotion_support import BY_STACK, with_teams
+
+pytestmark = pytest.mark.slow
+
+ALONE = "revert_group: alone\n"
+ADVICE = "the revert of shop also took back blog"
+
+MOVABLE = {
+    "port": ("ports: ['8080:80']", ""),
+    "host": ("x-stackd: {route: 'example.org:80'}", ""),
+    "label": ("deploy: {labels: {traefik.http.routers.r.rule: 'Host(`example.org`)'}}", ""),
+    "volume": ("volumes: ['data:/data']", "volumes: {data: {name: data}}\n"),
+}
+
+
+def app_with(what, image):
+    keys, top = MOVABLE[what]
+    return app(image, keys) + top
+
+
+@pytest.mark.parametrize(("more", "options"), [("", {"reverts": True}), ('defaults: "1.3"', {})])
+def test_only_the_commit_that_breaks_a_stack_fails(tell, more, options):
+    async def story(team):
+        breaking = await team.commit(shop=app("bad"), blog=app("app:2"))
+        assert "revert_group" not in await team.wait(breaking, 6)
+        await asyncio.sleep(60)
+        assert images(team) == ("app:1", "app:2")
+        await team.wait(breaking, 0, "--stack blog")
+        later = [await team.commit()]
+        await team.wait(later[0], 0)
+        later.append(await team.commit(blog=app("app:3")))
+        await team.wait(later[1], 0)
+        assert images(team) == ("app:1", "app:3")
+        await team.wait(breaking, 6)
+        states = {row["commit"]: row["ending"]["state"] for row in (await team.read("history"))["items"]}
+        assert [states[commit] for commit in later] == ["converged", "converged"]
+
+    tell(story, ALONE + more, **options)
+
+
+@pytest.mark.parametrize(("shop", "code"), [(app("bad"), 5), ("services: {web: {imgae: x}}", 1)], ids=["fails", "typo"])
+@pytest.mark.parametrize("key", [ALONE, ""])
+def test_a_commit_that_changes_no_stack_is_not_judged_by_an_independent_one(tell, shop, code, key):
+    async def story(team):
+        await team.wait(await team.commit(shop=shop), code)
+        await team.wait(await team.commit(), 0 if key else code)
+
+    tell(story, key + "on_error: skip-stack")
+
+
+@pytest.mark.parametrize(
+    ("settings", "blog", "wiki"),
+    [
+        ("{}", "app:1", "app:1"),
+        ("stacks: {shop: {revert_group: alone}}", "app:2", "app:2"),
+        ("stacks: {blog: {revert_group: alone}}", "app:2", "app:1"),
+        (ALONE + "stacks: {shop: {revert_group: store}, wiki: {revert_group: store}}", "app:2", "app:1"),
+        (ALONE + "stacks: {shop: {revert_group: all}, blog: {revert_group: all}}", "app:1", "app:2"),
+        ("stacks: {shop: {revert_group: blog}, blog: {revert_group: alone}}", "app:2", "app:2"),
+    ],
+)
+def test_stacks_return_with_those_of_their_group(tell, settings, blog, wiki):
+    async def story(team):
+        await team.push(wiki=app())
+        await team.push(shop=app("bad"), blog=app("app:2"), wiki=app("app:2"))
+        assert team.source.images() == {"shop": "app:1", "blog": blog, "wiki": wiki}
+        await team.wait(await team.commit(shop=app("app:2")), 0)
+        assert set(team.source.images().values()) == {"app:2"}
+
+    tell(story, settings, reverts=True)
+
+
+def test_two_failed_stacks_are_reverted_and_repaired_separately(tell):
+    async def story(team):
+        await team.wait(await team.commit(shop=app("bad"), blog=app("bad")), 6)
+        assert images(team) == ("app:1", "app:1")
+        await team.wait(await team.commit(blog=app("app:2")), 0)
+        assert images(team) == ("app:1", "app:2")
+
+    tell(story, ALONE, reverts=True)
+
+
+@pytest.mark.parametrize("what", MOVABLE)
+@pytest.mark.parametrize(("shop", "blog"), [("bad", "app:2"), ("app:2", "bad")], ids=["giver", "taker"])
+def test_stacks_return_together_if_something_has_moved_between_them(tell, what, shop, blog):
+    async def story(team):
+        await team.push(shop=app_with(what, "app:1"), wiki=app())
+        await team.wait(await team.commit(shop=app(shop), blog=app_with(what, blog), wiki=app("app:2")), 6)
+        assert team.source.images() == {"shop": "app:1", "blog": "app:1", "wiki": "app:2"}
+        fixed = {"shop": app("app:2")} if shop == "bad" else {"blog": app_with(what, "app:2")}
+        await team.wait(await team.commit(**fixed), 0)
+        assert images(team) == ("app:2", "app:2")
+
+    tell(story, ALONE, reverts=True)
+
+
+def test_a_volume_that_both_stacks_keep_does_not_link_them(tell):
+    async def story(team):
+        await team.push(shop=app_with("volume", "app:1"))
+        await team.push(shop=app_with("volume", "bad"), blog=app_with("volume", "app:2"))
+        assert images(team) == ("app:1", "app:2")
+
+    tell(story, ALONE, reverts=True)
+
+
+def test_a_renamed_stack_that_fails_returns_under_its_old_name(tell):
+    async def story(team):
+        await team.push(shop=None, store=app("bad"), blog=app("app:2"))
+        assert team.source.images() == {"shop": "app:1", "blog": "app:2"}
+
+    tell(story, ALONE, reverts=True)
+
+
+def test_a_removal_stands_when_another_stack_fails(tell):
+    async def story(team):
+        await team.push(shop=app("bad"), blog=None)
+        assert team.source.images() == {"shop": "app:1"}
+
+    tell(story, ALONE, reverts=True)
+
+
+def test_stacks_that_have_waited_for_one_approval_fail_alone(tell):
+    async def story(team):
+        await team.push(shop=app("bad"), blog=app("app:2"))
+        await approve(team)
+        assert images(team) == ("app:1", "app:2")
+
+    tell(story, ALONE + "stacks: {shop: {approval: manual}, blog: {approval: manual}}", reverts=True)
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_named"), [("{}", True), ("revert_group: store", False), (ALONE, False)], ids=["none", "group", "alone"]
+)
+def test_a_revert_that_takes_back_a_healthy_stack_names_the_key(tell, settings, is_named):
+    async def story(team):
+        said = await team.wait(await team.commit(shop=app("bad"), blog=app("app:2")), 6)
+        assert (ADVICE in said, "`revert_group: alone`" in said) == (is_named, is_named)
+
+    tell(story, settings, reverts=True)
+
+
+@pytest.mark.parametrize(
+    ("settings", "released"),
+    [(ALONE, {"blog": "v2", "mail": "v2"}), ("stacks: {blog: {revert_group: alone}}\n", {"blog": "v2"}), ("", {})],
+)
+@pytest.mark.parametrize("on_failure", ["revert", "keep"])
+def test_a_stack_is_promoted_without_one_that_has_failed_on_staging(settings, released, on_failure):
+    async def story(teams):
+        await teams.push(shop="bad", blog="v2", mail="v2")
+        assert await teams.released() == released
+        await teams.push(shop="v2")
+        assert await teams.released() == {"shop": "v2", "blog": "v2", "mail": "v2"}
+
+    with_teams(story, f"{BY_STACK}{settings}on_failure: {on_failure}\n")
+
+
+def test_stacks_are_promoted_together_if_a_volume_moves_between_them():
+    def with_data(image):
+        return app(image, "volumes: ['data:/data']") + "volumes: {data: {name: 'data-${STACKD_ENVIRONMENT}'}}\n"
+
+    async def story(teams):
+        await teams.push({"blog.yaml": with_data("v1")})
+        await teams.released()
+        await teams.push({"shop.yaml": with_data("bad")}, blog="v2", mail="v2")
+        assert await teams.released() == {"mail": "v2"}
+
+    with_teams(story, BY_STACK + ALONE)
+
+
+def test_the_key_is_refused_until_all_managers_know_it():
+    async def main(manager):
+        source = await GatedSource(manager).start(level=11)
+        await source.change(ALONE, shop=app("v2"))
+        assert (source.status.error_code, source.images()["shop"]) == ("cluster.upgrading", "v1")
+
+    play(main)
+
+
+@pytest.mark.parametrize(
+    ("settings", "option", "blog"),
+    [
+        ("{}", "", "app:1"),
+        ("{}", "--revert-group alone", "app:2"),
+        (ALONE, "", "app:2"),
+        (ALONE, "--revert-group all", "app:1"),
+    ],
+)
+def test_apply_has_the_same_choice(tell, tmp_path, monkeypatch, settings, option, blog):
+    monkeypatch.chdir(tmp_path)
+    Path(".stackd.yaml").write_text(settings)
+
+    async def apply(team, code, **versions):
+        for stack, image in versions.items():
+            Path(f"{stack}.yaml").write_text(app(image))
+        return await team.run(f"apply -f . --on-failure revert {option}", code)
+
+    async def story(team):
+        await apply(team, 0, store="app:1", news="app:1")
+        await asyncio.sleep(60)
+        said = await apply(team, 6, store="bad", news="app:2")
+        assert ("--revert-group alone" in said) == (blog == "app:1")
+        view = team.manager.view
+        running = [view.specs[view.service_named(name).spec].spec.container.image for name in ("store_web", "news_web")]
+        assert running == ["app:1", blog]
+
+    tell(story)
+
+
+@pytest.mark.parametrize("value", ["''", "true", "[shop]", "'a b'", "a/b"])
+def test_an_invalid_group_is_an_error(value):
+    with pytest.raises(SpecErrors, match="revert_group"):
+        read_settings(f"revert_group: {value}".encode())
