@@ -11,7 +11,7 @@ from stackd.base.formatting import format_binary_size, without_numbers
 from stackd.cli.core.errors import RolloutError
 from stackd.cli.core.width import wrap
 from stackd.cli.render.problems import evidence_lines, sentence
-from stackd.cli.wait.verdict import FAILURES, RolloutResult, ServiceVerdict
+from stackd.cli.wait.verdict import FAILURES, RolloutResult, ServiceVerdict, canary_phase
 
 REPORTS_PER_CAUSE = 3
 """Number of times that one cause is printed with new log lines. More would be a copy of the log."""
@@ -75,17 +75,21 @@ def without_causes(verdicts: Iterable[ServiceVerdict]) -> list[ServiceVerdict]:
     return [replace(one, reason=reason(one)) for one in verdicts]
 
 
-def restart_phases(verdicts: Iterable[ServiceVerdict]) -> dict[str, str]:
-    """Return a phase for each service in a restart loop, whose progress line changes all the time without any news."""
-    return {one.name: "restarting" for one in verdicts if one.problem and _is_explained(one) and one.problem.kind == "failing"}
-
-
-def startup_phases(services: Sequence[ServiceView]) -> dict[str, str]:
-    """Return a phase for each of several new services whose tasks are on their way. A line for every step of each would push
-    the first cause off the screen.
-    """
-    new = (one for one in services if one.health == "progressing" and not (one.rollout or one.running or one.waits_for))
-    return {one.name: "starting" for one in new} if len(services) > 1 else {}
+def phases_of(services: Sequence[ServiceView], verdicts: Iterable[ServiceVerdict]) -> dict[str, str]:
+    """Return a phase for each service whose progress line changes all the time without any news, by name."""
+    phases = {}
+    for service in services:
+        is_new = service.health == "progressing" and not (service.rollout or service.running or service.waits_for)
+        if service.watched_seconds:
+            phases[service.name] = f"watching {service.spec_digest}"
+        elif is_new and len(services) > 1:  # a line for every step of each would push the first cause off the screen
+            phases[service.name] = "starting"
+        elif phase := canary_phase(service):
+            phases[service.name] = phase
+    for verdict in verdicts:
+        if verdict.problem and verdict.problem.kind == "failing" and _is_explained(verdict):
+            phases[verdict.name] = "restarting"
+    return phases
 
 
 def quote_log(error: RolloutError) -> str:

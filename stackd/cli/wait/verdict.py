@@ -120,17 +120,7 @@ def waiting_verdict(service: ServiceView) -> ServiceVerdict:
     return ServiceVerdict(service.name, RolloutResult.WAITING, service.message, is_starting=service.is_starting)
 
 
-def watch_phases(services: Iterable[ServiceView]) -> dict[str, str]:
-    """Return a phase for each service whose progress line counts down, by name."""
-    return {service.name: f"watching {service.spec_digest}" for service in services if service.watched_seconds}
-
-
-def canary_phases(services: Iterable[ServiceView]) -> dict[str, str]:
-    """Return the phase of each service whose progress line changes with every request, by name."""
-    return {service.name: phase for service in services if (phase := _canary_phase(service))}
-
-
-def _canary_phase(service: ServiceView) -> str:
+def canary_phase(service: ServiceView) -> str:
     """Return the phase of a canary whose time and request counts are the service's message, or ""."""
     canary = service.rollout.canary if service.rollout and service.health == "progressing" else None
     return canary.phase if canary is not None and canary.phase in ("observing", "waiting") else ""
@@ -172,7 +162,7 @@ def _bar(service: ServiceView) -> str:
 def _state_text(verdict: ServiceVerdict, service: ServiceView) -> str:
     if verdict.result is RolloutResult.WAITING:
         state = service.rollout.state.replace("_", " ") if service.rollout and not service.rollout.completed_at else ""
-        if _canary_phase(service):
+        if canary_phase(service):
             return verdict.reason
         if service.watched_seconds:
             live = "back" if state.startswith("rollback") else "now live"

@@ -13,9 +13,9 @@ import click
 
 from stackd.api.views import ServiceView
 from stackd.cli.core.errors import RolloutError, RolloutTimedOut
-from stackd.cli.wait.causes import CauseReporter, quote_log, restart_phases, startup_phases, without_causes
+from stackd.cli.wait.causes import CauseReporter, phases_of, quote_log, without_causes
 from stackd.cli.wait.progress import NullProgress, ProgressDisplay
-from stackd.cli.wait.verdict import ServiceVerdict, canary_phases, progress_lines, watch_phases
+from stackd.cli.wait.verdict import ServiceVerdict, progress_lines
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,8 +33,8 @@ class Report:
 
     @classmethod
     def of_services(cls, services: Sequence[ServiceView], verdicts: Sequence[ServiceVerdict]) -> Report:
-        phases = canary_phases(services) | startup_phases(services) | watch_phases(services) | restart_phases(verdicts)
-        return cls(progress_lines(without_causes(verdicts), services), phases, verdicts, services=services)
+        lines = progress_lines(without_causes(verdicts), services)
+        return cls(lines, phases_of(services, verdicts), verdicts, services=services)
 
 
 def follow(display: ProgressDisplay, reports: Generator[Report], hint: str) -> None:

@@ -62,12 +62,13 @@ class DaemonProgressPrinter:
     def _watch(self, client: Daemon) -> None:
         from stackd.cli.wait.progress import PlainProgress  # lazy imports: `stackd daemon` prints no progress
         from stackd.cli.wait.results import verdicts
-        from stackd.cli.wait.verdict import RolloutExpectation, canary_phases, progress_lines
+        from stackd.cli.wait.verdict import RolloutExpectation, canary_phase, progress_lines
 
         lines = PlainProgress()
         try:
             for snapshot in client.stream(WATCH, ListRequest()):
                 everything = RolloutExpectation(services=tuple(service.name for service in snapshot.items))
-                lines.show(progress_lines(verdicts(snapshot.items, everything), snapshot.items), canary_phases(snapshot.items))
+                phases = {service.name: phase for service in snapshot.items if (phase := canary_phase(service))}
+                lines.show(progress_lines(verdicts(snapshot.items, everything), snapshot.items), phases)
         except StackdError:
             return  # the daemon is shutting down, and reports that itself
