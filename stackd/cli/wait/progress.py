@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Mapping
-from types import MappingProxyType
-from typing import Protocol
 
 import click
 
@@ -15,20 +13,21 @@ from stackd.cli.core.output import raw_stream
 
 COUNTS_SECONDS = 15.0
 
-_NO_PHASES: Mapping[str, str] = MappingProxyType({})
+
+class ProgressDisplay:
+    """The interface of progress displays, whose methods do nothing by default."""
+
+    def show(self, lines: Mapping[str, str], phases: Mapping[str, str]) -> None:
+        """Show the current line of each service. One with an entry in `phases` is news only when that entry changes."""
+
+    def note(self, text: str) -> None:
+        """Print text that stays on the screen."""
+
+    def close(self) -> None:
+        """Stop redrawing the lines."""
 
 
-class ProgressDisplay(Protocol):
-    """A progress display. Each call to `show` passes the current lines of all services, by service name. A line with an entry
-    in `phases` has running counts, and is news only when that entry changes. `note` prints text that stays on the screen.
-    """
-
-    def show(self, lines: Mapping[str, str], phases: Mapping[str, str] = _NO_PHASES) -> None: ...
-    def note(self, text: str) -> None: ...
-    def close(self) -> None: ...
-
-
-class PlainProgress:
+class PlainProgress(ProgressDisplay):
     """Progress display for logs and pipes. It prints a service's line only when the line changes. The request counts of a
     canary deployment change constantly, so they are printed at most every COUNTS_SECONDS.
     """
@@ -37,7 +36,7 @@ class PlainProgress:
         self._clock = clock
         self._shown: dict[str, tuple[str, str, float]] = {}
 
-    def show(self, lines: Mapping[str, str], phases: Mapping[str, str] = _NO_PHASES) -> None:
+    def show(self, lines: Mapping[str, str], phases: Mapping[str, str]) -> None:
         now = self._clock()
         for service, line in lines.items():
             shown, phase, at = self._shown.get(service, ("", "", now))
@@ -48,24 +47,12 @@ class PlainProgress:
     def note(self, text: str) -> None:
         click.echo(text, err=True)
 
-    def close(self) -> None:
-        pass
 
-
-class NullProgress:
+class NullProgress(ProgressDisplay):
     """Progress display that prints nothing, for quiet mode or when another process shows the progress."""
 
-    def show(self, lines: Mapping[str, str], phases: Mapping[str, str] = _NO_PHASES) -> None:
-        pass
 
-    def note(self, text: str) -> None:
-        pass
-
-    def close(self) -> None:
-        pass
-
-
-class LiveProgress:
+class LiveProgress(ProgressDisplay):
     """Progress display for terminals, which redraws its lines in place."""
 
     def __init__(self) -> None:
@@ -76,7 +63,7 @@ class LiveProgress:
         self._live = Live(console=console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
         self._live.start()
 
-    def show(self, lines: Mapping[str, str], phases: Mapping[str, str] = _NO_PHASES) -> None:
+    def show(self, lines: Mapping[str, str], phases: Mapping[str, str]) -> None:
         from rich.console import Group
         from rich.text import Text
 

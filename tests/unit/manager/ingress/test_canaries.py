@@ -170,5 +170,5 @@ def test_plain_progress_output_prints_a_canarys_request_counts_only_occasionally
         display.show(
             {"web": f"canary 0:{second:02} of 2:00; new: 0 of {second} requests failed, old: 0 of 9"}, {"web": "observing"}
         )
-    display.show({"web": "rollback started"})
+    display.show({"web": "rollback started"}, {})
     assert [line[:11] for line in capsys.readouterr().err.splitlines()] == ["canary 0:00", "canary 0:15", "rollback st"]
