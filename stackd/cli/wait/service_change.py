@@ -13,9 +13,9 @@ from stackd.base.time import Duration
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.render.problems import problem_lines
 from stackd.cli.render.results import report
-from stackd.cli.wait.kept_builds import print_kept_builds
 from stackd.cli.wait.progress import NullProgress, create_display
 from stackd.cli.wait.rollout import wait_for
+from stackd.cli.wait.urls import print_kept_builds
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
 

@@ -58,6 +58,11 @@ def deployment_warnings(status: StatusView, stacks: Set[str], urls: Sequence[Url
     return [one for one in status.problems or () if one.kind in kinds and one.stack in concerned]
 
 
+def print_kept_builds(status: StatusView, stacks: Set[str]) -> None:
+    """Print a warning for each service of these stacks that doesn't run the build which its tag names."""
+    print_warnings([WarningView(message=kept.message, hint=kept.hint) for kept in status.kept_builds if kept.stack in stacks])
+
+
 def print_warnings(warnings: Sequence[WarningView]) -> None:
     for line in warning_lines(warnings):
         click.echo(line, err=True)

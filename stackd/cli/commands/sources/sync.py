@@ -31,11 +31,10 @@ from stackd.cli.targets import Resolver, hint_with, source_of
 from stackd.cli.wait.builds import check_built
 from stackd.cli.wait.commit import CommitWait
 from stackd.cli.wait.first_answers import await_first_answers
-from stackd.cli.wait.kept_builds import print_kept_builds
 from stackd.cli.wait.old_failures import explaining_old_failure
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.sources import selected_sources, wait_for_sources
-from stackd.cli.wait.urls import deployment_warnings, fetch_urls, url_lines
+from stackd.cli.wait.urls import deployment_warnings, fetch_urls, print_kept_builds, url_lines
 from stackd.engine.state.values import TrialState
 
 _REVISION = 12
