@@ -292,3 +292,17 @@ def test_a_fix_during_the_comparison_is_an_ordinary_release():
         assert (site.images(), await site.problems()) == (["web:3"], [])
 
     play(story, None)
+
+
+@KEYS
+@pytest.mark.parametrize("web", [{}, STOPS_FIRST], ids=["start-first", "stop-first"])
+def test_the_new_version_stays_if_another_old_version_crashes_until_its_deadline(ready, web):
+    async def story(site, release):
+        site.crash_seconds = 20
+        site.crashing.add("exporter:1")
+        await release()
+        assert site.images() == ["web:2"], "the command has ended before the comparison"
+        await asyncio.sleep(900)
+        assert site.images() == ["web:2"]
+
+    play(story, ready, web=web, exporter={"deploy": {"update_config": {"monitor": "30s", "order": "stop-first"}}})

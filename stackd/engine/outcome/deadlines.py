@@ -24,6 +24,7 @@ from stackd.engine.slots.ordering.stop_order import databases_holding_update, is
 from stackd.engine.slots.readiness import is_running_and_healthy, ready_at, stable_at, start_period, takes_over_at
 from stackd.engine.slots.releases.grace_periods import grace_period
 from stackd.engine.slots.releases.port_waits import find_port_wait
+from stackd.engine.slots.releases.ready_answers import is_compared_with_errors
 from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.routes.unreachable_tasks import nodes_holding_update
 from stackd.engine.slots.slots import begins_eviction, is_live, is_lost, slots_of, spec_of
@@ -95,6 +96,8 @@ def enforce_deadline(draft: Draft, service: Service) -> bool:
         return False
     if find_failing_task(draft, service) is not None:
         return False  # its time counts from its first error
+    if is_compared_with_errors(draft, service):
+        return False  # the comparison has its own limit, and failing the update would end it undecided
     if unfinished_canary(draft, service) is None and hand_over(draft, service, rollout):
         return True
     detail = f"{config.progress_deadline_ns / SECOND:g} s: {describe_blocking_task(draft, service)}"

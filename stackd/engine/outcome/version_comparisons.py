@@ -26,7 +26,13 @@ from stackd.engine.orchestrate.ready_requests import comparison_path
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.slots.ordering.start_order import reachable
 from stackd.engine.slots.readiness import is_running_and_healthy
-from stackd.engine.slots.releases.ready_answers import answer_of, comparison_of, declared_path, ready_tasks
+from stackd.engine.slots.releases.ready_answers import (
+    answer_of,
+    comparison_of,
+    declared_path,
+    is_compared_with_errors,
+    ready_tasks,
+)
 from stackd.engine.slots.replacement_order import Outgoing, replacement_order
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout
 from stackd.engine.slots.slots import is_live, is_lost, is_running, spec_of
@@ -278,8 +284,7 @@ def _is_returning(view: View, service: Service) -> bool:
     if comparison.is_trial:
         return True
     # Two comparisons must not wait for each other, and a failing old task may be kept from replacing the new one.
-    old_tasks = [task for task in _live_tasks(view, service) if task.spec == service.spec]
-    if any(answer.fails and answer.status for _, answer in _reported_answers(view, service, old_tasks)):
+    if is_compared_with_errors(view, service):
         return False
     return active_rollout(view, service) is not None
 

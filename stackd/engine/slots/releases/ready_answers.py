@@ -94,6 +94,15 @@ def awaits_rejected_version(service: Service) -> bool:
     return comparison is not None and not comparison.is_trial and comparison.new_passes is None
 
 
+def is_compared_with_errors(view: View, service: Service) -> bool:
+    """Return True if a task of the version that a comparison judges answers 5xx."""
+    if comparison_of(service) is None:
+        return False
+    live = (task for task in view.each_task_of_service(service.id) if is_live(task) and not is_lost(view, task))
+    answers = (answer_of(view, service, task) for task in live if task.spec == service.spec)
+    return any(answer.fails and answer.status for answer in answers if answer is not None)
+
+
 def awaits_answers(view: View, service: Service) -> bool:
     """Return True if a service may not converge yet, because its deployment would then end before its check."""
     check = check_of(view, service)
