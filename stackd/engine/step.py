@@ -28,7 +28,11 @@ from stackd.engine.admit.admission import admit
 from stackd.engine.admit.commands.releases.holds import redeploy_recovered_stacks
 from stackd.engine.admit.commands.releases.legacy import migrate_legacy_releases
 from stackd.engine.admit.commands.releases.previews import delete_discarded_volumes, expire_previews
-from stackd.engine.admit.commands.releases.reinstatement import repair_failed_reverts, requeue_failed_reverts
+from stackd.engine.admit.commands.releases.reinstatement import (
+    abandon_reinstatements,
+    repair_failed_reverts,
+    requeue_failed_reverts,
+)
 from stackd.engine.admit.commands.releases.revert import abandon_reverts, revert_failed_releases
 from stackd.engine.admit.commands.routes.handover import stop_replaced_services
 from stackd.engine.admit.commands.sources.candidates import track_promotion_candidates
@@ -120,6 +124,8 @@ def _admit_inputs(draft: Draft, dirty: Dirty, run: StageRunner, inputs: Sequence
         if revert_failed_releases.__name__ in run.faults:
             run(abandon_reverts, draft)
         run(repair_failed_reverts, draft, dirty)
+        if repair_failed_reverts.__name__ in run.faults:
+            run(abandon_reinstatements, draft)
         run(open_comparisons, draft, dirty)
     # After the reverts, which end the check of the release that they undo. Before phase 3, which may stop the old tasks:
     # their answer to the request of `x-stackd.ready` is the baseline for the new tasks.

@@ -6,6 +6,7 @@ from unittest import mock
 
 import pytest
 
+from stackd.engine.admit.commands.releases import reinstatement
 from stackd.engine.state.values.ready_checks import ReadyAnswer
 from tests.explore.ready_support import Site
 from tests.released.untidy.cluster import Program
@@ -306,3 +307,14 @@ def test_the_new_version_stays_if_another_old_version_crashes_until_its_deadline
         assert site.images() == ["web:2"]
 
     play(story, ready, web=web, exporter={"deploy": {"update_config": {"monitor": "30s", "order": "stop-first"}}})
+
+
+def test_a_command_does_not_wait_for_a_reinstatement_that_has_met_an_internal_error():
+    async def story(site, release):
+        site.crash_seconds = 20
+        with mock.patch.object(reinstatement, "_reinstate", side_effect=ZeroDivisionError):
+            result = await release()
+        assert result.seconds < 300
+        assert site.releases() == 3
+
+    play(story, "/up", exporter=SLOW_TO_PROVE)

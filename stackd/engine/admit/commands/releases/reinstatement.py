@@ -67,8 +67,7 @@ def requeue_failed_reverts(draft: Draft, dirty: Dirty) -> None:
 
 def repair_failed_reverts(draft: Draft, dirty: Dirty) -> None:
     """Reinstate each service whose old version has had its time to start, and set timers for the other failing services."""
-    failed = (outcome.key for outcome in (*draft.outcomes_in(OutcomeState.FAILED), *draft.rolled_back_outcomes()))
-    for release in list(_open_reverts(draft, failed)):
+    for release in _failing_reverts(draft):
         deadlines = reinstatement_times(draft, release)
         for deadline in deadlines.values():
             draft.wake(deadline, REVERTING)
@@ -81,6 +80,17 @@ def repair_failed_reverts(draft: Draft, dirty: Dirty) -> None:
             draft.wake(after(draft.now, MILLISECOND), REVERTING)
             continue
         _try_reinstate(draft, dirty, release, not_started)
+
+
+def abandon_reinstatements(draft: Draft) -> None:
+    """Keep the old versions after an internal error, so that nobody waits for a reinstatement."""
+    for release in _failing_reverts(draft):
+        settle_revert(draft, release.stack)
+
+
+def _failing_reverts(view: View) -> list[Release]:
+    failed = (outcome.key for outcome in (*view.outcomes_in(OutcomeState.FAILED), *view.rolled_back_outcomes()))
+    return list(_open_reverts(view, failed))
 
 
 def _open_reverts(view: View, service_ids: Iterable[str]) -> Iterator[Release]:
