@@ -6,7 +6,7 @@ import { changeList } from './changes.js';
 import { pipeline, pipelines } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
-import { ago, authorOf, badge, clock, duration, evidence, plural, principalName, resultBadge, shortHash, showAllButton, withCode } from './format.js';
+import { ago, authorOf, badge, clock, duration, evidence, ownResult, plural, principalName, resultBadge, shortHash, showAllButton, withCode } from './format.js';
 import { deploymentHref, deploymentLink, externalLink, forgeLink } from './links.js';
 import { rollout } from './overview.js';
 import { isRolling, isUndoneByRollback } from './problems.js';
@@ -81,18 +81,18 @@ function rollbackButtons(revision, source, live) {
   const broken = problems().filter((problem) => isUndoneByRollback(problem) && problem.failure.startsWith(id + '-'));
   const stacks = [...new Set([...broken, ...(revision.remains ?? []).filter((remains) => remains.rollback)].map((one) => one.stack))];
   if (stacks.length) return stacks.map((stack) => h('span', { key: stack }, actionButton('release', { stack }, `Roll back ${stack}…`)));
-  if (!revision.kept || revision.result !== 'converged') return null;
+  if (!revision.kept || ownResult(revision) !== 'converged') return null;
   if (revision.number) return !live.length && actionButton('release', { stack: revision.stacks[0], id: String(revision.number) }, 'Roll back to this…');
   return source?.label !== commit && actionButton('revision', { source: revision.source, commit, id }, 'Roll back to this…');
 }
 
 /** Render why a deployment waits or has failed, and what remains of it. A build explains itself. */
 function outcome(revision) {
-  if (!revision.message || revision.result === 'converged' || (revision.result === 'waiting' && revision.builds?.length)) return null;
+  if (!revision.message || ownResult(revision) === 'converged' || (ownResult(revision) === 'waiting' && revision.builds?.length)) return null;
   const remains = (revision.remains ?? []).map((one) => one.message).filter(Boolean);
   return h(
     'div.wide.outcome',
-    { key: 'outcome', class: ['failed', 'rolled_back', 'refused'].includes(revision.result) ? 'bad' : '' },
+    { key: 'outcome', class: ['failed', 'rolled_back', 'refused'].includes(ownResult(revision)) ? 'bad' : '' },
     h('p', {}, withCode(shortenHashes(revision.message))),
     remains.length > 0 && h('p', {}, 'Now: ', remains.join('; ')),
   );
@@ -104,7 +104,7 @@ function facts(ui, revision, live, others) {
   const stackLink = (name, i) => [i > 0 && ', ', state.stacks.has(name) ? h('a', { href: '#/stack/' + name }, name) : name];
   const sites = live.filter((stack) => stack.url).slice(0, STACKS_SHOWN);
   const rows = {
-    Result: revision.result === 'converged' && withCode(shortenHashes(revision.message)),
+    Result: ownResult(revision) === 'converged' && withCode(shortenHashes(revision.message)),
     Tag: revision.tag && h('code', {}, revision.tag),
     Commit: [h('code', {}, shortHash(revision.commit)), ' ', forgeLink(revision)],
     Site: sites.length > 0 && sites.map((stack) => h('p.site', {}, externalLink(stack.url))),
@@ -183,7 +183,7 @@ function timeline(revision) {
       {},
       step(start, 'Started by ', principalName(revision.principal)),
       events.map((event) => step(event.at, h('b', {}, event.subject), ' ', eventText(event))),
-      end && step(end, badge(revision.result)),
+      end && step(end, badge(ownResult(revision))),
     ),
     phases((revision.phases ?? []).filter((phase) => phase.seconds)),
   );

@@ -114,6 +114,12 @@ export function endingOf({ ending, result, rolled_back_by: by }) {
   return by && result !== 'rolled_back' ? { state: 'rolled_back', earlier_state: result } : { state: result };
 }
 
+/** Return how a revision ended before anyone rolled it back. */
+export function ownResult(revision) {
+  const ending = endingOf(revision);
+  return ending.earlier_state || ending.state;
+}
+
 /** Render how a deployment or release has ended, and whether it was rolled back afterwards. */
 export function resultBadge(revision) {
   const { state: result, earlier_state: earlier } = endingOf(revision);

@@ -6,7 +6,7 @@ import { h } from './dom.js';
 import { deploymentHref, deploymentLink } from './links.js';
 import { problems, state } from './store.js';
 import { whyButton } from './why.js';
-import { ago, authorOf, evidence, icon, plural, revisionOf, shortHash, withCode } from './format.js';
+import { ago, authorOf, evidence, icon, ownResult, plural, revisionOf, shortHash, withCode } from './format.js';
 
 export const isRolling = (service) => service.rollout?.state === 'updating' || service.rollout?.state === 'rollback_started';
 
@@ -78,7 +78,7 @@ export function failedReleases() {
   const latest = new Map();
   for (const revision of attempts) for (const stack of revision.changed ?? revision.stacks) if (!latest.has(stack)) latest.set(stack, revision);
   const current = new Set([...state.stacks.keys()].map((stack) => latest.get(stack)));
-  return attempts.filter((revision) => current.has(revision) && ['failed', 'rolled_back'].includes(revision.result));
+  return attempts.filter((revision) => current.has(revision) && ['failed', 'rolled_back'].includes(ownResult(revision)));
 }
 
 export const releaseCard = (revision) =>
@@ -92,7 +92,7 @@ export const releaseCard = (revision) =>
       h(
         'h3',
         {},
-        h('a', { href: deploymentHref(revision) }, `Release ${shortHash(revision.commit)} ${revision.result === 'failed' ? 'failed' : 'was rolled back'}`),
+        h('a', { href: deploymentHref(revision) }, `Release ${shortHash(revision.commit)} ${ownResult(revision) === 'failed' ? 'failed' : 'was rolled back'}`),
         h('span.muted', {}, ago(revision.finished_at ?? revision.deployed_at, '')),
       ),
       h('p', {}, revision.message),
