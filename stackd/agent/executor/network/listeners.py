@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import socket
 import struct
 import time
@@ -32,6 +33,8 @@ for this long.
 """
 
 _PAUSE_SECONDS = 0.02
+
+_HAS_SOCKETS = re.compile(r"^(TCP6?): inuse [1-9]", re.MULTILINE)
 
 _CONNECTED = ("01", "03", "04", "08", "09", "0B")
 """TCP states that count as an open connection: ESTABLISHED, SYN_RECV, FIN_WAIT1, CLOSE_WAIT, LAST_ACK and CLOSING. The closing
@@ -98,7 +101,17 @@ def has_clients(pid: int, ports: Set[int]) -> bool:
 
 def _connections(pid: int) -> Iterator[list[str]]:
     """Return the rows of /proc/net/tcp and tcp6 for the network namespace of a process."""
-    return (line.split() for table in ("tcp", "tcp6") for line in _content(Path(f"/proc/{pid}/net", table)).splitlines()[1:])
+    folder = Path(f"/proc/{pid}/net")
+    return (line.split() for table in _tables_in_use(folder) for line in _content(folder / table).splitlines()[1:])
+
+
+def _tables_in_use(folder: Path) -> list[str]:
+    """Return the TCP tables that have sockets. Reading one scans the connections of the whole host, which takes milliseconds.
+
+    If the counters show no socket at all, they may be missing or emulated, so both tables are returned.
+    """
+    counters = _content(folder / "sockstat") + _content(folder / "sockstat6")
+    return [name.lower() for name in _HAS_SOCKETS.findall(counters)] or ["tcp", "tcp6"]
 
 
 async def wait_listening(pid: int, ports: Iterable[Port] = (), extra_ports: Set[int] = frozenset()) -> None:
