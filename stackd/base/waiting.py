@@ -58,6 +58,11 @@ def describe_wait(subject: str, kind: str, detail: str) -> str:
     return f"{subject} is waiting for {name_awaited(kind, detail)}"
 
 
+def held_removal_hint(source: str) -> str:
+    """Return the ways to end a removal's wait for a skipped new stack."""
+    return f"correct or delete the new stack, or {LOSS_APPROVAL.hint(source)}"
+
+
 def describe_deferrals(deferred: Iterable[str]) -> list[str]:
     """Return a plan's lines about what its deployment has to wait for."""
     return [f"not yet: {wait}" for wait in deferred]

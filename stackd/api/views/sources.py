@@ -139,3 +139,5 @@ class SourceView(View, frozen=True, kw_only=True):
     """The ID of the node `builder`, or "" if there is no such node."""
     tag: str = ""
     """The release tag of the commit `label`, if the source has found it by one."""
+    held_prune_reason: str = ""
+    """Names the skipped new stacks that removals in `held_prune` wait for, if any."""

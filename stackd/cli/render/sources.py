@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from stackd.api.views import SourceView
 from stackd.base.formatting import describe_principal, format_short_duration
 from stackd.base.time import Instant
-from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, WINDOW, awaited_after_rollback
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, WINDOW, awaited_after_rollback, held_removal_hint
 from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import ago, parse_instant, tagged
 
@@ -107,7 +107,9 @@ def _waits(one: SourceView, now: Instant) -> Iterator[str]:
         yield f"for {awaited.reason} ({awaited.hint(one.name)})"
     for stack in one.held_stacks:
         yield f"{stack} for a change after its rollback (see `stackd history {stack}`)"
-    if one.held_prune:
+    if one.held_prune_reason:
+        yield f"the removal of {', '.join(one.held_prune)}: {one.held_prune_reason} ({held_removal_hint(one.name)})"
+    elif one.held_prune:
         yield f"the removal of {', '.join(one.held_prune)} for {LOSS_APPROVAL.reason} ({LOSS_APPROVAL.hint(one.name)})"
     if one.promotion is not None:
         yield one.promotion.message

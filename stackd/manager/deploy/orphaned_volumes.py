@@ -135,11 +135,12 @@ def orphan_refusal(orphans: Iterable[OrphanedVolume], source: str, abandoned: Co
 
 
 def skipped_stack_refusal(
-    orphans: Iterable[OrphanedVolume], skipped: str, source: str, abandoned: Collection[str]
+    orphans: Iterable[OrphanedVolume], skipped: str, source: str, abandoned: Collection[str], *, approve_prune: bool
 ) -> Rejected | None:
     """Return the refusal of a commit that removes stacks with data while its new stack `skipped` has errors, because that may
     be one of them under a new name. Return None if the user has `abandoned` all the volumes.
     """
+    arguments = f"{source} --approve-prune" if approve_prune else source  # without it, the removal would wait again
     left = list(orphans)
     if all(one.old.volume in abandoned for one in left):
         return None
@@ -147,7 +148,7 @@ def skipped_stack_refusal(
     return Rejected(
         code=ORPHANED,
         message=f"the commit is waiting: its new stack {skipped} has errors and may be a renamed one, and {data}",
-        hint=f"to keep the data, fix the errors that `stackd validate` lists; {_abandon_hint(left, source)}",
+        hint=f"to keep the data, fix the errors that `stackd validate` lists; {_abandon_hint(left, arguments)}",
     )
 
 

@@ -2,17 +2,19 @@
 
 Pruning follows the safety rules in docs/guides/deploy-from-git.md. Nothing is removed if a stack file could not be loaded.
 Approval is required if no stacks are left in the repository, if the configured location changed, or if more than half of its
-stacks (and more than one) would be removed. `.stackd.yaml` may require approval in more cases. Volumes are never removed. The
-newest version of the files wins: it does not wait for an older rollout to finish.
+stacks (and more than one) would be removed. `.stackd.yaml` may require approval in more cases. A removal also waits while a
+new stack of the same commit is refused. Volumes are never removed. The newest version of the files wins: it does not wait for
+an older rollout to finish.
 """
 
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Container, Mapping
+from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass
 
 from stackd.base.errors import Position, Problem
+from stackd.engine.state.values.pending_changes import RefusedStack, explain_held_removals
 from stackd.gitops.layout.candidates import NEEDS_INCLUDE, derived_name
 from stackd.gitops.layout.environments import OTHER_ENVIRONMENT
 from stackd.gitops.settings.file import SETTINGS_FILE
@@ -21,11 +23,21 @@ from stackd.gitops.snapshot import SourceSnapshot
 
 @dataclass(frozen=True, slots=True)
 class Removals:
-    """The stacks to `prune`, and those whose removal is `held` until a user approves it, with the `reason`."""
+    """The stacks to `prune`, and those whose removal is `held` until a user approves it, with the `reason`.
+
+    `approved` has the removals that a user has approved, and `refused` the new stacks that the others may have to wait for.
+    """
 
     prune: tuple[str, ...] = ()
     held: tuple[str, ...] = ()
     reason: str = ""
+    approved: frozenset[str] = frozenset()
+    refused: tuple[RefusedStack, ...] = ()
+
+    @property
+    def behind_refusals(self) -> set[str]:
+        """Return the held removals that wait for a new stack."""
+        return {old for new in self.refused for old in new.removals if old in self.held}
 
 
 def hidden_stacks(owned: Mapping[str, str], snapshot: SourceSnapshot) -> dict[str, Problem]:
@@ -73,7 +85,7 @@ def move_warning(stack: str, source: str) -> Problem:
 
 
 def choose_removals(
-    owned: Mapping[str, str], snapshot: SourceSnapshot, *, approved: Container[str] = (), has_moved: bool = False
+    owned: Mapping[str, str], snapshot: SourceSnapshot, *, approved: Set[str] = frozenset(), has_moved: bool = False
 ) -> Removals:
     """Decide which of the stacks that `snapshot` lacks may be removed. A user has `approved` the removal of some.
 
@@ -91,7 +103,29 @@ def choose_removals(
         held = [name for name in held if not settings.rules_for(name, owned[name]).prunes]
         reason = "the source's settings require approval to prune"
     prune = tuple(sorted(set(removed).difference(held)))
-    return Removals(prune, tuple(held), reason if held else "")
+    return Removals(prune, tuple(held), reason if held else "", frozenset(approved))
+
+
+def with_refused_stacks(
+    removals: Removals, earlier: Iterable[RefusedStack], owned: Mapping[str, str], snapshot: SourceSnapshot
+) -> Removals:
+    """Hold back the removals that wait for a skipped new stack. `earlier` has those that the last poll has stored."""
+    kept = snapshot.kept_stacks(owned)  # the file of a stack may now define a refused one
+    gone = sorted({*removals.prune, *removals.held} - kept)
+    skipped = {stack.name for stack in snapshot.broken if stack.name not in owned and stack.file not in owned.values()}
+    undeployed = (skipped | snapshot.stack_names()) - owned.keys()
+    known = {new.stack: new.removals for new in earlier if new.stack in undeployed}
+    refused = [RefusedStack(stack=name, removals=tuple(old for old in gone if old in known[name])) for name in known]
+    if snapshot.without_grace is None:  # or else the removals that go with a new file are still to come
+        unclaimed = tuple(old for old in gone if not any(old in new.removals for new in refused))
+        refused += [RefusedStack(stack=name, removals=unclaimed) for name in sorted(skipped - known.keys())]
+
+    awaited = [new for new in refused if new.stack in skipped]
+    waiting = {old for new in awaited for old in new.removals} - removals.approved
+    held = tuple(old for old in gone if old in waiting or old in removals.held)
+    prune = tuple(old for old in gone if old not in held)
+    reasons = filter(None, (removals.reason, explain_held_removals(awaited, waiting)))
+    return Removals(prune, held, "; ".join(reasons), removals.approved, tuple(refused))
 
 
 def reason_to_hold(removed: int, before: int, now: int, has_moved: bool, limit: int | None = None) -> str:

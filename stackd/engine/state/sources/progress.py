@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from stackd.engine.state.status import DeferredChanges, SourceStatus
 from stackd.engine.state.values import Wait
-from stackd.engine.state.values.pending_changes import SyncProgress, progress_from_waits
+from stackd.engine.state.values.pending_changes import RefusedStack, SyncProgress, explain_held_removals, progress_from_waits
 from stackd.engine.state.view import View
 
 
@@ -25,6 +25,22 @@ def waits_of(status: SourceStatus | None) -> tuple[Wait, ...]:
     if status is None:
         return ()
     return progress_of(status).waits(status.seen)
+
+
+def refused_stacks_of(status: SourceStatus | None) -> tuple[RefusedStack, ...]:
+    """Return a source's refused new stacks. Where none can be stored yet, each skipped stack goes with each held removal."""
+    if status is None:
+        return ()
+    if (stored := progress_of(status).refused_stacks) is not None:
+        return stored
+    return tuple(RefusedStack(stack=file.stack, removals=status.held_prune) for file in status.skipped if file.stack)
+
+
+def held_removal_reason(status: SourceStatus | None) -> str:
+    """Say which new stacks a source's held removals wait for, or return ""."""
+    if status is None:
+        return ""
+    return explain_held_removals(progress_of(status).refused_stacks or (), status.held_prune)
 
 
 def with_progress(status: SourceStatus, progress: SyncProgress) -> SourceStatus:

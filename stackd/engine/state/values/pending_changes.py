@@ -6,7 +6,7 @@ managers read are derived from these records.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Annotated, ClassVar
 
 from msgspec.structs import replace
@@ -76,6 +76,28 @@ class NewWarning(Record):
     message: str
 
 
+class RefusedStack(Record):
+    """A stack that was skipped for an error before it was ever deployed, with the `removals` that arrived together with it.
+
+    It may be one of those under another name, so they wait until it is deployed or deleted.
+    """
+
+    needs_level: ClassVar[int] = 12
+
+    stack: str
+    removals: tuple[str, ...] = ()
+
+
+def explain_held_removals(refused: Iterable[RefusedStack], held: Collection[str]) -> str:
+    """Say which new stacks the `held` removals wait for, or return "" if they only need an approval."""
+    reasons = []
+    for new in refused:
+        removals = ", ".join(name for name in new.removals if name in held)
+        if removals:
+            reasons.append(f"the new stack {new.stack} is skipped, and may replace {removals}")
+    return "; ".join(reasons)
+
+
 class SyncProgress(Record):
     """All that a poll knows about earlier ones.
 
@@ -94,6 +116,8 @@ class SyncProgress(Record):
     """The checksums of the source's warnings, or None until a poll has recorded them."""
     new_warnings: Annotated[tuple[NewWarning, ...], since(12)] = ()
     """The warnings that its recent commits have brought, oldest first."""
+    refused_stacks: Annotated[tuple[RefusedStack, ...] | None, since(12)] = None
+    """None until a poll has recorded them (`refused_stacks_of`)."""
 
     def waits(self, newest_commit: str) -> tuple[Wait, ...]:
         """Return what the changes of the newest commit wait for."""

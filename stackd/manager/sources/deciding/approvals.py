@@ -6,9 +6,11 @@ repository and can be rolled back to.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from random import Random
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from stackd.engine.admit.commands.releases.holds import without_held_stacks
 from stackd.engine.admit.commit_effects import changed_stacks
@@ -20,8 +22,10 @@ from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Wait
 from stackd.engine.state.view import View
+from stackd.manager.deploy.removals import Removals
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.sources.deciding.gates import Gates, GateVerdict
+from stackd.manager.sources.deciding.pending_changes import REMOVED
 
 
 class DeployablePart(NamedTuple):
@@ -35,7 +39,7 @@ class DeployablePart(NamedTuple):
 
 
 def deployable_part(
-    view: Tables, whole: DeployCommit, prepared: PreparedStacks, gates: Gates
+    view: Tables, whole: DeployCommit, prepared: PreparedStacks, gates: Gates, removals: Removals
 ) -> tuple[DeployablePart | None, GateVerdict]:
     """Return the part of the commit `whole` that may be deployed now, if any, and what the rest waits for.
     A stack waits if deploying it would change it, whether or not its file has changed.
@@ -50,7 +54,8 @@ def deployable_part(
 
     changed = changed_stacks(view, whole, new_content, gates.is_gated, Random(label))
     verdict = gates.judge(changed)
-    waits = verdict.waits
+    waits = (*verdict.waits, *_waits_for_new_stacks(removals, verdict.waits))
+    verdict = verdict._replace(waits=waits)
     waiting = {wait.stack for wait in waits}
     if not waits:
         return wanted, verdict
@@ -64,6 +69,15 @@ def deployable_part(
         return None, verdict
     prune = tuple(name for name in wanted.prune if name not in waiting)
     return DeployablePart(_merge(view, wanted.stacks, current, waiting), prune, waits), verdict
+
+
+def _waits_for_new_stacks(removals: Removals, waits: Sequence[Wait]) -> Iterator[Wait]:
+    """Make the removals that a refused stack has held back wait at its gate, now that it is corrected."""
+    gates = {wait.stack: wait for wait in waits}
+    for old in removals.prune:
+        awaited = [gates[new.stack] for new in removals.refused if old in new.removals and new.stack in gates]
+        if awaited and old not in gates and old not in removals.approved:
+            yield replace(awaited[0], stack=old, definition=REMOVED)
 
 
 def _freed_stacks(view: View, commit: DeployCommit) -> set[str]:

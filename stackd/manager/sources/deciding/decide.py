@@ -77,8 +77,6 @@ def decide(view: Tables, commit: SourceCommit, facts: Facts, options: SyncOption
     selection = select_stacks(view, commit, facts, options)
     if not isinstance(selection, Selection):
         return selection
-    if facts.refused:
-        selection = selection.without(facts.refused)
     snapshot = selection.snapshot
     changes = CommitChanges(selection.commit, facts.progress.pending, facts.sealer)
     decision = Decision(selection, changes, basis_of(view, selection, facts.sealer, now.cluster))
@@ -96,7 +94,8 @@ def decide(view: Tables, commit: SourceCommit, facts: Facts, options: SyncOption
     if code and options.obeys_gates:
         return replace(decision, outcome=deferral(code), verdict=_COMMIT_AWAITS_APPROVAL if code == UNAPPROVED else NO_WAITS)
 
-    if snapshot.settings.skips_errors and facts.refused is None:
+    # A refusal may hold a removal back. The stack that stays then keeps its ports and host names, so the rest is tried again.
+    if snapshot.settings.skips_errors and facts.tried_prune != selection.removals.prune:
         return FindRefused(snapshot, selection.removals.prune, content, changes)
     if facts.drafted is None:
         return DraftStacks(snapshot, changes)
@@ -190,7 +189,7 @@ class _DraftedCommit:
             changed = self._drafted.changed
             awaited += image_waits(self._view, self._source, changed, changed.manifests, self._now.wall, by_stack=True)
         gates = Gates(self._view, self._selection.commit, self._changes, awaited, self._now, self._revert_groups)
-        part, verdict = deployable_part(self._view, self._whole, self._drafted.prepared, gates)
+        part, verdict = deployable_part(self._view, self._whole, self._drafted.prepared, gates, self._selection.removals)
         if self._options.is_plan:
             return everything, verdict
         return part, verdict
@@ -232,7 +231,9 @@ class _DraftedCommit:
         added = [stack.name for stack in self._snapshot.broken if stack.name not in owned and stack.file not in owned.values()]
         if refusal is None and added:
             of_removed = (orphan for orphan in self._orphans if orphan.old.stack in part.prune)
-            refusal = skipped_stack_refusal(of_removed, added[0], self._source, abandoned)
+            refusal = skipped_stack_refusal(
+                of_removed, added[0], self._source, abandoned, approve_prune=self._options.approve_prune
+            )
         if refusal is not None:
             return refusal
         for old, new in contested_volumes(self._view, self._drafted.prepared, self._lacking - set(part.prune)):
@@ -276,7 +277,7 @@ class _DraftedCommit:
         snapshot = self._snapshot
         waiting = {wait.stack for wait in part.waits}
         # A skipped stack is included in its deployed version, so that a rollback to this revision doesn't remove it.
-        kept = sorted(snapshot.kept_stacks(self._selection.owned))
+        kept = sorted(self._selection.kept_stacks())
         deployed = deployed_manifests(view, self._source) if kept else {}
         # A commit with a skipped stack must not be promoted, even if that stack has never been deployed.
         skipped = sorted(self._selection.skipped_stacks()) if is_tracked(view, self._source) else kept

@@ -46,6 +46,8 @@ class Facts:
     moved: Mapping[str, str] | None = None
     provenance: Provenance | None = None
     refused: Mapping[str, Problem] | None = None
+    tried_prune: tuple[str, ...] | None = None
+    """The removals with which `refused` was last looked up."""
     drafted: Drafted | Rejected | None = None
     path_losses: tuple[OrphanedVolume, ...] | None = None
     concerned: tuple[str, ...] | None = None

@@ -86,7 +86,8 @@ class Lookups:
                 is_rewrite = options.obeys_gates and await is_unapproved_rewrite(view, source, snapshot)
                 return replace(facts, provenance=Provenance(self._content(source, snapshot), is_rewrite))
             case FindRefused():
-                return replace(facts, refused=await self._find_refused(source, question, options))
+                refused = await self._find_refused(source, question, options)
+                return replace(facts, refused={**(facts.refused or {}), **refused}, tried_prune=question.prune)
             case DraftStacks(snapshot, changes):
                 return replace(facts, drafted=await self._draft(source, snapshot, changes, options))
             case FindPathLosses():

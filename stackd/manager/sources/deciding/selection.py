@@ -9,13 +9,14 @@ from stackd.base.errors import Problem, SpecErrors
 from stackd.base.records import encode
 from stackd.base.time import Instant
 from stackd.engine.state.sources.previews import origin_of_source
+from stackd.engine.state.sources.progress import refused_stacks_of
 from stackd.engine.state.values import WaitReason
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.sources.broken_stacks import without_stacks
 from stackd.manager.core.interfaces import SecretSealer
-from stackd.manager.deploy.removals import Removals, choose_removals, hidden_stacks, move_warning
+from stackd.manager.deploy.removals import Removals, choose_removals, hidden_stacks, move_warning, with_refused_stacks
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.facts import Facts, FindMoved
 from stackd.manager.sources.deciding.pending_changes import REMOVED
@@ -42,9 +43,13 @@ class Selection:
     def is_empty(self) -> bool:
         return not (self.snapshot.stacks or self.removals.prune or self.snapshot.cluster_file is not None)
 
+    def kept_stacks(self) -> set[str]:
+        """Return the deployed stacks that stay as they are because of an error, in themselves or in their replacement."""
+        return {*self.snapshot.kept_stacks(self.owned), *self.removals.behind_refusals}
+
     def skipped_stacks(self) -> set[str]:
         """Return the stacks that stay as they are because of an error, whether or not they were ever deployed."""
-        return {*self.snapshot.kept_stacks(self.owned), *(broken.name for broken in self.snapshot.broken)}
+        return {*self.kept_stacks(), *(broken.name for broken in self.snapshot.broken)}
 
     def revert_groups(self) -> tuple[tuple[str, str], ...]:
         """Return each stack that has a `revert_group` of its own, with that value. Removed and skipped stacks have one too."""
@@ -62,7 +67,18 @@ class Selection:
 
 
 def select_stacks(view: View, commit: SourceCommit, facts: Facts, options: SyncOptions) -> Selection | FindMoved:
-    """Find out what a commit means for the stacks that it lacks. Raises SpecErrors if one is only hidden."""
+    """Choose the stacks to skip, and the removals that may go ahead. Raises SpecErrors if a stack is only hidden."""
+    selection = _with_removals(view, commit, facts, options)
+    if not isinstance(selection, Selection):
+        return selection
+    if facts.refused:
+        selection = selection.without(facts.refused)
+    earlier = refused_stacks_of(view.source_statuses.get(commit.source))
+    return replace(selection, removals=with_refused_stacks(selection.removals, earlier, selection.owned, selection.snapshot))
+
+
+def _with_removals(view: View, commit: SourceCommit, facts: Facts, options: SyncOptions) -> Selection | FindMoved:
+    """Find out what a commit means for the stacks that it lacks."""
     snapshot = commit.snapshot
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == commit.source}
     missing = owned.keys() - snapshot.stack_names() - snapshot.kept_stacks(owned)

@@ -380,10 +380,11 @@ def _recipes_named_in(stack: StackSpec) -> dict[str, BuildRecipe]:
 
 def _source_warnings(source: Source, snapshot: SourceSnapshot, removals: Removals, *, is_merge: bool) -> Iterator[WarningView]:
     if removals.held:
-        yield WarningView(
-            message=f"the removal of {', '.join(removals.held)} would wait for approval: {removals.reason}",
-            hint=f"once the commit is in the source, run `stackd sync {source.name} --approve-prune`",
-        )
+        message = f"the removal of {', '.join(removals.held)} would wait for approval: {removals.reason}"
+        hint = f"once the commit is in the source, run `stackd sync {source.name} --approve-prune`"
+        if removals.behind_refusals:
+            hint = f"correct or delete the new stack; or, {hint}"
+        yield WarningView(message=message, hint=hint)
     for one in snapshot.broken:
         message = f"the stack {one.name} would be skipped: {one.problem.position or one.file}: {one.problem.message}"
         yield WarningView(message=message, hint=one.problem.hint or "correct the stack file")

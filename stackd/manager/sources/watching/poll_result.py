@@ -11,6 +11,7 @@ from stackd.base.errors import Problem, Refused, SpecErrors, StackdError
 from stackd.base.ids import COMMIT_DIGITS
 from stackd.engine.admit.commands.sources.lifecycle import DEFERRAL_CODES, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource
+from stackd.engine.state.sources.progress import refused_stacks_of
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import SkippedCommit
 from stackd.engine.state.values.pending_changes import NewNeeds, SyncProgress
@@ -84,6 +85,7 @@ class PollResult:
             self._progress(progress, is_same_commit=is_same_commit),
             proven_losses=self._proven_losses(progress),
             new_needs=self.new_needs,
+            refused_stacks=refused_stacks_of(before) if self.decision is None else self.decision.selection.removals.refused,
             data_doubts=self._data_doubts(progress, is_same_commit=is_same_commit),
         )
         doubts = (Problem(ORPHANED, text) for text in progress.data_doubts)

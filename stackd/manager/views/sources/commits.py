@@ -17,17 +17,26 @@ from msgspec.structs import replace
 from stackd.api.control.commits import CommitResultView, CommitState
 from stackd.api.views import ServiceResultView
 from stackd.base.time import SECOND, Instant
-from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, RESUMPTION, WINDOW, awaited_after_rollback, describe_wait
+from stackd.base.waiting import (
+    APPROVAL,
+    LOSS_APPROVAL,
+    RESUMPTION,
+    WINDOW,
+    awaited_after_rollback,
+    describe_wait,
+    held_removal_hint,
+)
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.model.releases import Release
 from stackd.engine.state.releases.history import release_histories
 from stackd.engine.state.sources.approvals import CommitApproval
-from stackd.engine.state.sources.progress import stacks_of_source, undeployed_stacks
+from stackd.engine.state.sources.progress import progress_of, stacks_of_source, undeployed_stacks
 from stackd.engine.state.sources.promotion import promotion_of, revisions_of
 from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReason
+from stackd.engine.state.values.pending_changes import explain_held_removals
 from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
@@ -312,8 +321,19 @@ class _Commit:
     def _refusal(self, polled: SourceStatus) -> Finding | None:
         if polled.error_code == STACKS_SKIPPED and (self.stacks or self._independent):
             skipped = next((one for one in polled.skipped if one.stack and self._concerns(one.stack)), None)
-            return Finding(CommitState.REFUSED, f"skipped stack {skipped.stack}: {skipped.reason}") if skipped else None
+            if skipped is None:
+                return None
+            message = f"skipped stack {skipped.stack}: {skipped.reason}"
+            return Finding(CommitState.REFUSED, "; ".join(filter(None, (message, self._removal_behind_refusal(polled)))))
         return self._refused(polled.error) if polled.error and is_refusal(polled.error_code) else None
+
+    def _removal_behind_refusal(self, polled: SourceStatus) -> str:
+        """Say which removals of `stacks` wait for a skipped new stack, or return ""."""
+        removed = list(filter(self._concerns, polled.held_prune))
+        reason = explain_held_removals(progress_of(polled).refused_stacks or (), removed)
+        if not reason or self._focus.hides_others:
+            return ""
+        return f"the removal of {', '.join(removed)} is waiting: {reason}; {held_removal_hint(self._source.name)}"
 
     def _refused(self, error: str) -> Finding:
         return Finding(
@@ -339,7 +359,8 @@ class _Commit:
         if own:
             return Finding(CommitState.PENDING, "approved")
         if removed := list(filter(self._concerns, polled.held_prune)):
-            return Finding(CommitState.BLOCKED, LOSS_APPROVAL.describe(f"the removal of {', '.join(removed)}", source.name))
+            unapproved = LOSS_APPROVAL.describe(f"the removal of {', '.join(removed)}", source.name)
+            return Finding(CommitState.BLOCKED, self._removal_behind_refusal(polled) or unapproved)
         return None
 
     def _on_trial(self, waits: list[Wait]) -> Finding:

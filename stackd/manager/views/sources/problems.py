@@ -10,7 +10,7 @@ from stackd.api.views import ACT, KNOW, ProblemView, SourceView, WaitView
 from stackd.base.formatting import describe_principal
 from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.remedies import Remedy, RemedyKind
-from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW, describe_wait
+from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, RESUMPTION, WINDOW, describe_wait, held_removal_hint
 from stackd.engine.state.sources.directories import DORMANT
 from stackd.engine.state.values import SourceKind, TrialState, WaitReason
 from stackd.gitops.git.hints import hint_for_git_error, is_host_outage
@@ -132,7 +132,11 @@ def source_problems(source: SourceView, since: str | None = None, fix: Remedy | 
         lost = f"points to a new {place}, which lacks" if source.moved else "no longer has"
         what = f"source {source.name} {lost} {', '.join(source.held_prune)}"
         then = f"run `stackd sync {source.name} --approve-prune` to remove them, or restore their files to keep them"
-        yield problem("held-back", ACT, what, f"the removal is {LOSS_APPROVAL.state}", then, effect="the stacks keep running")
+        why = f"the removal is {LOSS_APPROVAL.state}"
+        if source.held_prune_reason:
+            why = f"the removal is waiting: {source.held_prune_reason}"
+            then = held_removal_hint(source.name)
+        yield problem("held-back", ACT, what, why, then, effect="the stacks keep running")
     if source.untold:
         then = f"correct the address or token; if the source has `notify` targets, run `stackd source notify {source.name}`"
         yield problem("news", KNOW, f"notifications for source {source.name} are failing", source.untold, then)

@@ -18,6 +18,7 @@ from stackd.engine.state.model.builds import BuildState
 from stackd.engine.state.releases.holds import holds_of
 from stackd.engine.state.routes.webhooks import webhook_url
 from stackd.engine.state.sources.approvals import CommitApproval
+from stackd.engine.state.sources.progress import held_removal_reason
 from stackd.engine.state.sources.release_tags import tag_of
 from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
@@ -143,6 +144,7 @@ def source_view(
         error=status.error if status else "",
         error_code=status.error_code if status else "",
         held_prune=status.held_prune if status else (),
+        held_prune_reason=held_removal_reason(status),
         warnings=source_warnings(view, status) if status else (),
         standing="waiting" if promotion and standing in ("", RevisionState.CONVERGED) else standing,
         moved=source.moved,

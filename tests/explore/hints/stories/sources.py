@@ -87,6 +87,17 @@ async def approve_a_removal(server, kind):
     await server.follow(await server.meet(kind), "--approve-prune")
 
 
+@story("held-back", needs_git=True)
+async def approve_a_removal_that_waits_for_a_new_stack(server, kind):
+    files = {".stackd.yaml": "on_error: skip-stack", "blog/stack.yaml": "services: {web: {image: 'web:1'}}"}
+    await server.deploy({"on_error": "skip-stack"}, web=WEB)
+    server.push(files | {"store/stack.yaml": "services: {web: {image: 'web:1', networks: [missing]}}"})
+    problem = await server.meet(kind)
+    assert ("the new stack store is skipped" in problem.why, server.images("shop_web")) == (True, ["web:1"])
+    assert (await server.start("sync", "main", "--approve-prune")).exit_code == 1  # the new stack is still skipped
+    await server.wait_out(problem, "stackd sync main --approve-prune")
+
+
 @story("build", needs_git=True)
 async def choose_a_builder(server, kind):
     await server.deploy({"build": True}, web={"build": "."})

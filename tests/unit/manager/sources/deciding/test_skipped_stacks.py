@@ -72,9 +72,11 @@ def test_stack_with_data_is_not_removed_while_a_new_stack_that_may_replace_it_is
         repository = await following(manager)
         await push(repository, tmp_path, "one", {**SKIP, "a.yaml": stack("a:1"), "shop.yaml": database})
         await manager.settle()
+        with pytest.raises(StackdError, match="skipped stack store"):
+            await push(repository, tmp_path, "two", {"store.yaml": database + EXTERNAL})
         (tmp_path / "shop.yaml").unlink()
         with pytest.raises(StackdError, match="new stack store has errors") as held:
-            await push(repository, tmp_path, "two", {"store.yaml": database + EXTERNAL})
+            await push(repository, tmp_path, "three", {})
         assert ("--abandon-volume shop_data" in held.value.hint, "shop_app" in repository.images()) == (True, True)
 
     play(story)
