@@ -14,16 +14,21 @@ from pathlib import Path
 from stackd.agent.executor.base import TaskContext
 from stackd.api.transport.paths import task_socket_path
 from stackd.base.errors import TaskFault
-from stackd.engine.state.host_policy import HOST, HostAccess, denied_access, host_access_of, is_within
+from stackd.engine.state.host_policy import (
+    HOST,
+    HostAccess,
+    denied_access,
+    host_access_of,
+    needs_host,
+    outermost,
+    required_entry,
+)
 from stackd.spec.volumes.docker_socket import USUAL_PATHS
 
 
 async def check_host_access(context: TaskContext, hidden: Path) -> None:
     """Raise TaskFault if a task uses a host path or privilege, such as a bind mount or a device, that the user who deployed it
-    isn't allowed. Its templates must already be expanded.
-
-    `hidden` is the daemon's data directory. Access to it means control of the cluster, so no allowlist path grants access to it
-    or to its parents.
+    isn't allowed. Its templates must already be expanded. `hidden` is the daemon's data directory.
     """
     if HOST not in context.assignment.allowed:
         await asyncio.to_thread(_check, context, hidden)  # a network file system may block indefinitely
@@ -36,25 +41,22 @@ def _check(context: TaskContext, hidden: Path) -> None:
         if access.path == str(task_socket_path(hidden.absolute())):
             access = access._replace(path=USUAL_PATHS[0])  # stackd's socket needs the same permission as the engine's
         real = os.path.realpath(access.path) if access.path else ""
-        if ".." in access.path.split("/") or denied_access([access._replace(path=real)], directories):
-            raise _forbidden(access, real)
-        if is_within(real, data) or is_within(data, real):
-            raise _forbidden(access, real, f", which overlaps stackd's data directory {data}")
+        if ".." in access.path.split("/"):
+            raise _forbidden(access, real, HOST)
+        if real and needs_host(real, data):
+            raise _forbidden(access, real, HOST, f", which overlaps stackd's data directory {data}")
+        if denied_access([access._replace(path=real)], directories):
+            raise _forbidden(access, real, required_entry(real, data))
 
 
 def outermost_allowed_paths(allowed: tuple[str, ...]) -> list[str]:
     """Return the host paths in the bind-mount allowlist that aren't inside another allowed path. A task could have replaced a
     nested one with a symlink.
     """
-    paths = [entry for entry in allowed if entry.startswith("/")]
-    return [path for path in paths if not any(path != other and is_within(path, other) for other in paths)]
+    return [entry for entry in outermost(allowed) if entry.startswith("/")]
 
 
-def _forbidden(access: HostAccess, real: str, why: str = "") -> TaskFault:
+def _forbidden(access: HostAccess, real: str, entry: str, why: str = "") -> TaskFault:
     resolves = f", which resolves to {real}" if real != access.path else ""
     message = f"the service {access.what}{resolves}{why}: the user or source that deployed it is not allowed this host access"
-    return TaskFault(
-        "agent.policy",
-        message,
-        hint="ask an admin to deploy the stack, or run `stackd cluster info` to see the host access that is allowed",
-    )
+    return TaskFault("agent.policy", message, hint=f"it needs the allowlist entry `{entry}`, or an admin must deploy it")

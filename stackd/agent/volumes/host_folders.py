@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 from stackd.agent.executor.monitor.rootfs.mountinfo import mounts
 from stackd.api.agent.volumes import FolderAccess
 from stackd.base.errors import StackdError
-from stackd.engine.state.host_policy import HostAccess, denied_access, is_within
+from stackd.engine.state.host_policy import HostAccess, denied_access, is_within, needs_host
 from stackd.engine.state.volumes.persistent_volumes import writable_folders
 from stackd.spec.stack import ContainerSpec, TaskSpec
 
@@ -94,7 +94,7 @@ def _check_access(name: str, access: FolderAccess | None, data_dir: Path | None)
         raise refusal(name, "it is not a writable bind mount of the service")
     if denied_access([HostAccess("", "", name)], access.allowed):
         raise refusal(name, "the service is not allowed this path", "run `stackd cluster info` to see the allowed paths")
-    if data_dir is not None and (is_within(name, own := os.path.realpath(data_dir)) or is_within(own, name)):
+    if data_dir is not None and needs_host(name, own := os.path.realpath(data_dir)):
         raise refusal(name, f"it overlaps stackd's data directory {own}")
 
 

@@ -5,15 +5,17 @@ An allowlist entry is a host path, which includes everything below it; `env:NAME
 variable of the daemon's environment; or `HOST`, which allows everything, since control of a host exposes all its secrets.
 
 Admission decides which allowlist applies (`admit.policy.host_policy`). The agent checks again, because templates and symlinks
-can only be resolved on the node.
+can only be resolved on the node. All advice on what to allow comes from `required_entry`, which knows both checks.
 """
 
 from __future__ import annotations
 
 import posixpath
 import re
+import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
+from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
@@ -24,6 +26,12 @@ if TYPE_CHECKING:
 HOST = "host"
 
 EVERYTHING = (HOST,)
+
+HOST_GRANTS = "gives everybody who can push root access to all nodes, and so to all secrets"
+"""The meaning of the entry `host` for a source. All advice to allow it says this."""
+
+USUAL_DATA_DIR = "/var/lib/stackd"
+"""The data directory that advice assumes. Only a node knows its own."""
 
 DATA_FOLDERS = ("/data", "/media", "/mnt", "/srv")
 """Host directories that stacks in a new cluster may bind-mount by default. They conventionally hold service data and no system
@@ -116,6 +124,37 @@ def denied_access(requests: Iterable[HostAccess], allowed: Iterable[str]) -> lis
         if HOST in entries
         else [access for access in requests if not any(is_within(access.path, entry) for entry in entries)]
     )
+
+
+def needs_host(path: str, data_dir: str = USUAL_DATA_DIR) -> bool:
+    """Return True if no allowed path makes a node accept `path`, which is "" for a privilege.
+
+    Access to the node's `data_dir` means control of the cluster, so only `host` grants it or one of its parents.
+    """
+    return not is_within(path, "/") or is_within(path, data_dir) or is_within(data_dir, path)
+
+
+def required_entry(path: str, data_dir: str = USUAL_DATA_DIR) -> str:
+    """Return the narrowest allowlist entry with which managers and nodes both accept `path`, which is "" for a privilege."""
+    folder = "/" + "/".join(takewhile(_is_literal, path.split("/")[1:]))
+    if needs_host(path, data_dir) or needs_host(folder, data_dir):
+        return HOST
+    return folder
+
+
+def _is_literal(name: str) -> bool:
+    """Return True if a part of a path reads the same in a stack file, in an allowlist and on a node, unlike a template."""
+    return name not in ("", ".") and "{{" not in name and name.isprintable()
+
+
+def outermost(entries: Iterable[str]) -> tuple[str, ...]:
+    """Return the allowlist `entries` without the paths that another one of them contains."""
+    found = set(entries)
+    return tuple(sorted(one for one in found if not any(one != other and is_within(one, other) for other in found)))
+
+
+def cluster_allow_command(entries: Iterable[str]) -> str:
+    return "stackd cluster update " + " ".join(f"--allow-add {shlex.quote(entry)}" for entry in entries)
 
 
 def normalize_entry(text: str) -> str:

@@ -4,13 +4,21 @@ from __future__ import annotations
 
 import posixpath
 import re
-import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from ipaddress import ip_address, ip_network
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
-from stackd.engine.state.host_policy import DATA_FOLDERS, HOST, HostAccess, denied_access, host_access_of, is_within
+from stackd.engine.state.host_policy import (
+    DATA_FOLDERS,
+    HOST,
+    HostAccess,
+    denied_access,
+    host_access_of,
+    needs_host,
+    outermost,
+    required_entry,
+)
 from stackd.gitops.builds.input_hashes import InputHasher
 from stackd.gitops.builds.stack_builds import with_recipes
 from stackd.gitops.conflicts.shared_objects import conflicts_between, share_networks, undefined_externals
@@ -250,28 +258,21 @@ def _built_images(spec: StackSpec, document: StackDocument) -> tuple[BuiltImage,
 
 
 def denied_host_access(spec: StackSpec, allowed: Sequence[str]) -> list[tuple[str, HostAccess]]:
-    """Return each host path or privilege of a new stack that the allowlist `allowed` doesn't permit, with its service."""
+    """Return each host path or privilege of a new stack that managers or nodes refuse under `allowed`, with its service."""
+    if HOST in allowed:
+        return []
     return [
         (service.name, access)
         for service in spec.services
-        for access in denied_access(host_access_of(effective_task(service)), allowed)
+        for access in host_access_of(effective_task(service))
+        if needs_host(access.path) or denied_access([access], allowed)
         if not access.path or access.path.startswith("/")  # any other path has been reported as an error
     ]
 
 
 def allowlist_entries(denied: Iterable[tuple[str, HostAccess]]) -> tuple[str, ...]:
     """Return the allowlist entries that permit the `denied` host access."""
-    return outermost(access.path or HOST for _, access in denied)
-
-
-def outermost(entries: Iterable[str]) -> tuple[str, ...]:
-    """Return the allowlist `entries` without the paths that another one of them contains."""
-    found = set(entries)
-    return tuple(sorted(one for one in found if not any(one != other and is_within(one, other) for other in found)))
-
-
-def allow_command(entries: Iterable[str]) -> str:
-    return shlex.join(("stackd", "cluster", "update", *(word for entry in entries for word in ("--allow-add", entry))))
+    return outermost(required_entry(access.path) for _, access in denied)
 
 
 def _seeded_volumes(file: StackFile, spec: StackSpec) -> tuple[SeededVolume, ...]:

@@ -380,7 +380,7 @@ class GitSource:
                 "source.variable.unnamed",
                 f"{file} uses ${name} from the daemon's environment",
                 Position(file),
-                f"allow the variable explicitly: `stackd cluster update --allow-add env:{name}`",
+                f"add env:{name} to the source's own allowlist, or else run `stackd cluster update --allow-add env:{name}`",
                 severity="warning",
             )
             for file, name in uses

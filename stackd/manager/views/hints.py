@@ -14,7 +14,9 @@ from stackd.api.views.problems import Remedies
 from stackd.api.views.sources import SourceView
 from stackd.base.remedies import Remedy, RemedyKind
 from stackd.base.waiting import NEW_COMMIT, sync_retry_command
+from stackd.engine.admit.policy.host_policy import source_allow_hint
 from stackd.engine.outcome.revisions import awaits_correction, latest_revision
+from stackd.engine.state.host_policy import HOST, host_access_of, needs_host
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.model.releases import StackHold
 from stackd.engine.state.releases.history import rollback_targets
@@ -137,6 +139,19 @@ def advice_on_entry_port(view: View, task: Task | None, error: str) -> Advice | 
     """Return the fix for a task that wants port 80 or 443 of an entry node, where stackd's own proxy listens."""
     node = view.nodes.get(task.node_id) if task is not None else None
     return _ENTRY_PORT if node is not None and ENTRY_LABEL in dict(node.labels) and _ENTRY_PORT.pattern.search(error) else None
+
+
+def missing_host_entry_hint(view: View, service: Service) -> str:
+    """Return the way to run a service whose allowed path nodes reject, such as `/`, or "" if it has none.
+
+    Managers accept such a path, because they don't know where each node keeps its data.
+    """
+    row = view.specs.get(service.spec)
+    if row is None or HOST in service.allowed or not any(needs_host(access.path) for access in host_access_of(row.spec)):
+        return ""
+    if source := source_of(view, service.stack):
+        return source_allow_hint(view, source, HOST)
+    return "ask an admin to deploy the service"
 
 
 def scale_command(view: View, service: Service, replicas: int) -> str:

@@ -19,10 +19,10 @@ from stackd.cli.enclosing_source import enclosing_source
 from stackd.cli.local_repository import repository_root
 from stackd.cli.stack_files import StackLoadResult
 from stackd.cli.stack_search import relative_to_root
-from stackd.engine.state.host_policy import DATA_FOLDERS
+from stackd.engine.state.host_policy import DATA_FOLDERS, HOST, HOST_GRANTS, cluster_allow_command
 from stackd.gitops.builds.secrets import missing_secret_warnings
 from stackd.gitops.conflicts.shared_objects import conflicts_between
-from stackd.gitops.onboarding.stack_needs import allow_command, allowlist_entries, denied_host_access
+from stackd.gitops.onboarding.stack_needs import allowlist_entries, denied_host_access
 from stackd.gitops.trees.git_tree import GitTree
 from stackd.manager.sources.plans.empty_cluster import EmptyCluster
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
@@ -113,10 +113,14 @@ def _host_access(stack: LoadedStack) -> Iterator[Problem]:
     if denied := denied_host_access(stack.spec, DATA_FOLDERS):
         service, access = denied[0]
         more = f" (and {len(denied) - 1} more)" if len(denied) > 1 else ""
+        entries = allowlist_entries(denied)
+        hint = f"run `{cluster_allow_command(entries)}`"
+        if HOST in entries:
+            hint = f"pass `--allow host` to `stackd source add` or `stackd source update`; that {HOST_GRANTS}"
         yield Problem(
             "policy.path" if access.path else "policy.host",
             f"{service} {access.what}{more}, which by default is not allowed in a cluster made with `stackd cluster init`",
             stack.sources.position(f"services.{service}.{access.key}"),
-            f"run `{allow_command(allowlist_entries(denied))}`",
+            hint,
             severity="warning",
         )

@@ -213,7 +213,8 @@ def _advice_lines(advice: Sequence[Advice]) -> Iterator[str]:
 def _steps(folder: Path, stacks: Sequence[StackNeeds], environment: NamedEnvironment) -> Iterator[tuple[str, list[str]]]:
     """Yield each remaining step that the user must take to deploy the repository from git, with its shell commands."""
     from stackd.cli.commands.takeover.variable_steps import encryptions_in_place, files_to_add, variable_step
-    from stackd.gitops.onboarding.stack_needs import allow_command, objects_to_create, outermost
+    from stackd.engine.state.host_policy import HOST, HOST_GRANTS, cluster_allow_command, outermost
+    from stackd.gitops.onboarding.stack_needs import objects_to_create
 
     def shown(path: str) -> str:
         return shlex.quote(str(folder / path))
@@ -224,10 +225,18 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds], environment: NamedEnviron
     secret_files = {path for one in stacks for path in one.secret_files}
     has_builds = any(stack.stack.source_builds for stack in stacks)
     git = f"git -C {shlex.quote(str(folder))}"
+    deploy_title = "Deploy."
+    add_source = "stackd source add NAME --git URL"
+    if has_builds:
+        deploy_title = _DEPLOY_WITH_BUILDS
+        add_source += " --builder NODE"
+    if HOST in entries:
+        entries = ()  # the source's own list replaces the cluster's
+        names = ", ".join(one.spec.name for one in stacks if HOST in one.host_access)
+        deploy_title += f"\n# `--allow host` {HOST_GRANTS}. It is needed by {names}."
+        add_source += " --allow host"
     steps = {
-        "Allow the stacks this access to the nodes. The value `host` allows everything, so check which stacks need it.": (
-            [allow_command((entry,)) for entry in entries]
-        ),
+        "Allow the stacks this access to the nodes.": [cluster_allow_command([entry]) for entry in entries],
         "Create the external networks, configs and secrets that no stack defines.": [
             _create_command(stacks, one.kind, one.name) for one in objects_to_create(stacks)
         ],
@@ -248,10 +257,7 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds], environment: NamedEnviron
             f"{git} commit -m 'Deploy with stackd'",
             f"{git} push",
         ],
-        _DEPLOY_WITH_BUILDS if has_builds else "Deploy.": [
-            f"stackd source add NAME --git URL{' --builder NODE' if has_builds else ''}",
-            "stackd sync NAME --wait",
-        ],
+        deploy_title: [add_source, "stackd sync NAME --wait"],
     }
     return ((title, commands) for title, commands in steps.items() if commands)
 

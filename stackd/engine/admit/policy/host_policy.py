@@ -20,11 +20,15 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.host_policy import (
     EVERYTHING,
     HOST,
+    HOST_GRANTS,
+    VARIABLE,
     HostAccess,
+    cluster_allow_command,
     denied_access,
     host_access_of,
     is_within,
     normalize_entry,
+    required_entry,
 )
 from stackd.engine.state.limited_access import limit_of
 from stackd.engine.state.model import Service
@@ -187,15 +191,30 @@ class HostAccessChecker:
                 "create a shared secret with `stackd secret create` and use it with `external: true`, or ask an admin to "
                 "deploy the stack"
             )
-        source = self._view.sources.get(principal.name) if principal.kind is PrincipalKind.SOURCE else None
-        entry = shlex.quote(access.path or HOST)
+        entry = required_entry(access.path)
+        if principal.kind is PrincipalKind.SOURCE:
+            return source_allow_hint(self._view, principal.name, entry)
         if limit_of(self._view, principal) is not None:
-            or_allow = f", or to add `--allow {entry}` to the user" if access.path else ""
+            or_allow = "" if entry == HOST else f", or to add `--allow {shlex.quote(entry)}` to the user"
             return f"the user is limited to some stacks; ask an admin to make this change{or_allow}"
-        if source is not None and source.allowed is not None:
-            return f"the source has its own allowlist; configure the source again on a manager and add `--allow {entry}`"
-        what, or_else = "it" if access.path else "everything", "" if source else ", or to make this change"
-        return f"ask an admin to allow {what} with `stackd cluster update --allow-add {entry}`{or_else}"
+        if entry == HOST:
+            return "ask an admin to make this change; the allowlist entry `host` would give all deployers root on all nodes"
+        return f"ask an admin to allow it with `{cluster_allow_command([entry])}`, or to make this change"
+
+
+def source_allow_hint(view: View, name: str, entry: str) -> str:
+    """Return the way to allow a git source one more `entry`. Only that source gets `host`, and never the cluster."""
+    source = view.sources.get(name)
+    if source is not None and source.allowed is not None:
+        kept = list(source.allowed)  # `--allow` replaces the list
+    elif entry == HOST:
+        inherited = view.cluster.allowed if view.cluster is not None else ()
+        kept = [one for one in inherited if one.startswith(VARIABLE)]  # a variable that isn't named causes a warning
+    else:
+        return f"ask an admin to allow it with `{cluster_allow_command([entry])}`"
+    options = " ".join(f"--allow {shlex.quote(one)}" for one in (*kept, entry))
+    hint = f"ask an admin to run `stackd source update {name} {options}`"
+    return f"{hint}; that {HOST_GRANTS}" if entry == HOST else hint
 
 
 def foreign_secrets(view: View, stack: str, spec: TaskSpec, source: str = "") -> list[HostAccess]:

@@ -175,4 +175,5 @@ def _damaged_secrets(stack: StackSpec) -> Iterator[Problem]:
 
 def _located(refusal: inputs.Rejected, stack: LoadedStack) -> Problem:
     position = stack.sources.position(refusal.violations[0].key) if refusal.violations else None
-    return Problem(refusal.code, refusal.message, position or Position(stack.file), refusal.hint or None)
+    hint = refusal.hint.replace(_SOURCE, "NAME")  # a command needs the name of the user's own source
+    return Problem(refusal.code, refusal.message, position or Position(stack.file), hint or None)

@@ -33,6 +33,7 @@ from stackd.manager.views.hints import (
     advice_on,
     advice_on_entry_port,
     format_advice,
+    missing_host_entry_hint,
     retry_command,
     retry_step,
     rollback_command,
@@ -289,6 +290,7 @@ def _remedies(view: View, service: Service, trouble: ServiceCondition) -> Remedi
         case ConditionKind.GIVEN_UP:
             return (f"run `stackd service update --force {service.name}` to restart it", logs)
         case _ if trouble.task is not None and view.status_of(trouble.task.id).state is TaskState.REJECTED:
+            fix = missing_host_entry_hint(view, service) or fix
             return (fix, f"run `stackd service ps {service.name}` to see which nodes were tried")
         case _ if (other := _stopped_neighbor(view, service)) is not None:
             return (f"check {other.name} first, which has no running task either: `stackd why {other.name}`", logs)

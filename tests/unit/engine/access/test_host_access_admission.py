@@ -24,6 +24,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model import Blob, Secret, Source, SpecRow, Stack
 from stackd.engine.state.values import Owner, Principal, PrincipalKind, SourceKind, UserRole
+from stackd.manager.views.hints import missing_host_entry_hint
 from stackd.manager.views.stacks.warnings import warnings_of
 from stackd.spec.stack import ContainerSpec, FileRef, Mount, MountType, TaskSpec
 from stackd.spec.stack.digest import spec_digest
@@ -110,8 +111,28 @@ def test_host_path_allowlist_of_a_git_source_replaces_that_of_the_cluster(cluste
     assert isinstance(deploy(cluster, REPOSITORY, a_bind(SOCKET)), Applied)
     reply = deploy(cluster, REPOSITORY, a_bind("/srv/a"))
     assert isinstance(reply, Rejected)
-    assert "--allow /srv/a" in reply.hint
+    assert f"`stackd source update main --allow {SOCKET} --allow /srv/a`" in reply.hint
     assert isinstance(follow(cluster, allowed=("srv",)), Rejected)
+
+
+@pytest.mark.parametrize("spec", [a_bind("/"), a_bind("/var/lib"), a_bind(privileged=True)])
+def test_host_is_advised_for_the_source_alone_and_with_its_variables(cluster: ToyCluster, spec: TaskSpec) -> None:
+    cluster.submit(UpdateCluster(principal=TEST_USER, allow=("env:REGION",)))
+    reply = deploy(cluster, REPOSITORY, spec)
+    assert isinstance(reply, Rejected)
+    assert "`stackd source update main --allow env:REGION --allow host`; that gives everybody who can push" in reply.hint
+    reply = deploy(cluster, ANN, spec)
+    assert isinstance(reply, Rejected)
+    assert reply.hint.startswith("ask an admin to make this change")
+
+
+def test_allowed_path_that_nodes_reject_is_still_admitted_and_gets_the_hint_for_host(cluster: ToyCluster) -> None:
+    cluster.submit(UpdateCluster(principal=TEST_USER, allow=("/",)))
+    assert isinstance(deploy(cluster, REPOSITORY, a_bind("/")), Applied)
+    assert "`stackd source update main --allow host`" in missing_host_entry_hint(cluster.view, cluster.service())
+    follow(cluster, allowed=EVERYTHING)
+    deploy(cluster, REPOSITORY, a_bind("/"))
+    assert missing_host_entry_hint(cluster.view, cluster.service()) == ""
 
 
 def test_deployer_can_scale_force_update_and_roll_back_an_admin_service(cluster: ToyCluster) -> None:

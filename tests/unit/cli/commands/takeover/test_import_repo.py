@@ -57,7 +57,7 @@ def test_import_repo_writes_only_stackd_yaml_and_lists_the_remaining_steps_with_
         "differences": ["app would get other values for TAG, image"],
     }
     commands = report["commands"]
-    assert {"stackd cluster update --allow-add /opt/keys", "stackd secret create token FILE"} <= set(commands)
+    assert {"stackd source add NAME --git URL --allow host", "stackd secret create token FILE"} <= set(commands)
     assert [command for command in commands if " network " in command] == ["stackd network create proxy"]
 
 
@@ -289,6 +289,19 @@ def test_stacks_are_admitted_with_what_the_printed_commands_provide(stackd, tmp_
     needy = app("volumes: [/opt/a:/a, /srv/a:/b], secrets: [s]") + "secrets: {s: {external: true}}"
     _, report = imported(stackd, tmp_path, {"a.yml": needy, "b.yml": app("depends_on: [databse]")})
     assert [[error["code"] for error in one["errors"]] for one in report["stacks"]] == [[], ["deploy.depends.missing"]]
+
+
+def test_paths_are_advised_for_the_cluster_and_host_only_for_the_source(stackd, tmp_path):
+    checkout, report = imported(stackd, tmp_path, {"a.yml": app("volumes: [/opt/a:/a]")})
+    assert {"stackd cluster update --allow-add /opt/a", "stackd source add NAME --git URL"} <= set(report["commands"])
+    assert "`stackd cluster update --allow-add /opt/a`" in stackd("validate", "--git", "-f", str(checkout.path)).out
+
+    (checkout.path / "a.yml").write_text(app('volumes: [/opt/a:/a, "/:/rootfs:ro"]'))
+    imported_text = stackd("import", "repo", str(checkout.path)).out
+    for said in (imported_text, stackd("validate", "--git", "-f", str(checkout.path)).out):
+        assert "--allow host" in said
+        assert "gives everybody who can push root access" in said
+        assert "--allow-add" not in said
 
 
 def test_stack_is_refused_if_the_printed_commands_would_not_allow_enough(stackd, tmp_path, monkeypatch):
