@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -11,8 +12,9 @@ from stackd.cli.core.groups import find_command, options_of
 from stackd.cli.core.options import RejectedOption
 from stackd.cli.guesses.vocabulary import VALUE_OPTIONS
 
-_FLAGS_BY_VERB = {"logs": ("-f", "-p"), "log": ("-f",), "tail": ("-f",), "rm": ("-f", "-s"), "prune": ("-f",)}
-_BEFORE_THE_VERB = {"-f": "--file", "-p": "--project-name"}
+_FLAGS_BY_VERB = {"logs": ("-f", "-p"), "log": ("-f",), "tail": ("-f",), "rm": ("-f", "-s"), "rmi": ("-f",), "prune": ("-f",)}
+_BEFORE_THE_VERB = {"-f": "--file", "-p": "--project-name", "-c": "--context", "-H": "--host"}
+_STREAM_OPTIONS = frozenset({"-d", "--detach", "-T", "--no-tty", "--no-TTY", "-i", "--interactive"})
 
 
 @dataclass(slots=True)
@@ -47,10 +49,16 @@ def split(root: click.Group, arguments: Sequence[str]) -> CommandLine:
         else:
             has_value = left and (_takes_value(root, line, word) or (word == "-t" and left[0].isdigit()))
             line.options.append((word if line.words else _BEFORE_THE_VERB.get(word, word), left.pop(0) if has_value else None))
+    if "compose" in arguments[:2] and line.program and _STREAM_OPTIONS.isdisjoint(dict(line.options)):
+        line.options.append(("-i", None))  # Compose passes the input and the terminal unless it is told not to
+        if os.isatty(0):
+            line.options.append(("-t", None))
     return line
 
 
 def _takes_value(root: click.Group, line: CommandLine, name: str) -> bool:
+    if name == "-v":
+        return "run" in line.words
     if own := options_of(find_command(root, line.words)[0]).get(name):
         return not own.is_flag
     return name in VALUE_OPTIONS and not any(name in _FLAGS_BY_VERB.get(word, ()) for word in line.words)

@@ -16,7 +16,7 @@ import click
 from stackd.cli.core.groups import find_command, options_of
 from stackd.cli.core.options import DURATION, RejectedOption
 from stackd.cli.guesses.command_line import CommandLine, is_valid, split
-from stackd.cli.guesses.vocabulary import COMMANDS, KINDS, OPTIONS, VARIABLE_NOUNS, VARIABLE_VERBS, VERBS
+from stackd.cli.guesses.vocabulary import COMMANDS, ESSENTIAL_OPTIONS, KINDS, OPTIONS, VARIABLE_NOUNS, VARIABLE_VERBS, VERBS
 
 _MIN_HASH = 4
 _WORKLOADS = ("", "service", "task", "stack", "all", "env", "image", "revision")
@@ -25,7 +25,7 @@ _STACK_OPTIONS = ("-n", "--namespace", "-p", "--project-name", "--stack")
 
 
 class Suggestion(NamedTuple):
-    """A valid command line, and the names of the typed options that it has no equivalent for."""
+    """A valid command line, and the typed options and services that it has no equivalent for."""
 
     arguments: tuple[str, ...]
     dropped: tuple[str, ...]
@@ -54,7 +54,7 @@ def suggest(root: click.Group, arguments: Sequence[str]) -> list[Suggestion]:
     for templates, names in _candidates(root, line, intent):
         filled = [_fill(root, one.split(), intent._replace(names=names), copy.deepcopy(line)) for one in templates.split("|")]
         if valid := [one for one in filled if is_valid(root, one.arguments)]:
-            return [one for one in valid if {"--dry-run", "--context", "--host", "--data-dir"}.isdisjoint(one.dropped)]
+            return [one for one in valid if ESSENTIAL_OPTIONS.isdisjoint(one.dropped)]
     return []
 
 
@@ -101,7 +101,7 @@ def _intent_of(line: CommandLine) -> _Intent:
         return _Intent("scale", "", [scaling])
     if verb == "exec" and not line.program:
         verb = "shell"
-    if (verb, kind, names) == ("create", "", []):
+    if (verb, kind, names) == ("create", "", []) and "-f" in dict(line.options):  # Compose's `create` starts nothing
         verb = "apply"
     return _Intent(VERBS.get(verb, verb), kind, names)
 
@@ -156,6 +156,8 @@ def _fill(root: click.Group, template: list[str], intent: _Intent, line: Command
     words = [word for part in template for word in _expand(part, names, line)]
     options: list[str] = []
     dropped = []
+    if template[:2] == ["apply", "-f"]:  # it deploys all services, also if the user has named some
+        dropped += [name for name in names if name not in words]
     for name, value in line.options:
         if translated := _translate(own, name, value):
             options += translated if not ("-it" in words and name in ("-i", "-t")) else ()

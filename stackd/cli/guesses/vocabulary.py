@@ -110,7 +110,7 @@ COMMANDS = {
     "run backup": "volume backup {name}",
     "up": "apply -f {file}",
     "apply": "apply -f {file}",
-    "build": "apply --build -f {file}",
+    "build": "apply --build --help",
     "diff": "plan -f {file}",
     "diff *": "diff {names}",
     "plan source": "plan --source {name}",
@@ -167,11 +167,12 @@ COMMANDS = {
     "create config": "config create {name} {content}",
     "create backup": "volume backup {name}",
     "restore backup": "volume restore {name}",
-    "pull": "apply -f {file}",
+    "pull": "image pull {name}",
     "pull *": "image pull {name} | service update {name} --image IMAGE",
     "push": "image push {name}",
     "rmi": "image rm {names!}",
     "prune": "image prune",
+    "prune task": "ps --all",
     "prune volume": "volume ls | volume rm {name}",
     "df": "volume ls | image ls",
     "login": "registry login {name} | context add NAME FILE",
@@ -193,9 +194,18 @@ OPTIONS = _synonyms(
         "--ref": "--branch --revision",
         "--output": "--format",
         "--all": "--previous",
+        "--interactive": "--stdin",
     }
 )
 """The option to try if a command lacks the one that was typed."""
+
+ESSENTIAL_OPTIONS = frozenset(
+    """
+    --autolock -c --container --context --current-replicas --data-dir --dry-run --filter --force-new-cluster --host --index
+    --no-recreate --no-start --project-directory --rollback -s --signal
+    """.split()  # noqa: SIM905
+)
+"""Without one of these, a command would do something else, or do it to something else. So it isn't suggested."""
 
 VALUE_OPTIONS = frozenset(
     """
@@ -204,5 +214,6 @@ VALUE_OPTIONS = frozenset(
     --lines --name --namespace --output --password --path --port --profile --project-name --pull --ref --replicas --repo
     --revision --role --scale --selector --service --signal --since --since-time --sort-by --stack --status --tail --time
     --timeout --to --to-revision --token --type --url --user --username --compose-file
+    -H --cpus --memory --project-directory --restart --rmi --volume
     """.split()  # noqa: SIM905
 )

@@ -70,6 +70,8 @@ def test_exec_forwards_stdin_stdout_stderr_and_the_exit_code() -> None:
         assert said == CommandResult(7, "11\n", "wrong\n")
         large = await host.run("-i", "shop_web.1", "wc", "-c", given=b"x" * 1_000_000)
         assert (large.code, large.out.strip()) == (0, "1000000")
+        assert await host.run("-T", "shop_web", "cat", given=b"a dump") == CommandResult(0, "a dump", "")
+        assert (await host.run("-d", "-T", "shop_web", "true")).code == 0
         assert await host.run("shop_web", "--", "echo", "--") == CommandResult(0, "--\n", "")
         missing = await host.run("shop_web", "no-such-program")
         assert (missing.code, "not found in $PATH" in missing.err) == (127, True)

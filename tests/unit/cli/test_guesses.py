@@ -30,6 +30,19 @@ GUESSES = {
     "config set KEY=value": "secret edit .env.enc",
     "exec web": "exec -it web sh",
     "exec -it -n shop web -- ls -l": "exec -i -t shop_web ls -l",
+    "compose exec -T db psql": "exec -T db psql",
+    "compose exec db psql": "exec -i db psql",
+    "compose exec -d db job": "exec -d db job",
+    "docker compose run --rm db psql": "run --rm -i db psql",
+    "docker exec db ls": "exec db ls",
+    "exec --stdin db -- psql": "exec --interactive db psql",
+    "docker -c prod stack rm shop": "stack rm shop --context prod",
+    "compose --project-directory app up": "apply -f . --project-directory app",
+    "compose down --rmi all": "stack rm NAME",
+    "compose build": "apply --build --help",
+    "compose pull": "image pull NAME",
+    "container prune": "ps --all",
+    "create -f stack.yaml": "apply -f stack.yaml",
     "scale deployment/web --replicas=3": "service scale web=3",
     "set image deployment/shop_web web=nginx:2": "service update shop_web --image nginx:2",
     "rollout restart deployment/web -n shop": "service restart shop_web",
@@ -57,8 +70,25 @@ def test_a_guess_runs_nothing_and_names_what_it_leaves_out(stackd):
     assert "did you mean `stackd stack rm shop`? (without --cascade)" in ended.err
 
 
-def test_a_dry_run_is_never_translated_into_the_real_thing():
-    assert suggest(cli, ["delete", "stack", "shop", "--dry-run"]) == []
+def test_a_guess_says_that_it_deploys_more_than_the_named_service(stackd):
+    assert "did you mean `stackd apply -f .`? (without web)" in stackd("compose", "up", "web").err
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        "delete stack shop --dry-run",
+        "compose up --no-start",
+        "compose create",
+        "compose kill -s HUP web",
+        "exec --index 2 db psql",
+        "service update --rollback web",
+        "image prune --filter until=24h",
+        "swarm init --force-new-cluster",
+    ],
+)
+def test_no_command_is_suggested_that_would_do_something_else(typed):
+    assert suggest(cli, canonical(cli, typed.split())) == []
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import click
 
 from stackd.api.agent.task_request import HEAD
 from stackd.api.control.exec import EXEC, ExecRequest
-from stackd.cli.commands.tasks.streams import EXIT_NOT_STARTED, relay_streams, report_end, terminal_size
+from stackd.cli.commands.tasks.streams import EXIT_NOT_STARTED, no_tty_option, relay_streams, report_end, terminal_size
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option
 from stackd.cli.targets import Needs, complete_target, resolving
@@ -19,6 +19,7 @@ from stackd.cli.targets import Needs, complete_target, resolving
 )
 @click.option("-i", "--interactive", is_flag=True, help="Forward stdin to the command.")
 @click.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY.")
+@no_tty_option
 @click.option("-d", "--detach", is_flag=True, help="Run the command in the background and discard its output.")
 @click.option("-e", "--env", multiple=True, metavar="NAME=VALUE", help="Set an environment variable.")
 @click.option("-u", "--user", default="", help="User to run as (USER[:GROUP]; default: the task's user).")
@@ -32,6 +33,7 @@ def exec_(
     invocation: Invocation,
     interactive: bool,
     tty: bool,
+    no_tty: bool,
     detach: bool,
     env: tuple[str, ...],
     user: str,
@@ -44,7 +46,7 @@ def exec_(
     The task can be on any node. For a service, its first running task is used. Exits with the command's exit code. Unless it is
     detached, the command is stopped when `stackd exec` exits.
     """
-    if command[0] in ("-i", "-t", "-it", "-ti", "-n", "-c"):
+    if command[0] in ("-i", "-t", "-T", "-it", "-ti", "-n", "-c"):
         raise click.UsageError(f"put options before the name, as in `stackd exec -it {name} sh`")
     if command[0] == "--":  # as in `kubectl exec NAME -- COMMAND`
         command = command[1:]
@@ -52,6 +54,9 @@ def exec_(
         raise click.UsageError("specify a command after --")
     if detach and interactive:
         raise click.UsageError("--detach cannot be combined with -i")
+    if no_tty:
+        interactive = not detach
+        tty = False
     rows, columns = terminal_size(terminal=tty, interactive=interactive)
     request = ExecRequest(
         name=name,

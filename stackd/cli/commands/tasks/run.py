@@ -24,7 +24,7 @@ from stackd.api.control.runs import (
 )
 from stackd.base.errors import NotFound, StackdError, Unavailable
 from stackd.base.time import Duration
-from stackd.cli.commands.tasks.streams import EXIT_NOT_STARTED, relay_streams, terminal_size, write_output
+from stackd.cli.commands.tasks.streams import EXIT_NOT_STARTED, no_tty_option, relay_streams, terminal_size, write_output
 from stackd.cli.core.docker_run_hint import is_docker_run_option, stack_file_hint
 from stackd.cli.core.errors import EXIT_INTERRUPTED, NoSuchCommand
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -69,6 +69,7 @@ def _image_hint() -> str:
 )
 @click.option("-i", "--interactive", is_flag=True, help="Forward stdin to the command. Without -t, keep no log of its output.")
 @click.option("-t", "--tty", is_flag=True, help="Allocate a pseudo-TTY.")
+@no_tty_option
 @click.option(
     "-d", "--detach", is_flag=True, help="Start the job or command in the background, and print its name for `stackd logs`."
 )
@@ -94,6 +95,7 @@ def run(
     invocation: Invocation,
     interactive: bool,
     tty: bool,
+    no_tty: bool,
     detach: bool,
     env: tuple[str, ...],
     user: str,
@@ -117,12 +119,15 @@ def run(
             "these options need a COMMAND: without one, the job runs with the settings in its stack file",
             f"add the command; or, {_image_hint()}",
         )
-    if command and command[0] in ("-d", "--detach", "--stop", "-i", "-t", "-it"):
+    if command and command[0] in ("-d", "--detach", "--stop", "-i", "-t", "-T", "-it"):
         raise click.UsageError(f"put {command[0]} before the name: stackd run {command[0]} {name}")
     if stop and (command or detach):
         raise click.UsageError("--stop takes only the name of a job or one-off command")
     if detach and interactive:
         raise click.UsageError("--detach cannot be combined with -i")
+    if no_tty:
+        interactive = not detach
+        tty = False
     rows, columns = terminal_size(terminal=tty, interactive=interactive)
     request = RunCommandRequest(
         name=name,

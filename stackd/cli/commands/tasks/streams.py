@@ -22,6 +22,10 @@ _CHUNK = 32 * 1024
 EXIT_NOT_STARTED = 125
 """Exit code if the command could not be started, as in Docker."""
 
+no_tty_option = click.option(
+    "-T", "--no-tty", "--no-TTY", "no_tty", is_flag=True, help="Forward stdin without a pseudo-TTY, as in Compose."
+)
+
 
 def terminal_size(*, terminal: bool, interactive: bool) -> tuple[int, int]:
     """Return the rows and columns of the TTY to allocate for a command in a task, or zeros if it gets none. Raises Refused if
