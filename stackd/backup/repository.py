@@ -92,7 +92,7 @@ def check_repository(repository: Repository) -> None:
     if bool(repository.ssh_key) != bool(repository.known_hosts) or (repository.ssh_key and not is_sftp):
         raise _invalid_credentials(
             "an ssh key requires an sftp location and the server's host key",
-            "run `ssh-keyscan HOST > FILE` to get the host key",
+            "run `ssh-keyscan -p PORT HOST > FILE` to get the host key",
         )
     sizes = [len(part) for part in (repository.password, repository.ssh_key, repository.known_hosts, repository.authority)]
     if max(sizes) > MAX_BYTES or not all(value.isprintable() for value in variables.values()):

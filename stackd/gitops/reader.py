@@ -45,6 +45,7 @@ _SOURCE_WARNINGS = (
     "spec.variable.unset",
     "spec.variable.commit",
     "spec.include.path",
+    "spec.host.desktop",
     "spec.public_ports.host",
     "spec.public_ports.number",
     "environment.shared",

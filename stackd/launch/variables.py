@@ -28,7 +28,7 @@ from stackd.spec.overlays.omissions import mount_label
 
 DEBUGGING = re.compile(rf"{DEVELOPMENT_MODE.pattern}|\w*DEBUG=(1|true|on|yes)$", re.IGNORECASE)
 
-_FOR_DEVELOPMENT = re.compile(rf"{DEBUGGING.pattern}|.*(/|:.*@)(localhost|127\.0\.0\.1)\b", re.IGNORECASE)
+_FOR_DEVELOPMENT = re.compile(rf"{DEBUGGING.pattern}|.*(/|:.*@)(localhost|127\.0\.0\.1)\b|.*host\.docker\.internal", re.I)
 _LOCAL = re.compile(r"localhost|127\.0\.0\.1")
 _INTERPOLATION = re.compile(r"\$\{.*?\}|\$\w+")
 

@@ -145,7 +145,12 @@ class LoadedStack:
 
 def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] = ()) -> LoadedStack:
     """Load the stack file `text` and apply `overrides` in order. Raises SpecErrors with all errors."""
-    from stackd.spec.env.encrypted_advice import advise_on_missing_variables, own_env_files, warn_of_inherited_values
+    from stackd.spec.env.encrypted_advice import (
+        advise_on_env_files,
+        advise_on_missing_variables,
+        own_env_files,
+        warn_of_inherited_values,
+    )
     from stackd.spec.resolve.stack import resolve
 
     loaded = load_document(text, around, overrides)
@@ -153,6 +158,7 @@ def load_stack(text: bytes, around: LoadContext, overrides: Sequence[FileText] =
     document = _with_built_images(loaded, builds) if around.builds else loaded.document
     resolved = resolve(document, loaded.around, loaded.sources, loaded.problems)
     warn_of_inherited_values(resolved.spec, loaded.around, overrides, loaded.problems)
+    advise_on_env_files(loaded.document, around, loaded.problems)
     advise_on_missing_variables(around, loaded.env_overrides, loaded.problems)
     try:
         loaded.problems.raise_errors(with_warnings=True)

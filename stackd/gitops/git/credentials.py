@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 from stackd.base.errors import StackdError
 from stackd.base.records import Record
-from stackd.gitops.git.remote import Remote
+from stackd.gitops.git.remote import Remote, keyscan_command
 from stackd.util.syscalls import memfd_create
 
 _PEM_KEY = re.compile(r"-----BEGIN (?P<kind>[A-Z ]*)PRIVATE KEY-----(?P<body>.*?)-----END (?P=kind)PRIVATE KEY-----", re.DOTALL)
@@ -81,7 +81,7 @@ def check_credentials(credentials: Credentials, remote: Remote) -> None:
     if credentials.ssh_key:
         _check_key(credentials.ssh_key)
         if not credentials.known_hosts.strip():
-            hint = "run `ssh-keyscan HOST > FILE`, verify the server's fingerprint, then pass --known-hosts FILE"
+            hint = f"run `{keyscan_command(remote.url)}`, verify the server's fingerprint, then pass --known-hosts FILE"
             raise _credentials_error("an ssh key requires the server's host key", hint)
     if credentials.token and (not credentials.token.isprintable() or not credentials.user.isprintable()):
         raise _credentials_error("the token must be a single line", "put only the token in the file")

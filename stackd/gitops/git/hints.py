@@ -5,33 +5,34 @@ from __future__ import annotations
 import re
 
 from stackd.gitops.git.command import NO_SPACE
+from stackd.gitops.git.remote import keyscan_command
 
 _HINTS = (
     (
         r"host key|host identification",
         (
-            "run `ssh-keyscan HOST > FILE`, verify the server's fingerprint, then run `stackd source update {} --ssh-key "
+            "run `{scan}`, verify the server's fingerprint, then run `stackd source update {source} --ssh-key "
             "KEY --known-hosts FILE`"
         ),
     ),
     (
         r"permission denied \(",
         (
-            "add the public key to the repository as a deploy key, or use another key: `stackd source update {} --ssh-key "
-            "KEY --known-hosts FILE`"
+            "add the public key to the repository as a deploy key, or use another key: `stackd source update {source} "
+            "--ssh-key KEY --known-hosts FILE`"
         ),
     ),
     (
         r"authentication failed|could not read (username|password)|returned error: 40[13]",
-        "set a token with read access to the repository: `stackd source update {} --token-file FILE`",
+        "set a token with read access to the repository: `stackd source update {source} --token-file FILE`",
     ),
     (
         r"ssl certificate|certificate (verif|subject)",
-        "set the server's CA certificate: `stackd source update {} --ca FILE`",
+        "set the server's CA certificate: `stackd source update {source} --ca FILE`",
     ),
     (
         r"not found|does not appear to be a git repository|does not exist",
-        "check the URL and that the key or token has read access; use `stackd source update {}` to change them",
+        "check the URL and that the key or token has read access; use `stackd source update {source}` to change them",
     ),
 )
 """Pairs of a git error pattern and the hint to show for it. The first match is used."""
@@ -47,13 +48,15 @@ _OUTAGE_HINT = (
 )
 
 
-def hint_for_git_error(source: str, code: str, message: str) -> str:
+def hint_for_git_error(source: str, url: str, code: str, message: str) -> str:
     """Return a hint for an error in fetching a git repository, or "" if the error is not from git or its cause is unknown."""
     if code == NO_SPACE:
         return f"free some space on that disk; stackd retries automatically, or run `stackd sync {source}` to retry now"
     if is_host_outage(code, message):
         return _OUTAGE_HINT.format(source)
-    return _hint_for_setting(message).format(source) if code == "source.git.failed" else ""
+    if code != "source.git.failed":
+        return ""
+    return _hint_for_setting(message).format(source=source, scan=keyscan_command(url))
 
 
 def is_host_outage(code: str, message: str) -> bool:

@@ -16,7 +16,9 @@ from urllib.parse import urlsplit
 from stackd.base.errors import StackdError
 from stackd.spec.files import path_inside
 
-_SCP = re.compile(r"(?:[A-Za-z0-9._-]+@)?(?P<host>[A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\]):(?!:)(?P<path>.+)")
+_SSH_HOST = r"(?:[A-Za-z0-9._-]+@)?(?P<host>[A-Za-z0-9._-]+|\[[0-9A-Fa-f:]+\])"
+_SCP = re.compile(rf"{_SSH_HOST}:(?!:)(?P<path>.+)")
+_SSH_URL = re.compile(rf"ssh://{_SSH_HOST}(?::(?P<port>[0-9]+))?/")
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 _FORMS = "https://HOST/PATH, ssh://USER@HOST/PATH, USER@HOST:PATH, or, on the manager itself, the path of a repository"
 _BAD_IN_REF = re.compile(r"\.\.|@\{|[\x00-\x20\x7f~^:?*\[\\]|//|\.lock(?:/|$)")
@@ -101,6 +103,17 @@ def repository_of(url: str) -> str:
     """Reduce a git URL to its host and path, which are the same over HTTPS and SSH."""
     place = re.sub(r"^(\w+://)?([^/]*@)?", "", url)
     return re.sub(r":(\d+/)?", "/", place, count=1).rstrip("/").removesuffix(".git").rstrip("/")
+
+
+def keyscan_command(url: str) -> str:
+    """Return the command that saves the host key of an ssh remote. ssh looks a key up by host and port."""
+    found = _SSH_URL.match(url) if "://" in url else _SCP.fullmatch(url)
+    if found is None:
+        return "ssh-keyscan [-p PORT] HOST > FILE"
+    host = found["host"].strip("[]")
+    if port := found.groupdict().get("port"):
+        return f"ssh-keyscan -p {port} {host} > FILE"
+    return f"ssh-keyscan {host} > FILE"
 
 
 def is_ref_name(ref: str) -> bool:

@@ -44,6 +44,7 @@ def check_service(service: ServiceDocument, problems: PathProblems, stack: Stack
     checker.check_targets()
     checker.check_templates()
     checker.check_command_arguments()
+    checker.check_desktop_host()
 
 
 class _Checker:
@@ -242,6 +243,22 @@ class _Checker:
                     "spec.command.word", message, path, "pass the whole command as a single argument after -c"
                 )
 
+    def check_desktop_host(self) -> None:
+        """Warn if the service addresses its host by the name that only Docker Desktop defines."""
+        service = self._service
+        if ":" in service.network_mode or any(host.startswith(f"{_DESKTOP_HOST}:") for host in service.extra_hosts):
+            return  # with `network_mode: service:NAME`, the other service has the `extra_hosts`
+        values = (*service.environment.values(), *(service.command or ()), *(service.entrypoint or ()))
+        if any(_DESKTOP_HOST in value for value in values if value):
+            message = f"{self._path} uses {_DESKTOP_HOST}, which a server doesn't resolve"
+            hint = (
+                f'add `extra_hosts: ["{_DESKTOP_HOST}:host-gateway"]`, and open the port in the host\'s firewall, as with '
+                "`ufw allow in on docker0 to any port PORT`"
+            )
+            self._problems.key_warning("spec.host.desktop", message, self._path, hint)
+
+
+_DESKTOP_HOST = "host.docker.internal"
 
 _LINE = re.compile(r"[\w./-]+\s+\S.*", re.DOTALL)
 """Matches a program name followed by arguments."""

@@ -401,7 +401,7 @@ SOURCES = _group(
         "interval", Kind.DURATION, "Interval between polls of the repository (default: 30s).", "--interval", field="interval_ns"
     ),
     Key("ssh_key", Kind.SECRET, "SSH private key without a passphrase. Requires --known-hosts.", "--ssh-key", "FILE"),
-    Key("known_hosts", Kind.TEXT, "SSH host key of the server, as printed by `ssh-keyscan HOST`.", "--known-hosts", "FILE"),
+    Key("known_hosts", Kind.TEXT, "SSH host key of the server, from `ssh-keyscan [-p PORT] HOST`.", "--known-hosts", "FILE"),
     Key("token", Kind.PASSWORD, "File with the HTTPS password or token (- for stdin).", "--token-file", "FILE"),
     Key(
         "username",

@@ -80,11 +80,12 @@ class Problems:
         """Add an error raised by a value parser, using `position` if the error has none."""
         self.error(error.code, error.message, error.position or position, error.hint)
 
-    def extend_hints(self, codes: Container[str], advice: str, subject: str | None = None) -> None:
-        """Append `advice` to the hints of the problems so far that have one of these codes, and this `subject` if given."""
+    def extend_hints(self, codes: Container[str], advice: str, subject: str | None = None, *, first: bool = False) -> None:
+        """Add `advice` to the hints of the problems so far that have one of these codes, and this `subject` if given."""
         for identity, problem in self._kept.items():
             if problem.code in codes and subject in (None, problem.subject):
-                self._kept[identity] = replace(problem, hint="; ".join(filter(None, (problem.hint, advice))))
+                parts = (advice, problem.hint) if first else (problem.hint, advice)
+                self._kept[identity] = replace(problem, hint="; ".join(filter(None, parts)))
 
     def _add(self, problem: Problem) -> object | None:
         """Record an error or warning and return its deduplication key, or None if it is a duplicate or too many are stored."""

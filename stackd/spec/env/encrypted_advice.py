@@ -100,6 +100,25 @@ def advise_on_missing_variables(around: LoadContext, env_overrides: Mapping[str,
         problems.extend_hints(_MISSING_FILE, advice, subject=path)
 
 
+def advise_on_env_files(document: StackDocument, around: LoadContext, problems: Problems) -> None:
+    """Begin two hints with their commonest cause: git ignores an `env_file`, or one is expected to supply a `${VARIABLE}`."""
+    found = (*problems.errors(), *problems.warnings())
+    unset = {problem.subject for problem in found if problem.code in _MISSING}
+    given = {name for service in document.services.values() if service.env_file for name in service.environment}
+    for name in unset & given:
+        advice = f"an `env_file` doesn't supply ${{{name}}}, so set it in {VARIABLES_FILE}"
+        problems.extend_hints(_MISSING, advice, subject=name, first=True)
+    if not around.is_from_git or around.named_environment.name:  # an environment must not get a laptop's values
+        return
+    missing = {problem.subject for problem in found if problem.code in _MISSING_FILE and ".env_file" in problem.key}
+    for path in missing:
+        if path.endswith(ENCRYPTED_SUFFIX):
+            continue
+        plain = around.shown(path)
+        command = shlex.join(("stackd", "secret", "encrypt", plain, "--to", plain + ENCRYPTED_SUFFIX, "--variables"))
+        problems.extend_hints(_MISSING_FILE, f"if git ignores it, commit the copy from `{command}`", subject=path, first=True)
+
+
 def own_env_files(document: StackDocument, around: LoadContext, env_overrides: Mapping[str, str]) -> dict[str, str]:
     """Return the files that take the place of others in the stack's environment, by those others."""
     named = {posixpath.normpath(entry.path) for service in document.services.values() for entry in service.env_file}

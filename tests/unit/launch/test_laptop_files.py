@@ -71,6 +71,10 @@ def test_development_mode_in_a_dockerfile_is_named_unless_it_is_replaced():
     assert "development" not in Launch({"web": WEB | {"environment": {"APP_ENV": "production"}}}, more).findings
 
 
+def test_docker_desktops_name_for_the_host_is_named_as_a_value_for_development():
+    assert "DB_HOST" in Launch({"web": WEB | {"environment": {"DB_HOST": "host.docker.internal"}}}).findings["development"].text
+
+
 @pytest.mark.parametrize("answer", ["/www/db", "./db", "/www/db/blank.db"])
 def test_data_folder_with_a_committed_file_stays_writable(answer):
     web = READY_MADE | {"volumes": ["./db:/www/db"]}

@@ -321,7 +321,7 @@ def _save_source(invocation: Invocation, request: PutSourceRequest, *, detach: b
         for warning in one.warnings:
             click.echo(f"warning: {warning}", err=True)
     if sync_error is not None:
-        hint = sync_error.hint or hint_for_git_error(request.name, sync_error.code, sync_error.message)
+        hint = sync_error.hint or hint_for_git_error(request.name, one.location, sync_error.code, sync_error.message)
         raise StackdError(
             sync_error.code,
             f"source {request.name} was saved, but cannot be deployed yet: {sync_error.message}",

@@ -99,7 +99,7 @@ def target() -> None:
 @click.option(
     "--ssh-key", metavar="FILE", help="SSH private key for SFTP, without a passphrase (default: root's key on each node)."
 )
-@click.option("--known-hosts", metavar="FILE", help="SSH host key of the server, as printed by `ssh-keyscan HOST`.")
+@click.option("--known-hosts", metavar="FILE", help="SSH host key of the server, from `ssh-keyscan [-p PORT] HOST`.")
 @click.option("--ca", metavar="FILE", help="CA certificate (PEM) of an S3 server that uses a private CA.")
 @output_option("table", "json")
 @host_option

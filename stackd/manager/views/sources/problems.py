@@ -147,7 +147,7 @@ def source_problems(source: SourceView, since: str | None = None, fix: Remedy | 
 def _describe_sync_error(source: SourceView) -> tuple[str, str]:
     """Return the summary of a source's error, and the next step."""
     code = source.error_code
-    git_hint = hint_for_git_error(source.name, code, source.error)
+    git_hint = hint_for_git_error(source.name, source.location, code, source.error)
     if is_host_outage(code, source.error):
         return f"the git host of source {source.name} is unavailable", git_hint
     if code.startswith("volume."):

@@ -6,13 +6,15 @@ import pytest
 
 from stackd.gitops.git.hints import hint_for_git_error, is_host_outage
 
+URL = "git@git.example.org:you/ops.git"
+
 
 @pytest.mark.parametrize(
     ("words", "step"),
     [
         (
             "No ED25519 host key is known for git.example.org and you have requested strict checking",
-            "`ssh-keyscan HOST > FILE`",
+            "`ssh-keyscan git.example.org > FILE`",
         ),
         ("git@git.example.org: Permission denied (publickey); Could not read from remote repository", "as a deploy key"),
         ("Authentication failed for 'https://git.example.org/ops.git/'", "`stackd source update ops --token-file FILE`"),
@@ -24,12 +26,27 @@ from stackd.gitops.git.hints import hint_for_git_error, is_host_outage
     ],
 )
 def test_git_error_hint_matches_the_cause(words: str, step: str) -> None:
-    assert step in hint_for_git_error("ops", "source.git.failed", f"git ls-remote: {words}")
+    assert step in hint_for_git_error("ops", URL, "source.git.failed", f"git ls-remote: {words}")
+
+
+@pytest.mark.parametrize(
+    ("url", "arguments"),
+    [
+        ("ssh://git@git.example.org:2222/ops.git", "-p 2222 git.example.org"),
+        ("ssh://git.example.org/ops.git", "git.example.org"),
+        ("ssh://git@[2001:db8::1]:2222/ops.git", "-p 2222 2001:db8::1"),
+        ("git@git.example.org:2222/ops.git", "git.example.org"),  # in this form, 2222 is a directory
+        ("ssh://a+b@git.example.org/ops.git", "[-p PORT] HOST"),
+    ],
+)
+def test_host_key_hint_scans_the_port_of_the_url(url: str, arguments: str) -> None:
+    hint = hint_for_git_error("ops", url, "source.git.failed", "Host key verification failed")
+    assert f"`ssh-keyscan {arguments} > FILE`" in hint
 
 
 def test_no_hint_for_an_unknown_or_non_git_error() -> None:
-    assert hint_for_git_error("ops", "source.git.failed", "git fetch: early EOF") == ""
-    assert hint_for_git_error("ops", "spec.file.missing", "shop.yaml:3:1: the file does not exist") == ""
+    assert hint_for_git_error("ops", URL, "source.git.failed", "git fetch: early EOF") == ""
+    assert hint_for_git_error("ops", URL, "spec.file.missing", "shop.yaml:3:1: the file does not exist") == ""
 
 
 @pytest.mark.parametrize(

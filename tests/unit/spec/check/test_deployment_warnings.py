@@ -1,5 +1,7 @@
 """A deployment repeats only the warnings that need action, each once."""
 
+import pytest
+
 from stackd.spec.diagnostics.report import select_for_deployment
 from tests.support.builders.spec import load
 
@@ -17,6 +19,22 @@ def test_unused_definitions_are_left_to_validate_but_an_ignored_build_is_not():
 def test_a_database_that_forgot_to_mount_its_volume_is_still_reported():
     (message,) = shown("services: {db: {image: postgres, deploy: {mode: global}}}\nvolumes: {data: {}}")
     assert "empty after each restart" in message
+
+
+@pytest.mark.parametrize(
+    ("keys", "warns"),
+    [
+        ("environment: {DB: 'host.docker.internal:5432'}", True),
+        ("command: [serve, --api=http://host.docker.internal]", True),
+        ("environment: {DB: host.docker.internal}, extra_hosts: ['host.docker.internal:host-gateway']", False),
+        ("environment: {DB: host.docker.internal}, extra_hosts: ['host.docker.internal=10.0.0.1']", False),
+        ("environment: {DB: host.docker.internal}, extra_hosts: {host.docker.internal: host-gateway}", False),
+        ("environment: {DB: db, UNSET: null}", False),
+    ],
+)
+def test_docker_desktops_name_for_the_host_needs_an_extra_host(keys, warns):
+    warning = "services.web uses host.docker.internal, which a server doesn't resolve"
+    assert (warning in shown(f"services: {{web: {{image: web, {keys}}}}}")) is warns
 
 
 def test_one_warning_names_all_variables_that_get_the_same_advice():

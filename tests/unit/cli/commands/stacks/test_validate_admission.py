@@ -113,3 +113,17 @@ def test_a_commit_id_or_a_base_that_a_source_would_not_supply_gets_a_warning(val
         "b/Dockerfile": "FROM shop-a",
     }
     assert {code for code, _ in validate(files, "--git", severity="warning")} >= {"build.base.bad", "spec.variable.commit"}
+
+
+def test_env_file_that_git_ignores_gets_the_command_for_its_encrypted_copy(stackd, tmp_path):
+    checkout = Repository(tmp_path / "repo")
+    checkout.commit({".gitignore": "app.env", "shop/compose.yaml": app(more="env_file: app.env"), "shop/app.env": "A=1"})
+    said = stackd("validate", "--git", "-f", str(checkout.path)).out
+    assert " stackd secret encrypt shop/app.env --to shop/app.env.enc --variables`" in said
+
+
+def test_variable_that_only_an_env_file_sets_is_told_why_it_is_empty(stackd, tmp_path):
+    write(tmp_path, {"compose.yaml": app(more="env_file: app.env, command: [run, '${A}', '${B}']"), "app.env": "A=1"})
+    said = stackd("validate", "-f", str(tmp_path)).out
+    assert "an `env_file` doesn't supply ${A}" in said
+    assert "an `env_file` doesn't supply ${B}" not in said
