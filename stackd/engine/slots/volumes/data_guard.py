@@ -197,7 +197,8 @@ def _writes_of_others(view: View, service: Service, old: TaskSpec, record: DataW
 
 def _is_same_copy(view: View, copy: OpenedCopy, own_copies: Set[tuple[str, NodeId]]) -> bool:
     """Return False if another service's copy only has the name of the service's own data, on another node's disk."""
-    nodes = {node_id for name, node_id in own_copies if name == copy.name}
+    # The disk of a former node may be that of any present one, because a host gets a new ID when it joins again.
+    nodes = {node_id for name, node_id in own_copies if name == copy.name and node_id in view.nodes}
     if not nodes or copy.node_id in nodes:
         return True
     return is_folder(copy.name) and not view.copies_of(copy.name)  # no node has found the folder on its own disk

@@ -109,6 +109,21 @@ def test_the_entries_of_a_volume_go_when_its_node_has_deleted_it():
     assert not site.view.writers_of_data("data")
 
 
+@pytest.mark.parametrize(("own_node", "is_blocked"), [("present", False), ("former", True)])
+def test_another_services_copy_may_be_the_own_one_if_the_host_has_joined_again(own_node, is_blocked):
+    site = a_site()
+    record = site.view.data_writers["shop_web"]
+    (writer,) = record.writers
+    (copy,) = writer.copies
+    other_node = next(node for node in site.view.nodes if node != copy.node_id)
+    taken_over = replace(writer, submitted=writer.submitted + 1, copies=(replace(copy, node_id=other_node),))
+    site.put(replace(record, service="blog_db", stack="blog", writers=(taken_over,)))
+    if own_node == "former":
+        copy = replace(copy, node_id="former")
+    site.put(replace(record, writers=(replace(writer, replaced=taken_over.submitted, copies=(copy,)),)))
+    assert blocks_first_version(site) is is_blocked
+
+
 def test_a_program_is_its_code_and_configuration():
     def with_secret(digest):
         spec = a_spec("v1")
