@@ -110,6 +110,23 @@ class ExitStatus:
     """The grace period at whose end `stop` had to kill the task, or 0."""
 
 
+@dataclass(frozen=True, slots=True)
+class StopTerms:
+    """The time that a stopping task gets beyond its own grace period. Each is asked again while the stop lasts.
+
+    - `may_finish`: the signal waits for the task's requests in progress.
+    - `extension`: a longer grace period in nanoseconds, or 0.
+    - `prolongs_outage`: the task loses the extension once its own period is over.
+    """
+
+    may_finish: Callable[[], bool] = bool
+    extension: Callable[[], int] = int
+    prolongs_outage: Callable[[], bool] = bool
+
+
+NO_EXTRA_TIME = StopTerms()
+
+
 class TaskExitedError(TaskFault):
     """The task exited during startup, before it became healthy. `exit` holds the result."""
 
@@ -241,17 +258,9 @@ class Controller(Protocol):
         """
         ...
 
-    async def stop(
-        self,
-        may_finish: Callable[[], bool] = bool,
-        extension: Callable[[], int] = int,
-        prolongs_outage: Callable[[], bool] = bool,
-    ) -> ExitStatus | None:
+    async def stop(self, terms: StopTerms = NO_EXTRA_TIME) -> ExitStatus | None:
         """Send the stop signal, wait for the grace period, then kill the task. Return None if its container was created but
         never ran.
-
-        The signal waits for the task's requests in progress, for as long as `may_finish` returns True. `extension` and
-        `prolongs_outage` are as for `GracePeriod`.
         """
         ...
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from dataclasses import replace
 from typing import Any
 
-from stackd.agent.executor.base import ExitStatus
+from stackd.agent.executor.base import ExitStatus, StopTerms
 from stackd.agent.executor.exit_status import KILLED_CODE
 from stackd.base.time import SECOND, Duration
 from stackd.util.retry import first_of
@@ -20,18 +20,14 @@ CLOCK_SECONDS = 0.005
 
 
 class GracePeriod:
-    """One stop's period, which begins now: the task's own, or the `extension` in nanoseconds for as long as that is granted.
+    """One stop's period, which begins now: the task's own, or an extension for as long as the `terms` grant it."""
 
-    After its own period, a task loses the extension as soon as it `prolongs_outage`.
-    """
-
-    def __init__(self, own_ns: Duration, extension: Callable[[], int], prolongs_outage: Callable[[], bool]) -> None:
+    def __init__(self, own_ns: Duration, terms: StopTerms) -> None:
         self._own_ns = own_ns
-        self._extension = extension
-        self._prolongs_outage = prolongs_outage
+        self._terms = terms
         self._now = asyncio.get_running_loop().time
         self._began = self._now()
-        self.length_ns = Duration(max(own_ns, extension()))
+        self.length_ns = Duration(max(own_ns, terms.extension()))
         self.is_cut_short = False
 
     @property
@@ -62,7 +58,7 @@ class GracePeriod:
         granted = self.length_ns
         while self.length_ns == granted or not self.is_over:
             await asyncio.sleep(REVIEW_SECONDS)
-            self.length_ns = Duration(min(granted, max(self._own_ns, self._extension())))
-            if self._has_lasted(self._own_ns) and self._prolongs_outage():
+            self.length_ns = Duration(min(granted, max(self._own_ns, self._terms.extension())))
+            if self._has_lasted(self._own_ns) and self._terms.prolongs_outage():
                 self.length_ns = self._own_ns
         self.is_cut_short = True

@@ -14,7 +14,16 @@ from typing import NamedTuple
 
 import msgspec
 
-from stackd.agent.executor.base import AdoptedTask, Controller, ExitStatus, LocalTasks, TaskContext, TaskExitedError, TaskHandle
+from stackd.agent.executor.base import (
+    AdoptedTask,
+    Controller,
+    ExitStatus,
+    LocalTasks,
+    StopTerms,
+    TaskContext,
+    TaskExitedError,
+    TaskHandle,
+)
 from stackd.agent.executor.lifecycle import kills_unhealthy
 from stackd.agent.tasks.listener_wait import ListenerWait
 from stackd.agent.tasks.next_action import Presence
@@ -187,7 +196,7 @@ class TaskOperations:
         def may_finish() -> bool:
             return now() - began < self._task.assignment.finish_time_ns / SECOND and not is_hurried()
 
-        ended = None if untouched else await self._controller.stop(may_finish, extension, self._prolongs_outage)
+        ended = None if untouched else await self._controller.stop(StopTerms(may_finish, extension, self._prolongs_outage))
         if ended is not None and self._task.is_job:  # the run may have timed out
             lines = await self._observer.last_lines()
         baseline = None if ended is None else await self._hooks.take_baseline()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import pytest
 from msgspec import structs
 
-from stackd.agent.executor.base import TaskExitedError
+from stackd.agent.executor.base import StopTerms, TaskExitedError
 from stackd.agent.executor.docker.engine.engine import LANE_THREADS, Lane
 from stackd.agent.executor.lifecycle import kept_volume
 from stackd.base.errors import Retry, StackdError, TaskFault
@@ -326,7 +326,7 @@ def test_container_that_ignores_its_stop_signal_is_killed_after_the_grace_period
             await task.start()
             began = time.monotonic()
             granted = iter(extensions)
-            stopped = await task.stop(extension=lambda: next(granted, 0))
+            stopped = await task.stop(StopTerms(extension=lambda: next(granted, 0)))
             assert stopped is not None
             assert (stopped.code, stopped.killed_after_ns) == (137, period)
             assert time.monotonic() - began >= period / SECOND

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.executor.base import TaskExitedError
+from stackd.agent.executor.base import StopTerms, TaskExitedError
 from stackd.agent.executor.process.controller import ProcessController
 from stackd.base.errors import TaskFault
 from stackd.base.time import SECOND, Duration
@@ -135,7 +135,7 @@ def test_all_processes_of_a_task_are_killed_after_the_stop_grace_period(
         task = await bench.running(sh(stubborn, stop_grace_ns=Duration(SECOND // 5)))
         await until_logged(task, "ready")
         granted = iter(extensions)
-        ended = await task.stop(extension=lambda: next(granted, 0))
+        ended = await task.stop(StopTerms(extension=lambda: next(granted, 0)))
         assert ended is not None
         assert (ended.code, ended.killed_after_ns) == (137, period)
         await until(lambda: not _running("61.5"), "the task's grandchild is gone")

@@ -14,11 +14,13 @@ from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from pathlib import Path
 
 from stackd.agent.executor.base import (
+    NO_EXTRA_TIME,
     AdoptedTask,
     Controller,
     ExitStatus,
     LocalTasks,
     OnChecking,
+    StopTerms,
     TaskContext,
     TaskExitedError,
     TaskHandle,
@@ -187,17 +189,12 @@ class FakeController:
             await asyncio.sleep(1.0)
         return _exit(container) or _GONE
 
-    async def stop(
-        self,
-        may_finish: Callable[[], bool] = bool,
-        extension: Callable[[], int] = int,
-        prolongs_outage: Callable[[], bool] = bool,
-    ) -> ExitStatus | None:
+    async def stop(self, terms: StopTerms = NO_EXTRA_TIME) -> ExitStatus | None:
         container = self._host.containers.get(self._context.id)
         if container is None or not (container.running or container.ended.is_set()):
             return None
         if (needed := self._behaviour.work_seconds) and container.running:
-            grace = GracePeriod(self._context.spec.container.stop_grace_ns, extension, prolongs_outage)
+            grace = GracePeriod(self._context.spec.container.stop_grace_ns, terms)
             await grace.wait(asyncio.sleep(min(needed, grace.seconds + 0.01)))
             self._host.end(container, 137 if grace.is_over else 0)
             return grace.explain(_exit(container) or _GONE)

@@ -17,12 +17,14 @@ from dataclasses import replace
 from functools import partial
 
 from stackd.agent.executor.base import (
+    NO_EXTRA_TIME,
     AdoptedTask,
     ExitStatus,
     LocalTasks,
     NeverRanError,
     OnChecking,
     Startup,
+    StopTerms,
     TaskContext,
     TaskHandle,
     UntilListening,
@@ -340,12 +342,7 @@ class DockerController:
         with self._host.container_networks.hiding_at_exit(self._context.id):
             return await self._waiter.wait_ended(on_oom_kills)
 
-    async def stop(
-        self,
-        may_finish: Callable[[], bool] = bool,
-        extension: Callable[[], int] = int,
-        prolongs_outage: Callable[[], bool] = bool,
-    ) -> ExitStatus | None:
+    async def stop(self, terms: StopTerms = NO_EXTRA_TIME) -> ExitStatus | None:
         await self._wait_pending()
         await kill_lost_processes(self._container)
         container = None if self._container.is_released else self._started_container or await self._container.find()
@@ -360,9 +357,9 @@ class DockerController:
             await self._host.ports.stop_forwarding(self._context.id)
             await self._host.container_networks.drain(self._context.id, container.pid, drain_seconds)
             await self._host.ports.drain(self._context.id, container.pid, drain_seconds)
-            if may_finish():
-                await finish_requests(container.pid, reachable_ports(self.listeners(container.pid)), may_finish)
-            grace = GracePeriod(self._context.spec.container.stop_grace_ns, extension, prolongs_outage)
+            if terms.may_finish():
+                await finish_requests(container.pid, reachable_ports(self.listeners(container.pid)), terms.may_finish)
+            grace = GracePeriod(self._context.spec.container.stop_grace_ns, terms)
             await grace.wait(self._container.signal(watched, container.stop_signal, grace.seconds))
             if not watched.ended:
                 await self._container.kill(watched)

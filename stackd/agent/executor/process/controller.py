@@ -16,11 +16,13 @@ from typing import NoReturn
 import msgspec
 
 from stackd.agent.executor.base import (
+    NO_EXTRA_TIME,
     AdoptedTask,
     ExitStatus,
     LocalTasks,
     OnChecking,
     Startup,
+    StopTerms,
     TaskContext,
     TaskExitedError,
     TaskHandle,
@@ -242,12 +244,7 @@ class ProcessController:
             report(total - self._oom_kills)
             self._oom_kills = total
 
-    async def stop(
-        self,
-        may_finish: Callable[[], bool] = bool,
-        extension: Callable[[], int] = int,
-        prolongs_outage: Callable[[], bool] = bool,
-    ) -> ExitStatus | None:
+    async def stop(self, terms: StopTerms = NO_EXTRA_TIME) -> ExitStatus | None:
         monitor = self._monitor()
         if monitor is not None:
             if self._is_paused:
@@ -255,8 +252,8 @@ class ProcessController:
             await in_thread(lambda: self._host.resolver.hide(self._context.id))
             await self._host.networks.wait_for_batch()
             if self._ports.gets_connections:
-                await self._ports.drain(monitor, await self._pid_to_drain(monitor), may_finish)
-            grace = GracePeriod(self._container.stop_grace_ns, extension, prolongs_outage)
+                await self._ports.drain(monitor, await self._pid_to_drain(monitor), terms.may_finish)
+            grace = GracePeriod(self._container.stop_grace_ns, terms)
             request = f"stop {stop_signal(self._container.stop_signal)} {grace.seconds}"
             await grace.wait(self._terminate(monitor, request, grace.seconds + KILL_SECONDS))
             if grace.is_cut_short:
