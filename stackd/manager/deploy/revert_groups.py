@@ -7,18 +7,16 @@ returned, nothing would serve the port.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Set
 
 from stackd.base.ids import SpecDigest
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.sources.stack_groups import split_by_group
 from stackd.engine.state.view import View
 from stackd.gitops.conflicts.environment_claims import ClaimKind, claims_of
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.stack import ServiceSettings, TaskSpec
-
-_RENAME = "a stack's name"
-"""What a removed stack gives up and a new one takes. The two may be one application, which a revert must not leave absent."""
 
 
 def find_moves(
@@ -36,11 +34,15 @@ def find_moves(
             givers[claim].add(stack)
         for claim in after - before:
             takers[claim].add(stack)
-    if removed:
-        givers[_RENAME] = set(removed)
-    if added := {stack for stack in wanted if stack not in view.stacks}:
-        takers[_RENAME] = added
     return tuple(sorted({tuple(sorted(givers[claim] | takers[claim])) for claim in givers.keys() & takers.keys()}))
+
+
+def find_renames(view: View, pushes: Mapping[str, str], removed: Set[str]) -> Iterator[tuple[str, ...]]:
+    """Yield the stacks that one push removes and adds. They may be one application, which a revert must not leave absent."""
+    added = {stack for stack in pushes if stack not in view.stacks}
+    for stacks in split_by_group(pushes, added | removed):
+        if not (added.isdisjoint(stacks) or removed.isdisjoint(stacks)):
+            yield stacks
 
 
 def _present_claims(view: View, stack: str) -> Iterator[str]:
@@ -55,7 +57,7 @@ def _wanted_claims(view: View, stack: StackManifest, unstored: Mapping[SpecDiges
             yield from _claims(view.full_service_name(stack.name, service.name), row.spec, service.settings)
 
 
-def _claims(service: str, spec: TaskSpec, settings: ServiceSettings) -> Iterable[str]:
+def _claims(service: str, spec: TaskSpec, settings: ServiceSettings) -> Iterator[str]:
     for claim in claims_of(service, spec, settings):
         yield claim.what
         if claim.kind is ClaimKind.HOST:  # a single path can move too

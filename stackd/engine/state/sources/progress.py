@@ -75,6 +75,9 @@ def deferred_changes(before: SourceStatus | None, status: SourceStatus) -> tuple
         entry = known.pop(status.seen, DeferredChanges(commit=status.seen))
         is_new_commit = before is None or before.seen != status.seen
         same = {name for name, content in present.items() if content and earlier.get(name) == content}
+        # A change that waits for a window and for a decision about its data shows sometimes the one, and sometimes the other.
+        reached = (change for change in progress_of(status).pending if not change.is_interrupted)
+        same |= present.keys() & {change.stack for change in reached if change.commit != status.seen}
         inherited = same - set(entry.stacks) if is_new_commit else set(entry.inherited)
         own = {*entry.stacks, *present} - inherited
         refused = own & {*entry.refused, *(file.stack for file in status.skipped)}

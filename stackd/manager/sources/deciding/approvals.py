@@ -65,6 +65,8 @@ def deployable_part(
     # A commit that waits for an image or a promotion is tried often, which must not touch its other stacks each time.
     is_repeated = latest is not None and latest.label == label and not any(wait.image or wait.trial for wait in waits)
     has_effect = waiting != changed or is_repeated or bool(_freed_stacks(view, whole) - waiting)
+    if latest is not None and latest.label != label and gates.are_bystanders(waiting):
+        has_effect = True  # the commit gets a revision, and with that a result of its own
     if not (is_known and has_effect):
         return None, verdict
     prune = tuple(name for name in wanted.prune if name not in waiting)

@@ -35,7 +35,7 @@ def with_adoption(
 
 def abandoned_volumes(orphans: Iterable[OrphanedVolume], changes: CommitChanges, options: SyncOptions) -> set[str]:
     """Return the volumes whose data a user has agreed to leave behind."""
-    stored = (orphan.old.volume for orphan in orphans if orphan.old.volume in changes.consent_to(_cause_of(orphan)).abandoned)
+    stored = (orphan.old.volume for orphan in orphans if orphan.old.volume in changes.consent_to(cause_of(orphan)).abandoned)
     return {*options.abandoned, *stored}
 
 
@@ -51,7 +51,7 @@ def new_consents(
     consents = {}
     for stack in sorted(stacks):
         earlier = changes.consent_to(stack)
-        volumes = {orphan.old.volume for orphan in orphans if _cause_of(orphan) == stack}
+        volumes = {orphan.old.volume for orphan in orphans if cause_of(orphan) == stack}
         consent = Consent(
             prunes=earlier.prunes or (options.approve_prune and stack in losing),
             adopts=earlier.adopts or options.adopt,
@@ -63,6 +63,6 @@ def new_consents(
     return consents
 
 
-def _cause_of(orphan: OrphanedVolume) -> str:
+def cause_of(orphan: OrphanedVolume) -> str:
     """Return the stack whose change leaves a volume behind."""
     return (orphan.replacement or orphan.old).stack

@@ -6,12 +6,13 @@ answer. Each call starts afresh, and the last one sees a single state.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Set
+from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 from functools import cached_property
 
 from msgspec import structs
 
+from stackd.base.errors import Problem
 from stackd.base.waiting import LOSS_APPROVAL
 from stackd.engine.admit.commands.sources.lifecycle import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.admit.commands.sources.promotion import is_tracked
@@ -19,13 +20,14 @@ from stackd.engine.admit.inputs import DeployCommit, Rejected
 from stackd.engine.state.model.manifest import manifest_of
 from stackd.engine.state.releases.definitions import as_running
 from stackd.engine.state.sources.previews import origin_of_source
-from stackd.engine.state.sources.stack_groups import RevertGroups
+from stackd.engine.state.sources.stack_groups import RevertGroups, divide_groups
 from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Wait, WaitReason
 from stackd.engine.state.values.pending_changes import WHOLE_COMMIT, Consent
 from stackd.manager.deploy.data_paths.replicas import ReplicaChange, changed_replicas
 from stackd.manager.deploy.orphaned_volumes import (
     OrphanedVolume,
+    VolumeUse,
     changes_volumes,
     contest_refusal,
     contested_volumes,
@@ -34,13 +36,14 @@ from stackd.manager.deploy.orphaned_volumes import (
     skipped_stack_refusal,
     with_path_losses,
 )
-from stackd.manager.deploy.revert_groups import find_moves
+from stackd.manager.deploy.revert_groups import find_moves, find_renames
 from stackd.manager.sources.builds.matching import build_waits
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.approvals import DeployablePart, deployable_part, deployed_manifests, differing_stacks
-from stackd.manager.sources.deciding.consents import abandoned_volumes, new_consents, with_adoption
+from stackd.manager.sources.deciding.consents import abandoned_volumes, cause_of, new_consents, with_adoption
 from stackd.manager.sources.deciding.decision import Decision, PreparedDeployment, deferral
 from stackd.manager.sources.deciding.facts import (
+    DataHold,
     Drafted,
     DraftStacks,
     Facts,
@@ -50,6 +53,7 @@ from stackd.manager.sources.deciding.facts import (
     FindProvenance,
     FindRefused,
     Question,
+    StartOver,
     TryAdmission,
 )
 from stackd.manager.sources.deciding.gates import NO_WAITS, Gates, GateVerdict, Moment
@@ -69,6 +73,8 @@ REVERTS_LEVEL = 4
 CONCERNS_LEVEL = 9
 """Minimum feature level for judging a commit by the stacks that it changes in other environments."""
 
+_Contest = tuple[VolumeUse, VolumeUse]
+
 _COMMIT_AWAITS_APPROVAL = GateVerdict((Wait(stack=WHOLE_COMMIT, reason=WaitReason.APPROVAL),))
 
 
@@ -77,9 +83,11 @@ def decide(view: Tables, commit: SourceCommit, facts: Facts, options: SyncOption
     selection = select_stacks(view, commit, facts, options)
     if not isinstance(selection, Selection):
         return selection
-    snapshot = selection.snapshot
     changes = CommitChanges(selection.commit, facts.progress.pending, facts.sealer)
-    decision = Decision(selection, changes, basis_of(view, selection, facts.sealer, now.cluster))
+    if facts.data_hold.problems:
+        selection = selection.holding(facts.data_hold.problems)
+    snapshot = selection.snapshot
+    decision = Decision(selection, changes, basis_of(view, selection, facts.sealer, now.cluster), data_hold=facts.data_hold)
     if options == POLL and is_carried_out(view, selection, facts.progress, decision.basis, now.wall):
         return replace(decision, is_carried_out=True)
     if selection.is_empty:
@@ -130,7 +138,10 @@ class _DraftedCommit:
         decision = replace(self._decision, verdict=verdict, consents=self._new_consents(facts))
         if part is None:
             return replace(decision, outcome=deferral(WAITING))
-        if (refusal := self._check_data(part)) is not None:
+        if (refusal := self._check_data(part, self._orphans, self._contests(part))) is not None:
+            if held := self._stacks_to_hold(part):
+                losses_found = (*facts.data_hold.path_losses, *self._decision.path_losses)
+                return StartOver(DataHold({**facts.data_hold.problems, **held}, losses_found))
             return replace(decision, outcome=refusal) if refusal.code == WAITING else self._refused(refusal, verdict)
 
         waiting = {wait.stack for wait in part.waits}
@@ -172,10 +183,19 @@ class _DraftedCommit:
             return None
         return RevertGroups(chosen=chosen, moves=self._moves())
 
+    @cached_property
+    def _pushes(self) -> dict[str, str]:
+        """Return the push group of each stack that the commit changes or removes."""
+        changed = {*differing_stacks(self._view, self._whole, self._drafted.changed), *self._whole.prune}
+        groups = self._changes.groups_with(changed)
+        return {stack: groups[stack] for stack in changed}
+
     def _moves(self) -> tuple[tuple[str, ...], ...]:
         deployed = deployed_manifests(self._view, self._source)
-        changed = {stack.name for stack in self._whole.stacks if deployed.get(stack.name) != stack}
-        return find_moves(self._view, self._drafted.prepared, changed, self._whole.prune)
+        changed = {stack.name for stack in self._whole.stacks if deployed.get(stack.name) != stack}  # also if rolled back
+        removed = set(self._whole.prune)
+        pushes = dict.fromkeys(changed, self._snapshot.label) | self._pushes
+        return (*find_moves(self._view, self._drafted.prepared, changed, removed), *find_renames(self._view, pushes, removed))
 
     # Gates
 
@@ -223,20 +243,43 @@ class _DraftedCommit:
         differing = differing_stacks(self._view, self._whole, self._drafted.changed)  # the others keep their manual changes
         return tuple(change for change in changes if change.new.stack in differing)
 
-    def _check_data(self, part: DeployablePart) -> Rejected | None:
+    def _contests(self, part: DeployablePart) -> list[_Contest]:
+        return contested_volumes(self._view, self._drafted.prepared, self._lacking - set(part.prune))
+
+    def _stacks_to_hold(self, part: DeployablePart) -> dict[str, Problem]:
+        """Return the stacks that `_check_data` objects to and those that go with them, unless the whole commit has to wait."""
+        if not self._snapshot.settings.skips_errors:
+            return {}
+        # The stack that has the data must keep it, or else a later poll would no longer find the loss.
+        passing = ((orphan.old.stack, cause_of(orphan)) for orphan in self._orphans if orphan.replacement is not None)
+        division = RevertGroups(chosen=self._selection.revert_groups(), moves=(*self._moves(), *passing))
+        contests = self._contests(part)
+        held: dict[str, Problem] = {}
+        for group in divide_groups(self._pushes, division):
+            orphans = [orphan for orphan in self._orphans if cause_of(orphan) in group]
+            refusal = self._check_data(part, orphans, [(old, new) for old, new in contests if new.stack in group])
+            if refusal is not None and refusal.code != WAITING:
+                held |= dict.fromkeys(group, Problem(refusal.code, refusal.message, hint=refusal.hint))
+        if self._options.is_plan and any(self._changes.origin_of(stack) == self._snapshot.label for stack in held):
+            return {}  # the check of the pull request that causes a hold must fail
+        return held
+
+    def _check_data(
+        self, part: DeployablePart, orphans: Sequence[OrphanedVolume], contests: Iterable[_Contest]
+    ) -> Rejected | None:
         """Hold back a commit that would replace a volume with an empty one, or run two stacks on one volume."""
         owned = self._selection.owned
-        abandoned = abandoned_volumes(self._orphans, self._changes, self._options)
-        refusal = orphan_refusal(self._orphans, self._source, abandoned)
+        abandoned = abandoned_volumes(orphans, self._changes, self._options)
+        refusal = orphan_refusal(orphans, self._source, abandoned)
         added = [stack.name for stack in self._snapshot.broken if stack.name not in owned and stack.file not in owned.values()]
         if refusal is None and added:
-            of_removed = (orphan for orphan in self._orphans if orphan.old.stack in part.prune)
+            of_removed = (orphan for orphan in orphans if orphan.old.stack in part.prune)
             refusal = skipped_stack_refusal(
                 of_removed, added[0], self._source, abandoned, approve_prune=self._options.approve_prune
             )
         if refusal is not None:
             return refusal
-        for old, new in contested_volumes(self._view, self._drafted.prepared, self._lacking - set(part.prune)):
+        for old, new in contests:
             if any(wait.stack == old.stack for wait in part.waits):
                 return deferral(WAITING)
             return contest_refusal(old, new, self._source)

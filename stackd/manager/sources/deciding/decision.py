@@ -13,6 +13,7 @@ from stackd.engine.state.values.pending_changes import Consent, SyncProgress
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.sources.cluster_file.draft import ClusterDraft
+from stackd.manager.sources.deciding.facts import NO_DATA_HOLD, DataHold
 from stackd.manager.sources.deciding.gates import NO_WAITS, GateVerdict
 from stackd.manager.sources.deciding.pending_changes import CommitChanges
 from stackd.manager.sources.deciding.selection import Selection
@@ -41,6 +42,7 @@ class Decision:
     - `consents`: those of the request, by stack.
     - `losses`: for a plan, what the commit would take away.
     - `path_losses`: the data that services may no longer find at its path.
+    - `data_hold`: the stacks that are skipped for their data.
     """
 
     selection: Selection
@@ -52,6 +54,7 @@ class Decision:
     consents: Mapping[str, Consent] = field(default_factory=dict)
     losses: tuple[str, ...] = ()
     path_losses: tuple[OrphanedVolume, ...] = ()
+    data_hold: DataHold = NO_DATA_HOLD
 
 
 def deferral(code: str) -> Rejected:
@@ -74,4 +77,5 @@ def progress_after(decision: Decision, reply: Reply | None) -> SyncProgress:
         kept.update(changes.unchanged)  # nothing was deployed, not even what has passed its own gates
     else:
         consents = {wait.stack: consents[wait.stack] for wait in waits if wait.stack in consents}
-    return SyncProgress(pending=changes.pending_after(waits, approved, consents, kept), basis=decision.basis)
+    pending = changes.pending_after(waits, approved, consents, kept, held=decision.data_hold.problems.keys())
+    return SyncProgress(pending=pending, basis=decision.basis)

@@ -37,6 +37,16 @@ class Drafted(NamedTuple):
     cluster: ClusterDraft | None = None
 
 
+class DataHold(NamedTuple):
+    """The stacks that are skipped until a user decides about data, each with the reason, and the `path_losses` behind that."""
+
+    problems: Mapping[str, Problem]
+    path_losses: tuple[OrphanedVolume, ...]
+
+
+NO_DATA_HOLD = DataHold({}, ())
+
+
 @dataclass(frozen=True, slots=True)
 class Facts:
     """The source's progress, the key for digests, and the answers so far. None means that a question wasn't asked."""
@@ -53,6 +63,7 @@ class Facts:
     concerned: tuple[str, ...] | None = None
     cluster_losses: tuple[str, ...] | None = None
     is_admitted: bool | None = None
+    data_hold: DataHold = NO_DATA_HOLD
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +108,13 @@ class FindPathLosses:
 
 
 @dataclass(frozen=True, slots=True)
+class StartOver:
+    """Asks to store `data_hold`, and to forget the answers that have counted on its stacks."""
+
+    data_hold: DataHold
+
+
+@dataclass(frozen=True, slots=True)
 class FindConcerned:
     """Asks for `concerned`: the stacks that the commit changes in other environments."""
 
@@ -121,5 +139,13 @@ class TryAdmission:
 
 
 Question = (
-    FindMoved | FindProvenance | FindRefused | DraftStacks | FindPathLosses | FindConcerned | FindClusterLosses | TryAdmission
+    FindMoved
+    | FindProvenance
+    | FindRefused
+    | DraftStacks
+    | FindPathLosses
+    | StartOver
+    | FindConcerned
+    | FindClusterLosses
+    | TryAdmission
 )

@@ -87,6 +87,12 @@ class Gates:
         """Return True if a change to a stack may have to wait."""
         return self._offer is not None or bool(self._own_waits(stack))
 
+    def are_bystanders(self, waiting: Set[str]) -> bool:
+        """Return True if the `waiting` stacks have a `revert_group`, and their changes come from earlier commits."""
+        if self._division is None or not waiting <= dict(self._division.chosen).keys():
+            return False
+        return all(self._changes.origin_of(stack) != self._snapshot.label for stack in waiting)
+
     def judge(self, changed: Set[str]) -> GateVerdict:
         """Return what the `changed` stacks wait for."""
         if self._source is None or self._offer is None:

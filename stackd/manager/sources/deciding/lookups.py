@@ -44,6 +44,7 @@ from stackd.manager.sources.deciding.facts import (
     FindRefused,
     Provenance,
     Question,
+    StartOver,
     TryAdmission,
 )
 from stackd.manager.sources.deciding.moved_stacks import moved_stacks
@@ -92,6 +93,8 @@ class Lookups:
                 return replace(facts, drafted=await self._draft(source, snapshot, changes, options))
             case FindPathLosses():
                 return replace(facts, path_losses=await self._find_path_losses(question, facts, options))
+            case StartOver(data_hold):
+                return Facts(facts.progress, facts.sealer, moved=facts.moved, provenance=facts.provenance, data_hold=data_hold)
             case FindConcerned(snapshot):
                 return replace(facts, concerned=await concerned_stacks(view, source, snapshot, self._off_loop))
             case FindClusterLosses(prepared, command, cluster):

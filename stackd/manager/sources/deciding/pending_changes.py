@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Iterable, Mapping, Set
+from collections.abc import Collection, Container, Iterable, Mapping, Set
 from functools import cached_property
 
 from msgspec.structs import replace
@@ -90,15 +90,22 @@ class CommitChanges:
         return groups_after_push(groups, arrived, self._commit.snapshot.label)
 
     def pending_after(
-        self, waits: Iterable[Wait], approved: Container[str], consents: Mapping[str, Consent], kept: Set[str]
+        self,
+        waits: Iterable[Wait],
+        approved: Container[str],
+        consents: Mapping[str, Consent],
+        kept: Set[str],
+        held: Collection[str] = (),
     ) -> tuple[PendingChange, ...]:
-        """Return the changes that wait or have new `consents`, and the earlier ones of the `kept` stacks. All others end."""
+        """Return the changes that wait, are `held` for data or have new `consents`, and the earlier ones of the `kept` stacks.
+        All others end.
+        """
         gates: defaultdict[str, list[Wait]] = defaultdict(list)
         for wait in waits:
             gates[wait.stack].append(wait)
-        groups = self.groups_with(stack for stack in gates if self._needs_group(gates[stack][0]))
+        groups = self.groups_with([*held, *(stack for stack in gates if self._needs_group(gates[stack][0]))])
         pending = {}
-        for stack in dict.fromkeys((*gates, *consents)):
+        for stack in dict.fromkeys((*gates, *consents, *held)):
             change = self.unchanged.get(stack) or PendingChange(stack=stack, definition="", commit=self._commit.snapshot.label)
             pending[stack] = replace(
                 change,

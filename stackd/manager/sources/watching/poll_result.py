@@ -116,10 +116,14 @@ class PollResult:
     def _proven_losses(self, earlier: SyncProgress) -> tuple[str, ...]:
         if self.decision is None:
             return earlier.proven_losses
-        proven = tuple(sorted({loss.change for loss in self.decision.path_losses if loss.replacement is not None}))
-        if isinstance(self.reply, Applied):
-            return ()
-        return proven or earlier.proven_losses
+        is_deployed = isinstance(self.reply, Applied)
+        losses = self.decision.data_hold.path_losses
+        if not is_deployed:
+            losses += self.decision.path_losses
+        proven = tuple(sorted({loss.change for loss in losses if loss.replacement is not None}))
+        if proven or is_deployed:
+            return proven
+        return earlier.proven_losses
 
     def _data_doubts(self, earlier: SyncProgress, *, is_same_commit: bool) -> tuple[str, ...]:
         """Return the doubts with which the commit was deployed. Later polls can't find them again, so they are kept."""

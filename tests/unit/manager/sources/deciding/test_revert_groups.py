@@ -143,6 +143,19 @@ def test_stacks_that_have_waited_for_one_approval_fail_alone(tell):
     tell(story, ALONE + "stacks: {shop: {approval: manual}, blog: {approval: manual}}", reverts=True)
 
 
+def test_a_commit_that_changes_no_stack_does_not_wait_with_an_independent_one(tell):
+    async def story(team):
+        waiting = await team.commit(shop=app("app:2"))
+        await team.wait(waiting, 3)
+        await team.wait(await team.commit(), 0)
+        await team.wait(waiting, 3)
+        assert images(team) == ("app:1", "app:1")
+        await approve(team)
+        await team.wait(waiting, 0)
+
+    tell(story, ALONE + "stacks: {shop: {approval: manual}}")
+
+
 @pytest.mark.parametrize(
     ("settings", "is_named"), [("{}", True), ("revert_group: store", False), (ALONE, False)], ids=["none", "group", "alone"]
 )
