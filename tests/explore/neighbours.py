@@ -15,6 +15,9 @@ BUSY_DEPLOYMENTS = 120
 EVENTS = []
 """The names of this module's operations."""
 
+JOINING_EVENTS = []
+"""Those that change `blog` in the next commit of `app`. They are harmless only with `revert_group`."""
+
 
 def event(name, when=lambda run: True):
     EVENTS.append(f"{NEIGHBOUR}-{name}")
@@ -41,6 +44,24 @@ async def release(run, kind):
 for _kind in ("good", "crash"):
     event(_kind)(partial(release, kind=_kind))
 event("readme", _uses_git)(partial(_commit, files={"README.md": "text"}))
+
+
+@event("data-hold", _uses_git)
+async def rename_volume(run):
+    await _commit(run, neighbour_files(run.world.program, Build(), volume="pages"))
+    await run.wait(30)
+    with suppress(StackdError):  # the sync reports the stack that it holds
+        await _commit(run, neighbour_files(run.world.program, Build(), volume="texts"))
+
+
+async def join_next_commit(run, kind):
+    run.joining_files = neighbour_files(run.world.program, Build(100 + len(run.steps), kind))
+    run.other_files |= run.joining_files
+
+
+for _kind in ("good", "crash", "unplaceable"):
+    event(f"joins-{_kind}")(partial(join_next_commit, kind=_kind))
+    JOINING_EVENTS.append(EVENTS[-1])
 
 
 @event("typo", _uses_git)

@@ -103,13 +103,13 @@ async def deploy(run, *options):
     source = STAGING if run.shape.has_staging else SOURCE
     await run.announce_deployment()
     if run.shape.is_applied:
-        command = await deploy_files(
-            run, run.shape.files(run.release, run.world.program), *options, *NO_TIMEOUT, deploys_to=source
-        )
+        files = run.shape.files(run.release, run.world.program) | run.joining_files
+        command = await deploy_files(run, files, *options, *NO_TIMEOUT, deploys_to=source)
         run.applied |= {one.commit: run.release for one in await run.history() if one.id == command.revision}
     else:
         own = ("--commit", run.newest_commit) * run.shape.names_commit
         command = await run.stackd("sync", source, "--wait", *own, *options, *NO_TIMEOUT, deploys_to=source)
+    run.joining_files = {}
     command.commit = run.newest_commit
     if command.revision and source == SOURCE:
         run.is_paused = False

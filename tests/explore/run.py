@@ -73,6 +73,8 @@ class Run:
         self.shape, self.world = shape, world
         self.steps, self.commands, self.commits, self.violations = [], [], {}, {}
         self.applied, self.other_files = {}, {}
+        self.joining_files = {}
+        """The neighbour's changes that the next commit or `apply` of `app` takes along."""
         self.drained, self.lost, self.retired = set(), set(), set()
         self.pushes = {}
         self.files = {}

@@ -116,6 +116,7 @@ class Shape:
     spans_nodes: bool = False
     """The networks reach all nodes, so that replicas in Compose's dialect may spread."""
     has_neighbour: bool = False
+    revert_group: str = ""
     has_partner: bool = False
     """The second stack is part of each release, whereas a neighbour is somebody else's."""
     is_applied: bool = False
@@ -323,6 +324,8 @@ class Shape:
             rules |= {"build": True}
         if self.on_failure:
             rules |= {"on_failure": self.on_failure}
+        if self.revert_group:
+            rules |= {"revert_group": self.revert_group}
         return rules
 
 
@@ -351,10 +354,14 @@ def _restarted(service):
     return service | {"deploy": deploy | {"restart_policy": {"condition": "any"} | deploy.get("restart_policy", {})}}
 
 
-def neighbour_files(program, build, label=""):
+def neighbour_files(program, build, label="", volume=""):
     update = {"progress_deadline": f"{DEADLINE_SECONDS}s"}
     service = program(NEIGHBOUR, build) | {"deploy": {"labels": {"note": label}}, "x-stackd": {"update": update}}
-    return {f"{NEIGHBOUR}/stack.yaml": json.dumps({"services": {"site": service}})}
+    stack = {"services": {"site": service}}
+    if volume:
+        service["volumes"] = [f"{volume}:/data"]
+        stack["volumes"] = {volume: {}}
+    return {f"{NEIGHBOUR}/stack.yaml": json.dumps(stack)}
 
 
 OPTIONS = {
@@ -615,6 +622,8 @@ SHAPES = {
     )
 }
 
+_ALONE = {"revert_group": "alone", **_RETURNS}
+
 TWIN_SHAPES = {
     name: Shape(name, replicas=1, has_neighbour=True, names_commit=True, **options)
     for name, options in {
@@ -625,6 +634,11 @@ TWIN_SHAPES = {
         "twin-applied": {"reverts": True, "is_applied": True},
         "twin-window": {"gate": "window", "window_period": 5, **_RETURNS},
         "twin-approval": {"gate": "approval", **_RETURNS},
+        "twin-alone": {"has_migration": True, **_ALONE},
+        "twin-alone-staged": {"has_staging": True, **_ALONE},
+        "twin-alone-applied": {"is_applied": True, **_ALONE},
+        "twin-alone-approval": {"gate": "approval", **_ALONE},
+        "twin-alone-built": {"is_built": True, **_ALONE},
     }.items()
 }
 """The shapes that have a second stack. Their settings meet the conditions of guarantee 10."""

@@ -1,5 +1,7 @@
 """Guarantee 10 in CI. `make explore ARGS='--shapes twins --all-pairs'` runs all twins."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.explore import twins
@@ -17,12 +19,35 @@ SCENARIOS = {
     "twin good stack-rollback blog-good": "a rollback holds through a neighbour's release",
     "twin-staged blog-crash good": "a neighbour that fails on staging holds up no promotion",
     "twin-window crash blog-good open-window good": "a bad commit that has waited keeps its own result, even after its fix",
+    "twin blog-data-hold good": "a neighbour's data hold stops no later commit",
+}
+
+ALONE_SCENARIOS = {
+    "twin-alone blog-joins-crash good good": "a neighbour that fails in the same commit reverts nothing",
+    "twin-alone blog-joins-crash good +new-leader good": "nor does it under the next leader",
+    "twin-alone blog-crash good readme": "a commit that changes no stack doesn't get a neighbour's failure",
+    "twin-alone-staged blog-joins-crash good crash": "a neighbour that fails in the same commit holds up no promotion",
+    "twin-alone-applied blog-joins-crash good crash": "a neighbour that fails in the same apply reverts nothing",
+    "twin-alone-approval blog-joins-crash good approve": "a neighbour that fails after the same approval reverts nothing",
 }
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_a_neighbour_changes_nothing(scenario):
     assert twins.compare(*parse_scenario(scenario)) == {}, SCENARIOS[scenario]
+
+
+@pytest.mark.parametrize("scenario", ALONE_SCENARIOS)
+def test_a_neighbour_changes_nothing_only_with_the_key(scenario):
+    shape, steps = parse_scenario(scenario)
+    assert twins.compare(shape, steps) == {}, ALONE_SCENARIOS[scenario]
+    what = "an exit code" if "readme" in scenario else "what is deployed"
+    assert list(twins.compare(replace(shape, revert_group=""), steps)) == [f"10: a neighbour changes {what}"]
+
+
+def test_twins_differ_if_a_data_hold_stops_the_source(monkeypatch):
+    monkeypatch.setattr("stackd.manager.sources.deciding.decide._DraftedCommit._stacks_to_hold", lambda *_: {})
+    assert list(twins.compare(*parse_scenario("twin blog-data-hold good"))) == ["10: a neighbour changes the sync state"]
 
 
 @pytest.mark.parametrize("shape", TWIN_SHAPES)

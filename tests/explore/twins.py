@@ -1,7 +1,8 @@
 """Guarantee 10: another stack never changes what a stack runs, or the result of its deployments.
 
 The check needs no model of the right behavior. A history runs twice, with and without an event of the neighbour, and the owner
-of `app` must see the same in both.
+of `app` must see the same in both. With `revert_group`, the event may be part of the owner's own commit. Only that commit's
+result may then differ, because it covers both stacks.
 """
 
 import gc
@@ -9,13 +10,14 @@ import random
 from collections import defaultdict
 from contextlib import contextmanager
 from functools import partial
+from unittest.mock import ANY
 
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
 from stackd.api.control.releases import RELEASES, ReleasesRequest
 from stackd.api.control.service import STACKS
 from stackd.api.rpc.method import Empty
 from tests.explore.checks.check import Check
-from tests.explore.neighbours import EVENTS
+from tests.explore.neighbours import EVENTS, JOINING_EVENTS
 from tests.explore.operations import NotApplicable
 from tests.explore.processes import call_in_copy
 from tests.explore.run import MID_FLIGHT_SECONDS, Step
@@ -30,6 +32,9 @@ TWIN_SPREAD = 4
 
 HISTORIES = ("good crash", "crash good", "good stack-rollback", "crash stack-rollback", "good service-rollback")
 
+ALONE_HISTORIES = ("good readme", "good +new-leader good")
+"""Further histories with `revert_group`: a commit that changes no stack, and a revert that the next leader carries out."""
+
 GATED_HISTORIES = {
     "window": ("good open-window", "crash open-window", "crash open-window good"),
     "approval": ("good approve", "crash approve", "crash approve good"),
@@ -38,13 +43,26 @@ GATED_HISTORIES = {
 
 def scenarios(shape, events=EVENTS):
     """Yield the steps of each history with each event: before, in the middle of and after each step."""
-    for history in GATED_HISTORIES.get(shape.gate, HISTORIES):
-        own = tuple(map(Step, history.split()))
+    histories = GATED_HISTORIES.get(shape.gate, HISTORIES)
+    if shape.revert_group and not (shape.gate or shape.is_applied):
+        histories += ALONE_HISTORIES
+    for history in histories:
+        own = tuple(map(Step.parse, history.split()))
         places = [(0, 0), *((place + 1, delay) for place in range(len(own)) for delay in (0, MID_FLIGHT_SECONDS))]
         for event in events:
             for place, delay in places:
-                if event != f"{NEIGHBOUR}-busy" or (place and not delay):  # it costs as much as ten others
+                if _is_worth_trying(shape, Step(event, delay), own[:place], own[place:]):
                     yield (*own[:place], Step(event, delay), *own[place:])
+
+
+def _is_worth_trying(shape, event, before, after):
+    if after and after[0].delay:  # the event would change what that step interrupts
+        return False
+    if event.name in JOINING_EVENTS:
+        return bool(shape.revert_group and after and after[0].name in ("good", "crash") and not event.delay)
+    if event.name == f"{NEIGHBOUR}-busy":  # it costs as much as ten others
+        return bool(before and not event.delay)
+    return True
 
 
 def jobs(shape, search):
@@ -138,6 +156,7 @@ class _Owner:
     def __init__(self, run, advance, definitions):
         self._run, self._advance, self._definitions = run, advance, definitions
         self._commands, self._seen, self._has_begun = [], [], False
+        self._joint_commands = []
 
     def pause_before(self, step):
         return step.delay or STEP_SECONDS * self._has_begun
@@ -152,12 +171,15 @@ class _Owner:
             self._advance(run.perform(step))
             return
         self._seen.append(self._look())
+        is_joint = bool(run.joining_files)
         try:
             self._advance(run.perform(step))
         except NotApplicable as refusal:  # its twin must be refused too
             run.log("refused:", refusal)
         # An approval is for all stacks that wait, and so is its exit code. The releases are compared instead.
         self._commands += [command for command in run.commands[before:] if "approve" not in command.arguments]
+        if is_joint:
+            self._joint_commands += run.commands[before:]
 
     async def _post_statuses(self):
         """Let the git host hear of a commit before the next one arrives."""
@@ -174,7 +196,7 @@ class _Owner:
             "what serves": sorted(one.build for one in self._run.serving()),
             "which migrations run": [one.build for one in ours if one.role == "migrate"],
             "which tasks start": sorted(one.build for one in ours if one.role == "web" and one.build.is_good),
-            "an exit code": [one.exit_code for one in self._commands],
+            "an exit code": [ANY if one in self._joint_commands else one.exit_code for one in self._commands],
             **self._advance(self._reports()),
         }
 
@@ -187,5 +209,9 @@ class _Owner:
             reports["the result of a commit"] = (await world.call(COMMIT_RESULT, own)).state
             reports["the status of a commit"] = world.commit_statuses().get(own.commit)
             releases = await world.call(RELEASES, ReleasesRequest(stack=STACK))
+            if self._commands[0] in self._joint_commands:
+                own = CommitResultRequest(source=SOURCE, commit=own.commit, stacks=(STACK,))
+                reports["the result of a commit"] = (await world.call(COMMIT_RESULT, own)).state
+                reports["the status of a commit"] = ANY
             reports["the results of releases"] = [release.result for release in releases.items]
         return reports
