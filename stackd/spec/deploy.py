@@ -9,7 +9,7 @@ from enum import StrEnum
 from functools import cache
 from typing import TypeVar
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from stackd.base.records import pairs
 from stackd.spec.document import (
@@ -99,6 +99,18 @@ def _update(document: UpdateDocument | None, service: ServiceDocument) -> Update
         order=enum_or_default(UpdateOrder, document.order, default.order),
         progress_deadline_ns=default.progress_deadline_ns if deadline is None else deadline,
     )
+
+
+def rollback_defaults_of(service: ServiceDocument) -> tuple[str, ...]:
+    """Return the fields of UpdateConfig that a service's `rollback_config` sets to their default value."""
+    document = service.deploy.rollback_config
+    if document is None:
+        return ()
+    omitted = asdict(UpdateDocument())
+    written = {key for key, value in asdict(document).items() if value != omitted[key]}.union(document.zeros)
+    defaults = asdict(UpdateConfig())
+    at_default = (field for field, value in asdict(_update(document, service)).items() if value == defaults[field])
+    return tuple(field for field in at_default if field.removesuffix("_ns") in written)
 
 
 def _dependency(name: str, document: DependencyDocument | None) -> Dependency:

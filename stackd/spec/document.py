@@ -156,6 +156,8 @@ class UpdateDocument(msgspec.Struct, frozen=True, kw_only=True):
     monitor: Duration = Duration(0)
     max_failure_ratio: float = 0.0
     order: str = ""
+    zeros: tuple[str, ...] = ()
+    """Not a key of the file: the keys that it sets to 0, which their fields can't tell from being omitted."""
 
 
 class DiscreteResourceDocument(msgspec.Struct, frozen=True, kw_only=True):

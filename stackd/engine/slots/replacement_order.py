@@ -66,7 +66,7 @@ def replacement_order(
     if exclusive_volume_targets(settings, spec):
         return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.NAMED_VOLUME)
     if outgoing is not None:
-        key = _order_key(rollout)
+        key = _order_key(service, rollout)
         if key in settings.unless_data and keeps_exclusive_volume(view, service, spec, outgoing.slot):
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.KEPT_VOLUME)
         if key in settings.unless_silent and not any(_listens(view, service, task) for task in outgoing.tasks):
@@ -84,8 +84,10 @@ def task_starts_first(task: Task, service: Service, rollout: Rollout | None) -> 
     return order is UpdateOrder.START_FIRST
 
 
-def _order_key(rollout: Rollout | None) -> UnlessData:
+def _order_key(service: Service, rollout: Rollout | None) -> UnlessData:
     if rollout is not None and rollout.state is RolloutState.ROLLBACK_STARTED:
+        return UnlessData.ROLLBACK_ORDER
+    if update_config_of(service, rollout).order is not service.settings.update.order:  # the rollback of a stack
         return UnlessData.ROLLBACK_ORDER
     return UnlessData.UPDATE_ORDER
 

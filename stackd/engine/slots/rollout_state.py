@@ -10,9 +10,14 @@ from stackd.spec.stack import UpdateConfig
 
 
 def update_config_of(service: Service, rollout: Rollout | None) -> UpdateConfig:
-    """Return the service's rollback config during a rollback, otherwise its update config."""
-    if rollout is not None and rollout.state is RolloutState.ROLLBACK_STARTED:
+    """Return the settings that a rollout follows. The rollback of a stack is an update, with settings of its own."""
+    if rollout is None:
+        return service.settings.update
+    if rollout.state is RolloutState.ROLLBACK_STARTED:
         return service.settings.rollback
+    restoration = service.current_restoration
+    if restoration is not None and rollout.state in (RolloutState.UPDATING, RolloutState.PAUSED):
+        return restoration.config
     return service.settings.update
 
 

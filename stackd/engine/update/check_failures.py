@@ -21,12 +21,13 @@ from stackd.engine.slots.canary_state import unfinished_canary
 from stackd.engine.slots.ordering.start_order import dependencies_of, desired_task_count, reachable
 from stackd.engine.slots.readiness import ready_at
 from stackd.engine.slots.releases.ready_answers import answer_of, check_of, declared_path, must_pass, ready_tasks
-from stackd.engine.slots.rollout_state import active_rollout
+from stackd.engine.slots.rollout_state import active_rollout, update_config_of
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_finished, is_live, is_lost, slots_of
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.values.ready_checks import ERROR_WAIT, ReadyAnswer, ReleaseCheck
@@ -150,7 +151,7 @@ def fail_update(draft: Draft, service: Service, failing: FailingTask) -> None:
         failed_slots=(*rollout.failed_slots, slot_key(failing.task)),
         progress_at=draft.now,
     )
-    act_on_failure(draft, service, rollout, _failure_action(service), cause)
+    act_on_failure(draft, service, rollout, _failure_action(service, rollout), cause)
 
 
 def has_replaced_tasks(view: View, check: ReleaseCheck, tier: Service) -> bool:
@@ -171,18 +172,18 @@ def fail_switched_tier(draft: Draft, tier: Service, cause: str) -> None:
     A COMPLETED rollout can't pause or roll back. So start another rollout with all replicas done, and fail that rollout.
     """
     total = desired_task_count(draft, tier)
-    action = _failure_action(tier)
+    reopened = start_rollout(draft, tier, RolloutState.UPDATING, "update reopened", total=total)
+    reopened = put_rollout(draft, reopened, done=total)
+    action = _failure_action(tier, reopened)
     if tier.previous is not None and tier.previous.spec == tier.spec:
         # The tier's settings, such as `replicas`, have changed since its update, so `previous` already has the failing spec. A
         # rollback would restore the earlier settings, and leave the failing tasks running.
         action = FailureAction.PAUSE
-    reopened = start_rollout(draft, tier, RolloutState.UPDATING, "update reopened", total=total)
-    reopened = put_rollout(draft, reopened, done=total)
     act_on_failure(draft, tier, reopened, action, cause)
 
 
-def _failure_action(service: Service) -> FailureAction:
-    action = service.settings.update.failure_action
+def _failure_action(service: Service, rollout: Rollout) -> FailureAction:
+    action = update_config_of(service, rollout).failure_action
     if action is FailureAction.CONTINUE:
         # A task that fails the request never becomes ready, and the update waits for that task before it moves on to the next
         # replica. So the update can't continue.

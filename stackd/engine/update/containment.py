@@ -12,7 +12,7 @@ from __future__ import annotations
 from stackd.engine.slots.nodes.task_moves import drains_start_first
 from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.restart_policy import may_restart
-from stackd.engine.slots.rollout_state import current_rollout
+from stackd.engine.slots.rollout_state import current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost, node_matches
 from stackd.engine.slots.volumes.data_guard import may_replica_return
@@ -61,7 +61,7 @@ def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
 
 def _may_first_batch_fail(slots: SlotSet, rollout: Rollout) -> bool:
     """Return True if no replica has succeeded and outlasted its `delay` yet, and a failure would stop the update."""
-    if slots.service.settings.update.failure_action is FailureAction.CONTINUE:
+    if update_config_of(slots.service, rollout).failure_action is FailureAction.CONTINUE:
         return False
     succeeded = rollout.done - len(rollout.failed)
     in_delay = len(rollout.not_before)  # one entry for each recently updated replica: the end of its `delay`

@@ -412,7 +412,7 @@ def _restorable_after_failure(slots: SlotSet, rollout: Rollout, replicas: Sequen
     has_failed = rollout.state is RolloutState.PAUSED and bool(rollout.cause)  # a pause by a user has no cause
     if not has_failed:
         return set()
-    config = slots.service.settings.update
+    config = update_config_of(slots.service, rollout)
     keys = {replica.slot.key for replica in replicas}
     if config.order is UpdateOrder.START_FIRST:
         return keys

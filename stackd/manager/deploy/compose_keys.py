@@ -17,6 +17,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.base.levels import field_level
+from stackd.base.records import Pairs
 from stackd.engine.admit.inputs import Rejected, Violation
 from stackd.engine.state.model import COMPOSE_KEYS_LEVEL, Service, SpecRow
 from stackd.engine.state.model.manifest import ServiceManifest
@@ -30,6 +31,7 @@ from stackd.manager.deploy.volume_seeds import keep_seeds
 from stackd.spec.compose.implied_jobs import with_single_run
 from stackd.spec.compose.keys import UNSUPPORTED, key_path, with_keys
 from stackd.spec.compose.lifecycle import LIFECYCLE_LEVEL, with_lifecycle
+from stackd.spec.names import scoped
 from stackd.spec.stack import DRAIN_ORDER_LEVEL, ComposeKey, KeyEffect, ServiceSettings, ServiceSpec, StackSpec, TaskSpec
 from stackd.spec.stack.digest import spec_digest
 from stackd.spec.stack.loose_pins import LOOSE_PINS_LEVEL, loose_pins_of
@@ -61,11 +63,18 @@ def apply_compose_keys(view: View, stacks: Sequence[StackSpec], prepared: Prepar
                 ignored=tuple(key for _, keys in decided for key in keys),
                 external_volumes=stack.external_volumes if view.supports(TASK_DATA_LEVEL) else (),
                 loose_pins=loose_pins_of(stack) if view.supports(LOOSE_PINS_LEVEL) else (),
+                rollback_defaults=_rollback_defaults(view, stack),
             )
         )
     used = dict.fromkeys(service.spec for manifest in manifests for service in manifest.services)
     applied = replace(prepared, manifests=tuple(manifests), specs=tuple(decider.specs[digest] for digest in used))
     return KeyDecision(applied, tuple(ignored) if decider.can_record else (), refusal_of(decider.violations))
+
+
+def _rollback_defaults(view: View, stack: StackSpec) -> Pairs:
+    if not view.supports(field_level(StackKeys, "rollback_defaults")):
+        return ()
+    return tuple((scoped(stack.name, service.name), field) for service in stack.services for field in service.rollback_defaults)
 
 
 def refusal_of(violations: Sequence[Violation]) -> Rejected | None:

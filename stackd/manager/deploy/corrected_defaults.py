@@ -22,7 +22,9 @@ _EARLIER_LEVELS = (8, 9)
 def uncorrected(stack: StackSpec) -> StackSpec:
     """Return a stack as stackd 1.2 would have read it from the same files."""
     services = (
-        replace(service, settings=service.without_corrections(service.settings), corrections=(), loose_pins=())
+        replace(
+            service, settings=service.without_corrections(service.settings), corrections=(), loose_pins=(), rollback_defaults=()
+        )
         for service in stack.services
     )
     return replace(stack, services=tuple(services))

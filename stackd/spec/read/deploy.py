@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from stackd.spec.document import (
     AmountsDocument,
     DeployDocument,
@@ -54,7 +56,7 @@ def _rollback(value: Value) -> UpdateDocument:
 
 def _update(value: Value, actions: tuple[FailureAction, ...]) -> UpdateDocument:
     fields = value.fields(keys.UPDATE)
-    return UpdateDocument(
+    document = UpdateDocument(
         parallelism=fields.read("parallelism", lambda field: field.integer(0, REPLICAS_MAX), None),
         delay=fields.read("delay", duration, UpdateDocument().delay),
         failure_action=fields.read("failure_action", lambda field: field.choice(actions), ""),
@@ -62,6 +64,8 @@ def _update(value: Value, actions: tuple[FailureAction, ...]) -> UpdateDocument:
         max_failure_ratio=fields.read("max_failure_ratio", lambda field: field.number(0, 1), 0.0),
         order=fields.read("order", lambda field: field.choice(UpdateOrder, of_form=True), ""),
     )
+    zeros = (key for key in ("delay", "max_failure_ratio") if key in fields and not getattr(document, key))
+    return replace(document, zeros=tuple(zeros))
 
 
 def _restart_policy(value: Value) -> RestartDocument:

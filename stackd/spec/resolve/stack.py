@@ -19,7 +19,15 @@ from stackd.spec.check.canary import check_canaries
 from stackd.spec.check.stack import check
 from stackd.spec.compose.dialect import with_compose_meaning
 from stackd.spec.compose.implied_jobs import mode_of_single_run
-from stackd.spec.deploy import enum_or_default, limits_of, placement_of, reservations_of, restart_of, settings_of
+from stackd.spec.deploy import (
+    enum_or_default,
+    limits_of,
+    placement_of,
+    reservations_of,
+    restart_of,
+    rollback_defaults_of,
+    settings_of,
+)
 from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.diagnostics.source_map import SourceMap
@@ -170,6 +178,7 @@ class _Resolver:
             compose_keys=self._compose_keys[service.name],
             corrections=service.extension.corrections,
             loose_pins=service.extension.loose_pins,
+            rollback_defaults=rollback_defaults_of(service),
             runs_once_as=mode_of_single_run(service, self._document),
         )
 

@@ -348,6 +348,9 @@ class ServiceSpec(Record):
     (`spec.compose.implied_jobs`)."""
     loose_pins: Annotated[tuple[str, ...], since(10)] = ()
     """The keys that only the `defaults` line has set, and that bind less than written ones (`spec.stack.loose_pins`)."""
+    rollback_defaults: Annotated[tuple[str, ...], since(12)] = ()
+    """The fields of `settings.rollback` that the file writes although they have their default value. Like the loose pins, they
+    are stored with the stack and not in its definition, so that learning of them deploys nothing."""
 
     def without_corrections(self, settings: ServiceSettings, level: int = 0) -> ServiceSettings:
         """Return the service's `settings` as a release with the feature level `level` would have read them from the same file.

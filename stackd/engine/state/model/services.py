@@ -20,6 +20,7 @@ from stackd.engine.state.values.environments import Preview
 from stackd.engine.state.values.held_redirects import HELD_REDIRECTS_LEVEL, HeldRedirect
 from stackd.engine.state.values.notices import AppliedCommit, GraceKill
 from stackd.engine.state.values.ready_checks import READY_LEVEL, Comparison, ReleaseCheck
+from stackd.engine.state.values.services import Restoration
 from stackd.engine.state.values.stops import DataAtStop, Stop
 from stackd.engine.state.values.write_checks import WRITE_CHECKS_LEVEL, WriteCheck
 from stackd.spec.stack import ROUTE_RULES_LEVEL, GenericResource, ServiceSettings, TaskSpec, UpdateOrder
@@ -71,6 +72,8 @@ class Stack(Record, tag="stack"):
     held_redirects: Annotated[tuple[HeldRedirect, ...], since(HELD_REDIRECTS_LEVEL)] = ()
     applied_commit: Annotated[AppliedCommit | None, since(11)] = None
     """None unless its last change was an `apply` in a git checkout."""
+    rollback_defaults: Annotated[Pairs, since(12)] = ()
+    """The services and fields that its newest file's `rollback_config` sets to their default value."""
 
     @property
     def key(self) -> str:
@@ -139,6 +142,7 @@ class Service(Record, tag="service"):
     write_check: Annotated[WriteCheck | None, since(WRITE_CHECKS_LEVEL)] = None
     grace_kill: Annotated[GraceKill | None, since(11)] = None
     comparison: Annotated[Comparison | None, since(12)] = None
+    restoration: Annotated[Restoration | None, since(12)] = None
 
     @property
     def key(self) -> str:
@@ -148,6 +152,11 @@ class Service(Record, tag="service"):
     def is_deployed_job(self) -> bool:
         """Return True for a job that runs when it is deployed, such as a migration."""
         return bool(self.iteration) and self.settings.run is None
+
+    @property
+    def current_restoration(self) -> Restoration | None:
+        restoration = self.restoration
+        return restoration if restoration is not None and restoration.spec_version == self.spec_version else None
 
     @property
     def current_stop(self) -> StoppedRun | None:

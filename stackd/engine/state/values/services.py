@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import enum
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 from stackd.base.ids import NetworkId, NodeId, RevisionId, SpecDigest, TaskId
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.spec.stack import ServiceSettings
+from stackd.spec.stack import ServiceSettings, UpdateConfig
 
 
 class PreviousSpec(Record):
@@ -52,6 +52,15 @@ class NextVersion(Record):
     at: Instant
     allowed: tuple[str, ...] = EVERYTHING
     skips_run: Annotated[bool, since(7)] = False
+
+
+class Restoration(Record):
+    """The settings of the update to `spec_version`, which a user's rollback of the stack has submitted."""
+
+    needs_level: ClassVar[int] = 12
+
+    spec_version: int
+    config: UpdateConfig
 
 
 class RolloutState(enum.StrEnum):

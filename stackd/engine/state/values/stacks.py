@@ -27,9 +27,12 @@ class IgnoredKey(Record):
 
 
 class StackKeys(Record):
-    """Facts of a stack's file beside its definition: the ignored keys, the volumes marked `external`, and the loose pins."""
+    """Facts of a stack's file beside its definition: the ignored keys, the volumes marked `external`, the loose pins, and the
+    defaults that `rollback_config` spells out.
+    """
 
     stack: str
     ignored: tuple[IgnoredKey, ...] = ()
     external_volumes: Annotated[tuple[str, ...], since(8)] = ()
     loose_pins: Annotated[Pairs, since(10)] = ()
+    rollback_defaults: Annotated[Pairs, since(12)] = ()

@@ -47,6 +47,7 @@ from stackd.engine.state.releases.history import release_histories
 from stackd.engine.state.values import SYSTEM, NextVersion, RevisionState
 from stackd.engine.state.values.environments import Preview
 from stackd.engine.state.volumes.stack_data import record_drill_schedule
+from stackd.engine.update.restoration import restoration_of
 from stackd.engine.update.versions import without_unproven_target
 from stackd.spec.stack import ServiceSettings
 from stackd.spec.stack.digest import spec_digest
@@ -278,7 +279,11 @@ class DeploymentWriter:
         keys = self._keys.get(stack.name)
         if keys is not None:
             stack = replace(
-                stack, ignored_keys=keys.ignored, external_volumes=keys.external_volumes, loose_pins=keys.loose_pins
+                stack,
+                ignored_keys=keys.ignored,
+                external_volumes=keys.external_volumes,
+                loose_pins=keys.loose_pins,
+                rollback_defaults=keys.rollback_defaults,
             )
         environment = self._given.environment
         if environment is not None:
@@ -375,6 +380,8 @@ class DeploymentWriter:
         if not self._given.is_rollback:
             # Earlier stackd versions stored `x-stackd.drain: stop-first` like an unset key. New settings tell them apart.
             service = replace(service, knows_drain_order=True)
+        elif self._given.principal != SYSTEM:
+            service = replace(service, restoration=restoration_of(draft, service, wanted.settings, draft.next_version))
         version = NextVersion(
             spec=spec,
             settings=wanted.settings,

@@ -94,6 +94,9 @@ def change_service(
         **fields,
     )
     changed = with_history(draft, service, present, changed)
+    if scaled_only and (restoration := service.current_restoration) is not None:
+        restoration = msgspec.structs.replace(restoration, spec_version=changed.spec_version)
+        changed = msgspec.structs.replace(changed, restoration=restoration)
     draft.put(changed, "the service was updated")
     if scaled_only and rollout is not None:
         _keep_rollout(draft, service, changed, rollout)
