@@ -38,7 +38,7 @@ define environment
 endef
 
 .PHONY: help env demo lint test test-system test-long test-current test-lowest test-targets test-untidy test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
-  churn attack soak explore age commits mutants release-record cli-reference key-reference transcripts docs clean $(GATE_BUILDS) $(INIT_BUILDS)
+  churn attack replay-history soak explore age commits mutants release-record cli-reference key-reference transcripts docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 ##@ Get started
 
@@ -153,6 +153,10 @@ fuzz: $(STAMP)   ## N=200000 SEED=1: send odd input to the stack file loader, th
 	$(BIN)/python -m tests.fuzz.stack_files --count $(or $(N),20000) --seed $(or $(SEED),1)
 	$(BIN)/python -m tests.fuzz.parsers --count $(or $(N),20000) --seed $(or $(SEED),1)
 	$(BIN)/python -m tests.fuzz.entry_points --count $(or $(N),20000) --seed $(or $(SEED),1)
+
+replay-history: $(STAMP)  ## REPOSITORY=PATH: replay a repository's commits on a real cluster with stand-in images (ARGS=--help); needs root
+	PATH="$$PATH:/usr/sbin:/sbin" $(BIN)/python -m tests.history \
+	  "$(or $(REPOSITORY),$(error name a git repository: make replay-history REPOSITORY=PATH))" $(ARGS)
 
 chaos: $(STAMP)  ## SEED=7 DURATION=120: inject faults into a real cluster during deployments; needs root and dockerd
 	$(BIN)/python -m tests.chaos.cluster.run --seed $(or $(SEED),1) --duration $(or $(DURATION),60) $(ARGS)

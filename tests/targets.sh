@@ -33,6 +33,13 @@ make commits COUNT=1 ARGS='--commits 10'
 make mutants COUNT=1 ARGS='--seeds 1 --only "tasks are not spread"' \
   GENERATED='--unit-only --only constraints --tests tests/unit/engine/schedule/test_scheduling.py'
 make corpus CORPUS=tests/fixtures/oracle ARGS='-k test_corpus.py'  # the other corpus tests need many real stacks
+git init --quiet "$scratch/operations"
+for tag in 1 2; do
+  echo "services: {web: {image: 'web:$tag'}}" >"$scratch/operations/compose.yaml"
+  git -C "$scratch/operations" add compose.yaml
+  git -C "$scratch/operations" -c user.name=test -c user.email=test@example.org commit --quiet --message "Deploy $tag"
+done
+make replay-history REPOSITORY="$scratch/operations" ARGS="--nodes 1 --logs $scratch/history"
 make churn CYCLES=3
 make chaos-raft DURATION=5
 make attack CONNECTIONS=50

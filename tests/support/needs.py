@@ -57,6 +57,14 @@ def _docker() -> str | None:
     return _root() or _program("dockerd")
 
 
+def _docker_stack_config() -> str | None:
+    if _program("docker") is None:
+        done = subprocess.run(["docker", "stack", "config", "--help"], capture_output=True, text=True, check=False)
+        if "--compose-file" in done.stdout:
+            return None
+    return "no Docker client with `docker stack config` (version 23 or later)"
+
+
 def _debootstrap() -> str | None:
     if sys.version_info[:2] != (3, 11):
         return "packages for this Python version don't work with Debian 12's Python"
@@ -150,6 +158,7 @@ _CHECKS = {
     "ufw": partial(_program, "ufw"),
     "firewalld": partial(_program, "firewalld"),
     "docker-compose": partial(_program, "docker-compose"),
+    "docker-stack-config": _docker_stack_config,
     "ansible": partial(_program, "ansible-playbook"),
     "prometheus": partial(_program, "prometheus"),
     "traefik": partial(_program, "traefik"),
