@@ -243,8 +243,8 @@ def _external_name(network):
 
 
 def _image_name(image):
-    """Turn a digest into a part of the tag, since no stand-in can have that digest."""
-    name, _, pinned = image.partition("@sha256:")
+    """Turn a digest into a part of the tag, since no stand-in can have that digest. Give each image one spelling."""
+    name, _, pinned = image.removeprefix("docker.io/").removeprefix("library/").partition("@sha256:")
     if ":" not in name.rpartition("/")[2]:
         name += ":latest"
     return f"{name}-{pinned[:12]}" if pinned else name

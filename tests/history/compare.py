@@ -55,12 +55,13 @@ class Stack:
 @dataclass(frozen=True)
 class Plan:
     """The part of `stackd plan` that is compared: the services that it changes, those of them whose tasks it starts or stops,
-    and the stacks that it leaves waiting.
+    and the stacks that it leaves waiting. It says nothing of the `confirmed` stacks, which waited until an option of `sync`.
     """
 
     changed: frozenset[str] = frozenset()
     restarted: frozenset[str] = frozenset()
     waiting: frozenset[str] = frozenset()
+    confirmed: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True)
@@ -148,7 +149,7 @@ def _judge_service(stack, name, old, new, plan, seen):
             return Kind.MISSED, "an old task still runs"
     elif old.objects == new.objects and seen.started and seen.before - seen.after:
         return Kind.RESTARTED, "nothing that its tasks use has changed"
-    if name not in plan.restarted:
+    if name not in plan.restarted and stack not in plan.confirmed:
         return Kind.MISPLANNED, "the plan starts and stops none of its tasks"
     return Kind.DEPLOYED, ""
 
@@ -163,7 +164,7 @@ def _judge_untouched_service(stack, name, old, new, plan, seen):
         return Kind.MISSED, "neither the plan nor its tasks have the change"
     if name in plan.restarted:
         return Kind.MISPLANNED, "the plan starts or stops tasks, but none has"
-    if name not in plan.changed and _labels(old) != _labels(new):
+    if name not in plan.changed and stack not in plan.confirmed and _labels(old) != _labels(new):
         return Kind.MISSED, "the plan lacks the change of its labels"
     return Kind.DEPLOYED, ""
 

@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 import time
+from dataclasses import replace
 
 from tests.history import stand_in
 from tests.history.adapt import MONITOR
@@ -86,20 +87,23 @@ class Replay:
         self._create_external_objects()
 
         git(self._checkout, "push", "--quiet", "origin", "main:next")
-        planned = self._run("plan", "--source", SOURCE, "--ref", "next", "--output", "json", quiet=True)
-        view = json.loads(planned.out or "{}")
+        plan, plan_output = self._plan()
         git(self._checkout, "push", "--quiet", "origin", "main")
-        synced = self._run("sync", SOURCE, "--wait", "--commit", commit, "--timeout", f"{SYNC_SECONDS}s", *self._decisions())
+        decisions = self._decisions()
+        synced = self._run("sync", SOURCE, "--wait", "--commit", commit, "--timeout", f"{SYNC_SECONDS}s", *decisions)
         code = synced.code
-        self._hints.append(set(CONFIRMATION.findall(planned.out + synced.out + synced.err)))
+        self._hints.append(set(CONFIRMATION.findall(plan_output + synced.out + synced.err)))
+        if decisions and plan is not None:
+            waiting = (self._plan()[0] or plan).waiting
+            plan = replace(plan, waiting=waiting, confirmed=plan.waiting - waiting)
 
-        verdicts = self._judge(self._read_plan(view))
+        verdicts = self._judge(plan or Plan())
         self._deployed = advance(self._deployed, self._wanted, verdicts)
         verdicts += judge_exit_code(code, verdicts, changed, breaks_a_stack=number > 0 and BROKEN in changed)
         for stack in changed & tree.unadapted.keys():
             verdicts.append(Verdict(Kind.UNJUDGED, stack, detail=f"cannot adapt its file: {tree.unadapted[stack]}"))
-        if "services" not in view:
-            verdicts.append(Verdict(Kind.UNJUDGED, "", detail=f"there is no plan: {planned.err}"))
+        if plan is None:
+            verdicts.append(Verdict(Kind.UNJUDGED, "", detail=f"there is no plan: {plan_output}"))
         if code == TIMED_OUT:
             verdicts.append(Verdict(Kind.UNJUDGED, "", detail="the deployment has no result"))
         return code, verdicts
@@ -138,13 +142,19 @@ class Replay:
         options = set.intersection(*self._hints[-1 - WAITING_COMMITS :])
         return [word for option in sorted(options) for word in option.split()]
 
+    def _plan(self):
+        """Return the plan of the new commit, or None if there is none, and the command's output."""
+        done = self._run("plan", "--source", SOURCE, "--ref", "next", "--output", "json", quiet=True)
+        plan = self._read_plan(json.loads(done.out)) if done.out else None
+        return plan, done.out + done.err
+
     def _read_plan(self, view):
-        services = [service for service in view.get("services", ()) if service["action"] != "unchanged"]
+        services = [service for service in view["services"] if service["action"] != "unchanged"]
         for service in services:
             print("plan:", {key: service[key] for key in ("name", "action", "created", "removed", "entries")}, file=self._log)
-        print("plan:", {key: view.get(key) for key in ("refused", "violations", "skipped", "held_prune")}, file=self._log)
-        waiting = (*view.get("skipped", ()), *view.get("held_prune", ()))
-        if view.get("refused"):
+        print("plan:", {key: view[key] for key in ("refused", "violations", "skipped", "held_prune")}, file=self._log)
+        waiting = (*view["skipped"], *view["held_prune"])
+        if view["refused"]:
             waiting = (*self._wanted, *self._deployed)
         return Plan(
             changed=frozenset(service["name"] for service in services),
