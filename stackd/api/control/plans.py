@@ -59,6 +59,9 @@ class PlanSourceRequest(Message, frozen=True, kw_only=True):
     hotfix: str = ""
     hide_passwords: bool = False
     """Hide passwords in the parts of the plan that are printed as text."""
+    approves: bool = False
+    """Leave out the waits that `stackd approve` is about to end, and with `at_once` those that its `--now` ends."""
+    at_once: bool = False
 
 
 class CommandPlan(View, frozen=True, kw_only=True):

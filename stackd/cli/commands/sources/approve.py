@@ -101,8 +101,10 @@ def approve(
         ):
             with contextlib.suppress(RolloutFailed, RolledBack, Superseded):  # the manager decides whether that matters
                 wait_for_sources(daemon, invocation, promotion.after, (), timeout)
-        request = PlanSourceRequest(source=one.name, commit=waiting, stacks=stacks, hotfix=ref or "", hide_passwords=True)
-        plan = daemon.call(PLAN_SOURCE, request) if stacks or digest is not None else waiting_plan(daemon, one.name, waiting)
+        request = PlanSourceRequest(
+            source=one.name, commit=waiting, stacks=stacks, hotfix=ref or "", hide_passwords=True, approves=True, at_once=now
+        )
+        plan = daemon.call(PLAN_SOURCE, request) if stacks or digest is not None else waiting_plan(daemon, request)
         if stacks and plan is not None and plan.commit is not None:
             _check_prefix(one, waiting := plan.commit.id, commit)
         elif will_ask(invocation, yes=yes):

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 import click
 import msgspec
 
+from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.control.releases import RELEASES, ReleasesRequest, StackReleaseView
 from stackd.api.control.revisions import (
     MIN_PREFIX_LENGTH,
@@ -73,7 +74,9 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
         one = _find_revision(found, revision) if revision and target is None else None
         is_newest = one is not None and one is next(other for other in found if other.source == one.source)
         waits = one is not None and (one.result == "waiting" or (bool(one.left) and is_newest))
-        plan = waiting_plan(daemon, one.source, one.commit) if one is not None and waits else None
+        plan = None
+        if one is not None and waits:
+            plan = waiting_plan(daemon, PlanSourceRequest(source=one.source, commit=one.commit, hide_passwords=True))
     if one is not None:
         if invocation.as_json:
             click.echo(document("Revision", msgspec.to_builtins(one) | ({"plan": plan} if plan else {})))

@@ -26,12 +26,12 @@ from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack.redact import HIDDEN
 
 
-def waiting_plan(daemon: Daemon, source: str, commit: str) -> PlanView | None:
+def waiting_plan(daemon: Daemon, request: PlanSourceRequest) -> PlanView | None:
     """Return the dry run (plan) of a commit that is waiting to be deployed. If it can't be computed, print a warning and return
     None.
     """
     try:
-        return daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source, commit=commit, hide_passwords=True))
+        return daemon.call(PLAN_SOURCE, request)
     except StackdError as error:
         why = "the manager runs an older stackd" if error.code == "api.method.unknown" else error.message
         click.echo(f"warning: cannot show the plan of the commit: {why}", err=True)

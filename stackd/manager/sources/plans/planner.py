@@ -38,6 +38,7 @@ from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.sources.promotion import promotable_commits, promotion_of
 from stackd.engine.state.sources.stack_promotion import candidates_of, with_linked
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
+from stackd.engine.state.values.sources import TrialState
 from stackd.engine.state.view import View
 from stackd.gitops.conflicts.environment_claims import overlaps
 from stackd.gitops.git.remote import validate_ref
@@ -327,9 +328,10 @@ class SourcePlanner:
                 warnings += tuple(outdated_warnings(before, await self._tags.find_outdated(drafted.prepared)))
             plan = replace(plan, cluster=entries, changes=plan.changes or bool(entries), warnings=warnings)
         plan = replace(plan, warnings=(*_hold_warnings(writer.view, source, drafted.command), *plan.warnings))
-        deferred = list(_deferrals(writer.view, source, decision, drafted))
+        deferred = list(_deferrals(writer.view, source, decision, drafted, request))
         has_passed = snapshot.label in promotable_commits(writer.view, source, now := writer.deadline_time())
-        if source.after and not has_passed and promotion_of(writer.view, source, now).commit != snapshot.label:
+        awaits_upstream = bool(source.after) and not has_passed and not request.at_once
+        if awaits_upstream and promotion_of(writer.view, source, now).commit != snapshot.label:
             waiting = promotion_view(writer.view, source, now)
             is_next = waiting is not None and waiting.commit == snapshot.label
             deferred.insert(0, f"the commit {waiting.message if waiting and is_next else f'waits for {source.after}'}")
@@ -405,11 +407,14 @@ def _hold_warnings(view: View, source: Source, commit: DeployCommit) -> Iterator
             yield WarningView(message=f"the stack {hold.stack} would stay rolled back", hint=hint)
 
 
-def _deferrals(view: View, source: Source, decision: Decision, deployment: PreparedDeployment) -> Iterator[str]:
+def _deferrals(
+    view: View, source: Source, decision: Decision, deployment: PreparedDeployment, request: PlanSourceRequest
+) -> Iterator[str]:
     """Yield what the deployment of a commit has to wait for."""
     if source.suspension is not None:
         yield RESUMPTION.describe("the commit", source.name)
-    if code := deferral_code(source, deployment.command.label, deployment.command.content):
+    code = deferral_code(source, deployment.command.label, deployment.command.content)
+    if code and not (code == UNAPPROVED and request.approves):
         subject = "the source" if code == HELD else "the commit"
         yield awaited_by_deferred(source, code).describe(subject, source.name)
     status = view.source_statuses.get(source.name)
@@ -420,7 +425,7 @@ def _deferrals(view: View, source: Source, decision: Decision, deployment: Prepa
     for wait in decision.verdict.waits:
         if wait.reason is WaitReason.BUILD:
             yield f"{wait.describe()}; once the commit is in the source, {build_hint(source)}"
-        else:
+        elif not _is_ended_by(request, wait):
             yield _describe_wait(wait, source.name)
     unapproved = {wait.stack for wait in decision.verdict.waits if wait.reason is WaitReason.APPROVAL}
     if code == UNAPPROVED:
@@ -429,6 +434,15 @@ def _deferrals(view: View, source: Source, decision: Decision, deployment: Prepa
         if build.stack in unapproved and build.state is BuildState.BUILT:
             image = build.images[-1]
             yield f"the approval covers the image {image.name} of {build.subject}, which {image.by} has built"
+
+
+def _is_ended_by(request: PlanSourceRequest, wait: Wait) -> bool:
+    """Return True if the approval for which a plan is shown ends this wait."""
+    if wait.reason is WaitReason.APPROVAL:
+        return request.approves
+    if wait.reason is WaitReason.PROMOTION:
+        return request.at_once and wait.trial is TrialState.HEALTHY
+    return request.at_once
 
 
 def _describe_wait(wait: Wait, source: str) -> str:
