@@ -8,12 +8,11 @@ from collections.abc import Iterator, Sequence
 
 from stackd.api.views import SourceView
 from stackd.base.formatting import describe_principal, format_short_duration
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import Instant
 from stackd.base.waiting import APPROVAL, LOSS_APPROVAL, NEW_COMMIT, WINDOW, awaited_after_rollback, held_removal_hint
 from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import ago, parse_instant, tagged
-
-_REVISION = 12
 
 _WAITING_STATES = {"awaiting-approval": APPROVAL, "held-back": LOSS_APPROVAL, "held": NEW_COMMIT}
 _WAIT_REASONS = {"window": "a window", "image": "an image", "build": "a build", "promotion": "promotion"}
@@ -31,7 +30,8 @@ def source_table(sources: Sequence[SourceView], now: Instant, *, wide: bool) -> 
 
 
 def source_row(one: SourceView, now: Instant) -> tuple[str, ...]:
-    return one.name, one.kind, location(one), tagged(one.label[:_REVISION], one.tag), _state_label(one), ago(one.seen_at, now)
+    commit = tagged(one.label[:COMMIT_DIGITS], one.tag)
+    return one.name, one.kind, location(one), commit, _state_label(one), ago(one.seen_at, now)
 
 
 def skipped_files(source: SourceView) -> str:
@@ -135,7 +135,7 @@ def _waits(one: SourceView, now: Instant) -> Iterator[str]:
 def _rollback(one: SourceView, now: Instant) -> str:
     if one.hold is None:
         return ""
-    commit, when = one.hold.commit[:_REVISION], ago(one.hold.at, now)
+    commit, when = one.hold.commit[:COMMIT_DIGITS], ago(one.hold.at, now)
     if one.hold.is_automatic:
         return f"from {commit} {when}, because the deployment failed"
     return f"from {commit} {when} by {describe_principal(one.hold.principal)}"

@@ -14,6 +14,7 @@ from stackd.api.control.sources import APPROVE_SOURCE, DEPLOY_HOTFIX, SOURCES, A
 from stackd.api.rpc.method import Empty
 from stackd.api.views import PlanView, SourceView
 from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.status import fetch_status, format_status
 from stackd.cli.commands.stacks.source_plan import waiting_plan
@@ -28,8 +29,6 @@ from stackd.cli.wait.builds import wait_for_hotfix_builds
 from stackd.cli.wait.commit import CommitWait
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.sources import wait_for_sources
-
-_REVISION = 12
 
 _HOTFIX_BUILD_ROUNDS = 4
 """Number of times that a hotfix waits for builds. Each base that an existing image stands in for brings new ones."""
@@ -118,7 +117,7 @@ def approve(
             daemon.call(
                 APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now, plan=digest, stacks=stacks)
             )
-        click.echo(f"Approved: {waiting[:_REVISION]} of {one.name}.", err=True)
+        click.echo(f"Approved: {waiting[:COMMIT_DIGITS]} of {one.name}.", err=True)
         if one.promotes_stacks:
             _poll(daemon, one.name)
             if not detach:
@@ -183,7 +182,8 @@ def _select_commit(daemon: Daemon, source: SourceView, prefix: str, *, now: bool
 def _check_prefix(source: SourceView, waiting: str, prefix: str) -> None:
     if not waiting.startswith(prefix):
         hint = f"run `stackd approve {source.name}` to approve the pending commit"
-        raise Refused("source.stale", f"the pending commit of {source.name} is {waiting[:_REVISION]}, not {prefix}", hint=hint)
+        message = f"the pending commit of {source.name} is {waiting[:COMMIT_DIGITS]}, not {prefix}"
+        raise Refused("source.stale", message, hint=hint)
 
 
 def _waiting_commit(source: SourceView, prefix: str, *, now: bool) -> str:
@@ -216,7 +216,7 @@ def _review(invocation: Invocation, plan: PlanView | None, commit: str, digest: 
         if digest is not None and (not digest or digest != plan.digest):
             message = f'the commit would not have the effect of plan "{digest}"'
             raise Refused("plan.stale", message, hint="review the current plan above, and pass its digest with --plan")
-    confirm(invocation, f"Deploy {commit[:_REVISION]}?", yes=yes)
+    confirm(invocation, f"Deploy {commit[:COMMIT_DIGITS]}?", yes=yes)
     return digest or (plan.digest if plan is not None and asks else "")
 
 

@@ -21,6 +21,7 @@ from stackd.api.control.revisions import (
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import describe_principal, format_short_duration
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import Instant
 from stackd.base.waiting import AFTER_STACK_ROLLBACK, sync_retry_command
 from stackd.cli.commands.stacks.source_plan import waiting_plan
@@ -35,7 +36,6 @@ from stackd.cli.targets import Resolver, complete_target
 from stackd.redaction.plan_entries import describe_recorded
 
 DEFAULT_LIMIT = 20
-_REVISION = 12
 _SUBJECT = 60
 
 
@@ -94,7 +94,7 @@ def _note_builds(revisions: Sequence[RevisionView], stack: str) -> None:
     for revision in revisions:
         builds = [build for build in revision.builds if build.stack == stack]
         for build in builds:
-            click.echo(f"Build for commit {revision.commit[:_REVISION]}:" + "\n".join(_build_lines(build)), err=True)
+            click.echo(f"Build for commit {revision.commit[:COMMIT_DIGITS]}:" + "\n".join(_build_lines(build)), err=True)
         if builds or stack in revision.stacks:
             return
 
@@ -125,7 +125,7 @@ def _release_table(releases: Sequence[StackReleaseView], now: Instant, *, wide: 
     rows = [
         (
             f"{one.number}{' (current)' if one.is_current else ' (waiting)' if one.is_held else ''}",
-            tagged(one.commit[:_REVISION], one.tag),
+            tagged(one.commit[:COMMIT_DIGITS], one.tag),
             ago(one.deployed_at, now),
             _result(one),
             images(one),
@@ -161,7 +161,7 @@ def _revision_table(revisions: Sequence[RevisionView], now: Instant, *, wide: bo
     others = Counter(one.newer for one in revisions)
     rows = [
         (
-            tagged(one.commit[:_REVISION], one.tag),
+            tagged(one.commit[:COMMIT_DIGITS], one.tag),
             one.source,
             ago(one.deployed_at, now),
             _result(one),
@@ -197,7 +197,7 @@ def _infer_ending(revision: RevisionView) -> EndingView:
 
 
 def _subject(revision: RevisionView) -> str:
-    return f"(rollback of {revision.back_from[:_REVISION]}) {revision.subject}" if revision.back_from else revision.subject
+    return f"(rollback of {revision.back_from[:COMMIT_DIGITS]}) {revision.subject}" if revision.back_from else revision.subject
 
 
 def _earlier_commits_suffix(others: int) -> str:

@@ -28,6 +28,7 @@ from stackd.api.control.revisions import (
 from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRequest
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.formatting import format_short_duration
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.data_rollback import cancel_rollback, describe_returning_data, roll_back_with_data
 from stackd.cli.commands.sources.history import change_lines, names_revision
@@ -44,7 +45,6 @@ from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.verdict import RolloutExpectation, refusals_of, rollouts_of
 
-_REVISION = 12
 _COMMITS_SHOWN = 10
 
 _Request = RollbackRevisionRequest | RollbackStackRequest
@@ -85,7 +85,7 @@ def diff(invocation: Invocation, before: str, after: str) -> None:
     if invocation.as_json:
         click.echo(document("Diff", found))
         return
-    old, new = found.before.commit[:_REVISION], found.after.commit[:_REVISION]
+    old, new = found.before.commit[:COMMIT_DIGITS], found.after.commit[:COMMIT_DIGITS]
     if found.before.source != found.after.source:
         old, new = f"{found.before.source} {old}".strip(), f"{found.after.source} {new}".strip()
     click.echo(f"{old} -> {new}: {count(len(found.changes), 'change')}")
@@ -246,7 +246,7 @@ def _confirmed(invocation: Invocation, request: _Request, preview: RollbackPrevi
         confirm(invocation, "Roll back?", yes=yes)
         return request
     click.echo(_format_preview(invocation, preview), err=True)
-    confirm(invocation, f"Roll back to {preview.target.commit[:_REVISION]}?", yes=yes)
+    confirm(invocation, f"Roll back to {preview.target.commit[:COMMIT_DIGITS]}?", yes=yes)
     return _as_previewed(request, preview, preview.latest if will_ask(invocation, yes=yes) else "")
 
 
@@ -268,7 +268,7 @@ def _roll_back(daemon: Daemon, request: _Request) -> RollbackRevisionResponse:
         message, held = f"Returned {request.stack} to release {request.to}.", "It stays there"
     else:
         done = daemon.call(ROLLBACK_REVISION, request)
-        message, held = f"Rolled back to {done.revision.commit[:_REVISION]}.", "Each changed stack stays there"
+        message, held = f"Rolled back to {done.revision.commit[:COMMIT_DIGITS]}.", "Each changed stack stays there"
     if done.revision.source and done.left != done.revision.commit:
         message += f" {held} until its definition changes in source {done.revision.source}."
     click.echo(message, err=True)
@@ -289,6 +289,5 @@ def _format_preview(invocation: Invocation, preview: RollbackPreview) -> str:
 
 
 def _describe(revision: RevisionView) -> str:
-    return (
-        f"{tagged(revision.commit[:_REVISION], revision.tag)} ({revision.result.replace('_', ' ')}) {revision.subject}".rstrip()
-    )
+    commit = tagged(revision.commit[:COMMIT_DIGITS], revision.tag)
+    return f"{commit} ({revision.result.replace('_', ' ')}) {revision.subject}".rstrip()

@@ -16,6 +16,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ProblemView, SourceView, StatusView
 from stackd.api.views.problems import NEW_NEEDS, NOTICES
 from stackd.base.errors import Refused, StackdError, Unavailable
+from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.status import fetch_status, format_status
 from stackd.cli.commands.sources.undo_drift import undo_drift
@@ -36,8 +37,6 @@ from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.sources import selected_sources, wait_for_sources
 from stackd.cli.wait.urls import deployment_warnings, fetch_urls, print_kept_builds, url_lines
 from stackd.engine.state.values import TrialState
-
-_REVISION = 12
 
 
 @click.command(
@@ -284,7 +283,7 @@ def _describe_source(source: SourceView) -> str:
     if not source.label:
         return f"Nothing is deployed from {source.name}."
     converged = set(source.stacks).difference(source.held_stacks)
-    line = f"Converged on {source.name}: {source.label[:_REVISION]}: {count(len(converged), 'stack')}."
+    line = f"Converged on {source.name}: {source.label[:COMMIT_DIGITS]}: {count(len(converged), 'stack')}."
     if source.held_stacks:
         return f"{line} Still rolled back: {', '.join(source.held_stacks)}."
     return line
@@ -300,7 +299,7 @@ def _check_deployed(source: SourceView, *, is_newer: bool) -> None:
     waits = [wait for wait in source.waits if not (is_newer and wait.image)]
     check_built(source, waits)
     if source.awaits or waits:
-        what = ", ".join(one.stack for one in source.waits if one.stack) or source.awaits[:_REVISION]
+        what = ", ".join(one.stack for one in source.waits if one.stack) or source.awaits[:COMMIT_DIGITS]
         hint = f"run `stackd source inspect {source.name}` for the reason"
         if not any(wait.trial == TrialState.FAILED for wait in waits):
             hint += f", or `stackd approve {source.name}` to deploy it"
