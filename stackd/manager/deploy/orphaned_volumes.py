@@ -192,11 +192,12 @@ def _orphan(view: View, uses: list[VolumeUse], empty: list[VolumeUse]) -> Orphan
 
 
 def file_for_name(view: View, stack: str, file: str) -> str:
-    """Return the file in which to name a stack's volume. In the base file, all environments would get the same volume."""
+    """Describe the file in which to name a stack's volume. In the base file, all environments would get the same volume."""
     row = view.stacks.get(stack)
     if row is None or not row.environment:
         return file
-    return NamedEnvironment(row.environment).overlay_of(file, PurePosixPath(file).suffix)
+    overlay = NamedEnvironment(row.environment).overlay_of(file, PurePosixPath(file).suffix)
+    return f"{overlay} (create it if it is missing)"
 
 
 def _recently_dropped(view: View, source: str, present: list[VolumeUse]) -> Iterator[VolumeUse]:

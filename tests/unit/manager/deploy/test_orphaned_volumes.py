@@ -210,7 +210,7 @@ def test_hint_for_an_environment_names_its_overlay_and_works():
         await source.push({".stackd.yaml": "environments: {staging: {}}", "shop.yaml": stack})
         with pytest.raises(Refused) as held:
             await source.push({"shop.yaml": stack.replace("data", "files")})
-        assert "`name: shop-staging_data` under `volumes:` in shop.staging.yaml" in held.value.hint
+        assert "`name: shop-staging_data` under `volumes:` in shop.staging.yaml (create it if" in held.value.hint
         await source.push({"shop.staging.yaml": "volumes: {files: {name: shop-staging_data}}"})
 
     play(story)
