@@ -2,7 +2,13 @@
 
 import asyncio
 
+from stackd.base.errors import Problem
+from stackd.base.time import Instant
+from stackd.engine.state.status import SourceStatus
+from stackd.engine.state.values.pending_changes import SyncProgress
+from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.notify.pending import statuses_due
+from stackd.manager.sources.new_warnings import with_new_warnings
 from tests.support.builders.planned_source import app
 from tests.support.builders.team import ROLLS_BACK
 from tests.unit.manager.auth.stack_limits_support import CI
@@ -46,6 +52,14 @@ def test_warning_belongs_only_to_the_commit_that_has_brought_it(tell):
         assert "ROOT_PASSWORD" in await team.wait(commit, 0)
 
     tell(story)
+
+
+def test_warning_is_new_also_if_the_first_commit_of_its_source_did_not_load():
+    warning = Problem("spec.variable.unset", "X is not set", severity="warning")
+    broken = SourceSnapshot("aaaa", problems=(Problem("spec.file.missing", "no such file"),))
+    first = SourceStatus(name="main", at=Instant(0), seen="aaaa", progress=with_new_warnings(SyncProgress(), None, broken, ()))
+    (new,) = with_new_warnings(SyncProgress(), first, SourceSnapshot("bbbb"), [warning]).new_warnings
+    assert new.commit == "bbbb"
 
 
 def test_failure_without_a_task_names_its_own_stack(tell):
