@@ -69,11 +69,13 @@ class DiskKeeper:
         for runner in self._tasks.runners():
             if layers is not None and await layers.has_data(runner.assignment.id):
                 continue
-            if not 0 <= self._clock.now() - runner.status.at < ended_seconds * SECOND:
-                try:
-                    await runner.remove_layer(self._storage)
-                except (StackdError, OSError) as error:
-                    log.info("failed to remove an ended task's layer: task=%s reason=%s", runner.assignment.name, error)
+            age_ns = self._clock.now() - runner.status.at  # negative if the clock was set back, which must not keep the layer
+            if 0 <= age_ns < ended_seconds * SECOND:
+                continue
+            try:
+                await runner.remove_layer(self._storage)
+            except (StackdError, OSError) as error:
+                log.info("failed to remove an ended task's layer: task=%s reason=%s", runner.assignment.name, error)
         return max(0, before - self._used_bytes())
 
     def _used_bytes(self) -> int:

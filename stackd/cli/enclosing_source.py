@@ -37,11 +37,18 @@ def encrypted_variables_file(folder: Path) -> str:
     common = VARIABLES_FILE + ENCRYPTED_SUFFIX
     if not settings.environments:
         return common
-    name = "production" if "production" in settings.environments else next(iter(settings.environments))
+    name = next(iter(settings.environments))
+    if "production" in settings.environments:
+        name = "production"
     home = Path(os.path.abspath(folder))
     homes = [(root / rules.files[0]).parent for rules in settings.stacks.values() if rules.files]
-    if len(homes) == 1:
+    if len(homes) == 1:  # the only stack is meant, wherever the user is
         home = homes[0]
     own = home / (NamedEnvironment(name).variables_file + ENCRYPTED_SUFFIX)
-    others = sorted((*home.glob(f"*.{name}{ENCRYPTED_SUFFIX}"), *home.glob(f"*.{name}{common}")))
-    return os.path.relpath(next(filter(os.path.isfile, (own, *others, home / common)), own), folder)
+    # An environment's values may also be in its version of an `env_file`, such as `app.production.env.enc`.
+    env_files = sorted((*home.glob(f"*.{name}{ENCRYPTED_SUFFIX}"), *home.glob(f"*.{name}{common}")))
+    # The common file comes last, because an environment's own files override it.
+    for path in (own, *env_files, home / common):
+        if os.path.isfile(path):
+            return os.path.relpath(path, folder)
+    return os.path.relpath(own, folder)

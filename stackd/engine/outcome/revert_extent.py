@@ -12,7 +12,7 @@ from stackd.base.ids import RevisionId
 from stackd.engine.outcome.members import Membership, Scope, members_of
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.outcome.staying_services import find_staying_for_data
-from stackd.engine.slots.routes.public_services import is_public_definition, may_serve_visitors, serves_visitors
+from stackd.engine.slots.routes.public_services import is_public_definition, may_get_calls, serves_visitors
 from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.outcomes import Cause, OutcomeState
 from stackd.engine.state.model.releases import Release
@@ -104,7 +104,7 @@ def _awaits_write_check(view: View, name: str) -> bool:
 
 def _decides_for_all(view: View, service: Service) -> bool:
     """Return True if a release doesn't work for visitors without this service, migration or smoke test."""
-    if service.is_deployed_job or serves_visitors(view, service) or may_serve_visitors(view, service):
+    if service.is_deployed_job or serves_visitors(view, service) or may_get_calls(view, service):
         return True
     released = current_manifest(view, service.stack)  # a service that has rolled back may have lost a new route
     if released is None:

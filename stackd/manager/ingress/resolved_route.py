@@ -56,11 +56,17 @@ class ResolvedRoute(NamedTuple):
         """Return True if this route refuses all requests that the access rules of `other` refuse. If `other` is an
         unsupported router, its redirect counts as a refusal, because stackd can't follow it.
         """
-        own, theirs = self.rules, other.rules
-        if other.router.unusable and theirs.redirects_everything:
-            return self.problem is not None or own.redirects_everything
-        has_logins = theirs.basic_auth in (None, own.basic_auth) and theirs.forward_auth in (None, own.forward_auth)
-        return self.problem is not None or (other.problem is None and has_logins and set(theirs.allow) <= set(own.allow))
+        if self.problem is not None:
+            return True  # a route with a problem refuses every request
+        if other.router.unusable and other.rules.redirects_everything:
+            return self.rules.redirects_everything
+        if other.problem is not None:
+            return False
+        if other.rules.basic_auth not in (None, self.rules.basic_auth):
+            return False
+        if other.rules.forward_auth not in (None, self.rules.forward_auth):
+            return False
+        return set(other.rules.allow) <= set(self.rules.allow)  # a client must be on each of a route's lists
 
     @property
     def name(self) -> str:

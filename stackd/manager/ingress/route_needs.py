@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from stackd.base.ids import NodeId, ServiceId
 from stackd.engine.slots.ordering.start_order import dependencies_of
-from stackd.engine.slots.routes.public_services import may_serve_visitors, outline_of
+from stackd.engine.slots.routes.public_services import may_get_calls, outline_of
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes.traffic import takes_traffic
@@ -64,7 +64,7 @@ def _undeclared_dependencies(view: View, routed: list[Service]) -> Iterable[Serv
     if not stack or any(service.settings.depends_on for service in routed):
         return ()
     ids = {service.id for service in routed}
-    return (service for service in view.services_of_stack(stack) if service.id not in ids and may_serve_visitors(view, service))
+    return (service for service in view.services_of_stack(stack) if service.id not in ids and may_get_calls(view, service))
 
 
 def _is_placed(view: View, task: Task) -> bool:

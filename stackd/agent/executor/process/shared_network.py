@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import stat
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 
 import msgspec
@@ -57,11 +57,11 @@ def owner_pid(host: ProcessHost, context: TaskContext) -> int:
     Raises TaskFault if that process has exited, even if its PID was reused.
     """
     record = host.directory(context.assignment.network_task).record()
-    try:
-        if record is not None and record.init and process_identity(pid := int(record.init.partition(" ")[0])) == record.init:
-            return pid
-    except OSError:
-        pass
+    if record is not None and record.init:
+        pid = int(record.init.partition(" ")[0])  # an identity begins with the PID
+        with suppress(OSError):
+            if process_identity(pid) == record.init:
+                return pid
     raise TaskFault(
         "agent.process.prepare", f"cannot share the network of service {context.spec.network_of}: it has no running task"
     )

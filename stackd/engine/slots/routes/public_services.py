@@ -23,7 +23,7 @@ def serves_visitors(view: View, service: Service) -> bool:
     return not (is_known_worker(outline_of(view, service)) or _listens_nowhere(view, service))
 
 
-def may_serve_visitors(view: View, service: Service) -> bool:
+def may_get_calls(view: View, service: Service) -> bool:
     """Return True for a service that listens and is no known worker. Others can call it without a `depends_on`."""
     return _is_meant_to_listen(view, service) and not is_known_worker(outline_of(view, service))
 
