@@ -4,8 +4,8 @@ import dataclasses
 
 from stackd.base.errors import Problem
 from stackd.gitops.settings.file import read_settings
-from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.deploy.removals import Removals, choose_removals
+from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
+from stackd.manager.deploy.removals import Removals, choose_removals, with_refused_stacks
 from tests.support.builders.sources import a_snapshot
 
 
@@ -47,8 +47,17 @@ def test_renaming_the_only_stack_in_a_repository_replaces_it_without_approval() 
 
 
 def test_approve_prune_removes_the_stacks_that_awaited_approval() -> None:
-    assert choose_removals(owned("a", "b", "c"), a_snapshot("a"), approved={"a", "b", "c"}) == Removals(prune=("b", "c"))
-    assert choose_removals(owned("a"), a_snapshot(), approved={"a", "b", "c"}) == Removals(prune=("a",))
+    assert choose_removals(owned("a", "b", "c"), a_snapshot("a"), approved={"a", "b", "c"}).prune == ("b", "c")
+    assert choose_removals(owned("a"), a_snapshot(), approved={"a", "b", "c"}).prune == ("a",)
+
+
+def test_a_broken_new_file_holds_the_removal_that_follows_the_grace_period_of_a_directory() -> None:
+    broken = (BrokenStack("store.yaml", "store", Problem("spec.key.unknown", "unknown key")),)
+    after = dataclasses.replace(a_snapshot("blog"), broken=broken)
+    during = dataclasses.replace(a_snapshot("blog", "shop"), broken=broken, without_grace=lambda: after)
+    stacks = owned("blog", "shop")
+    earlier = with_refused_stacks(Removals(), (), stacks, during).refused
+    assert with_refused_stacks(choose_removals(stacks, after), earlier, stacks, after).held == ("shop",)
 
 
 def test_gitops_sync_does_nothing_if_the_repository_has_no_stacks_and_none_are_deployed() -> None:
