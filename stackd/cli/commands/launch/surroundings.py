@@ -13,6 +13,7 @@ from stackd.cli.commands.launch.release import Release
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.target import Target
 from stackd.cli.servers.server import MANAGER, release_of
+from stackd.engine.state.host_policy import HOST, required_entry
 from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS
 from stackd.gitops.layout.discovery import project_name
 from stackd.gitops.onboarding.stack_needs import denied_host_access
@@ -71,7 +72,8 @@ def review_surroundings(session: Session, release: Release, answers: Mapping[str
             _check_builder(session, findings)
         _note_old_volumes(session, release, findings)
         for service, access in denied_host_access(release.stack.spec, facts.allowed):
-            text = f"{service} {access.what}. Remove that, or go on to give everybody who can push this access to the server."
+            grant = "root access" if required_entry(access.path) == HOST else "this access"
+            text = f"{service} {access.what}. Remove that, or go on to give everybody who can push {grant} to the server."
             findings.obstruct(f"{service}.access:{access.path or access.key}", text)
         if release.other_stacks:
             findings.note("stacks", f"the repository's settings also deploy {', '.join(release.other_stacks)}")

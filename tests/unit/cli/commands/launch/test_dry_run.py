@@ -164,3 +164,12 @@ def test_example_and_settings_may_come_from_powershell(launch, shop):
     done = launch("--dry-run", *ANSWERS)
     assert "API_KEY: the same passwords" in done.out
     assert " prune_limit: 3" in done.out.splitlines()
+
+
+def test_mount_that_only_full_host_access_permits_is_called_root_access(launch, shop):
+    exporter = {"exporter": {"image": "exporter:1", "volumes": ["/:/rootfs:ro", "/opt/keys:/keys:ro"]}}
+    shop.commit({"compose.yaml": json.dumps({"services": exporter})})
+    done = launch("--dry-run", "--yes", "--answer", "exporter.host=none")
+    said = " ".join((done.out + done.err).split())
+    assert "bind-mounts /. Remove that, or go on to give everybody who can push root access" in said
+    assert "bind-mounts /opt/keys. Remove that, or go on to give everybody who can push this access" in said
