@@ -81,7 +81,7 @@ class SourceSnapshot:
     - `stacks_of`: reads a commit for other environments.
     - `stacks_at`: returns the same for an earlier commit, or None if that is no longer stored.
     - `names_at`: returns the names of the stacks that a commit has for another directory and environment. Blocks.
-    - `without_grace`: set if files are missing that may still return. It counts them as deleted, and returns that snapshot.
+    - `without_grace`: set if missing files or services may still return. It counts them as deleted, and returns that snapshot.
     """
 
     label: str

@@ -14,7 +14,7 @@ CONFIRM_SECONDS = 0.2
 """Time after which the directory is read again if a stack has vanished, because its file may have been half written."""
 
 GRACE_SECONDS = 8.0
-"""Time that a file must stay missing to count as deleted. Some tools replace a file by deleting and recreating it."""
+"""Time that a file or service must stay missing to count as deleted. Some tools delete a file and then write it slowly."""
 
 
 class Directory(Protocol):

@@ -8,10 +8,12 @@ import shutil
 import threading
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
+from stackd.base.errors import StackdError
 from stackd.gitops.sources.directory_source import DirectorySource
 from stackd.gitops.sources.disks import Disks
 from stackd.gitops.sources.watched_directory import SWEEP_SECONDS, WatchedDirectory
@@ -119,6 +121,53 @@ def test_stack_stays_as_it_is_while_a_file_is_missing_and_other_stacks_change(ro
         await watched.runs("blog:2", "blog")
 
     assert not any(run_scenario(root, scenario, grace_seconds=3600).pruned)
+
+
+WITH_WORKER = a_stack_file("app:1", "  worker:\n    image: worker:1\n")
+
+
+@pytest.mark.parametrize("settings", ["{}", "on_error: skip-stack"])
+@pytest.mark.parametrize("first_write", [None, "", "services:\n  web:\n"])
+def test_service_stays_while_its_file_is_half_written(root, settings, first_write):
+    write(root, {".stackd.yaml": settings, "shop.yaml": WITH_WORKER})
+
+    async def main():
+        origin = DirectorySource(watch(root), grace_seconds=3600)
+        async with synced_cluster(origin) as cluster:
+
+            async def save(path, text):
+                (root / path).write_text(text)
+                with suppress(StackdError):
+                    await cluster.watcher.sync_now(SyncOptions(force=False))
+                return {name for name in ("shop_web", "shop_worker") if cluster.manager.view.service_named(name)}
+
+            both = await save("shop.yaml", WITH_WORKER)
+            worker = cluster.manager.view.service_named("shop_worker").id
+            if first_write is not None:
+                assert await save("shop.yaml", first_write) == both
+            assert await save("shop.yaml", a_stack_file("app:1")) == both
+            await save("shop.yaml", WITH_WORKER.replace("app:1", "app:2"))
+            assert (Followed(root, cluster).image(), cluster.manager.view.service_named("shop_worker").id) == ("app:2", worker)
+            assert await save("shop.yaml", a_stack_file("app:2")) == both
+            assert await save("other.yaml", a_stack_file("other:2")) == both
+            assert Followed(root, cluster).image("other") == "other:2"
+            await cluster.watcher.sync_now()
+            assert await save("other.yaml", a_stack_file("other:3")) == {"shop_web"}
+        await origin.close()
+
+    asyncio.run(main())
+
+
+def test_service_that_stays_missing_is_removed_after_the_grace_period_together_with_its_move(root):
+    write(root, {"shop.yaml": WITH_WORKER})
+
+    async def scenario(watched):
+        (root / "shop.yaml").write_text(a_stack_file("app:1"))
+        (root / "other.yaml").write_text(WITH_WORKER)
+        await until(lambda: watched.cluster.manager.view.service_named("other_worker"))
+        assert watched.cluster.manager.view.service_named("shop_worker") is None
+
+    run_scenario(root, scenario)
 
 
 def test_renamed_stack_file_takes_effect_without_the_grace_period(root):

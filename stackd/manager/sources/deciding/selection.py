@@ -10,10 +10,11 @@ from stackd.base.records import encode
 from stackd.base.time import Instant
 from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.sources.progress import refused_stacks_of
-from stackd.engine.state.values import WaitReason
+from stackd.engine.state.values import SourceKind, WaitReason
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.backup_copies import without_backup_copies
 from stackd.gitops.sources.broken_stacks import without_stacks
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.deploy.removals import Removals, choose_removals, hidden_stacks, move_warning, with_refused_stacks
@@ -87,6 +88,9 @@ def select_stacks(view: View, commit: SourceCommit, facts: Facts, options: SyncO
 
 def _with_removals(view: View, commit: SourceCommit, facts: Facts, options: SyncOptions) -> Selection | FindMoved:
     """Find out what a commit means for the stacks that it lacks."""
+    source = view.sources.get(commit.source)
+    if source is not None and source.kind is SourceKind.DIRECTORY:
+        commit = replace(commit, snapshot=without_backup_copies(commit.snapshot, view.stacks))
     snapshot = commit.snapshot
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == commit.source}
     missing = owned.keys() - snapshot.stack_names() - snapshot.kept_stacks(owned)
@@ -103,7 +107,6 @@ def _with_removals(view: View, commit: SourceCommit, facts: Facts, options: Sync
         if not snapshot.settings.skips_errors:
             raise SpecErrors(hidden.values())
         snapshot = without_stacks(snapshot, hidden, staying)
-    source = view.sources.get(commit.source)
     removals = choose_removals(staying, snapshot, approved=approved, has_moved=source is not None and source.moved)
     renames = tuple(rename_warnings(view, commit, set(removals.held)))
     snapshot = replace(snapshot, warnings=(*renames, *snapshot.warnings))
