@@ -128,6 +128,12 @@ listed_operation("update-good")(partial(update_service, kind="good"))
 listed_operation("update-crash")(partial(update_service, kind="crash"))
 
 
+@listed_operation("scale-by-hand")
+async def scale_by_hand(run):
+    run.has_drift = True
+    await accepted(run, "service", "scale", f"{WEB}={run.world.definitions[WEB].replicas + 1}", "--override", *NO_TIMEOUT)
+
+
 @listed_operation("stop-worker", lambda run: run.running("worker") and not run.is_worker_stopped)
 async def stop_worker(run):
     await accepted(run, "stop", f"{STACK}_{run.release.worker_name}", *NO_TIMEOUT)

@@ -25,6 +25,7 @@ DATABASE_LAYOUTS = ("removed", "renamed", "unmounted", "moved")
 
 DEFAULT_MONITOR_SECONDS = 5
 DEADLINE_SECONDS = 25
+HEAL_SECONDS = 25
 
 LINE = "1.3"
 """The value of `defaults` that the guarantees assume."""
@@ -164,6 +165,8 @@ class Shape:
     """The source builds the images of the application, and has a builder."""
     has_auto_builder: bool = False
     reverts: bool = False
+    heals: bool = False
+    """`.stackd.yaml` has `self_heal`."""
     gate: str = ""
     window_period: int = 2
     """A deployment window is open in the last minute of each period of this many minutes."""
@@ -320,6 +323,8 @@ class Shape:
             rules |= {"defaults": self.line}
         elif self.has_neighbour or self.has_partner:
             rules |= {"on_error": "skip-stack"} | ({"promote": "stack"} if self.has_staging else {})
+        if self.heals:
+            rules |= {"self_heal": f"{HEAL_SECONDS}s"}
         if self.is_built:
             rules |= {"build": True}
         if self.on_failure:
@@ -596,6 +601,8 @@ SHAPES = {
             "crash early-crash git-revert retry stack-rollback kill-task new-leader",
             **_USUAL_DATABASE,
         ),
+        _small("healing", "crash update-good update-crash scale-by-hand service-rollback restart stop new-leader", heals=True),
+        _small("healing-database", "crash update-good update-crash", heals=True, **_USUAL_DATABASE),
         _small("database-commit", "crash unlucky retry", names_commit=True, **_USUAL_DATABASE),
         _small("database-applied", "crash unlucky retry", is_applied=True, **_USUAL_DATABASE),
         _small(

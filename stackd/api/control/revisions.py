@@ -33,6 +33,14 @@ class RevisionChangeView(View, frozen=True, kw_only=True):
     """The change of each entry of a list or map, as in "SMTP_HOST removed"."""
 
 
+class HealingView(View, frozen=True, kw_only=True):
+    """The `changes` with which `self_heal` has undone changes by hand in a stack."""
+
+    stack: str
+    at: str | None
+    changes: tuple[RevisionChangeView, ...]
+
+
 class EvidenceView(View, frozen=True, kw_only=True):
     """The failure of one task during a deployment, kept to show why the deployment failed. `last_lines` is the end of the
     task's log.
@@ -192,6 +200,8 @@ class RevisionView(View, frozen=True, kw_only=True):
     """Its ending, which includes its revert. None for a commit that was not deployed, and from a manager before 1.6."""
     fix: str = ""
     """The way in which a correction reaches its stacks, if it has failed."""
+    healings: tuple[HealingView, ...] = ()
+    """The last times that `self_heal` has restored its stacks, newest first."""
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):

@@ -56,7 +56,7 @@ from stackd.engine.admit.commands.releases.deploy import apply_stacks, deploy_co
 from stackd.engine.admit.commands.releases.pull_requests import change_source, report_pull_requests, set_previews
 from stackd.engine.admit.commands.releases.rehearsals import report_rehearsal, start_rehearsal, stop_rehearsal
 from stackd.engine.admit.commands.releases.removal import remove_service, remove_stack
-from stackd.engine.admit.commands.releases.repairs import repair_stacks
+from stackd.engine.admit.commands.releases.repairs import repair_stacks, report_healing_plan
 from stackd.engine.admit.commands.releases.retries import retry_services
 from stackd.engine.admit.commands.routes.certificates import put_certificates
 from stackd.engine.admit.commands.services.canary import judge_canary
@@ -155,6 +155,7 @@ from stackd.engine.admit.inputs import (
     ReportDuplicates,
     ReportExtendedRoots,
     ReportFork,
+    ReportHealingPlan,
     ReportManagers,
     ReportMissingVolume,
     ReportNode,
@@ -279,6 +280,8 @@ def dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return stage_content(draft, given)
         case RepairStacks():
             return repair_stacks(draft, dirty, given)
+        case ReportHealingPlan():
+            return report_healing_plan(draft, given)
         case ApplyStacks():
             return apply_stacks(draft, dirty, given)
         case DeployCommit():

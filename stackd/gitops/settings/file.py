@@ -15,6 +15,7 @@ from typing import Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.base.time import Duration
 from stackd.gitops.settings.windows import DeployWindow, parse_days
 from stackd.spec import nodes
 from stackd.spec.defaults import ALL_STACKS, SOURCE_DEFAULTS
@@ -26,6 +27,7 @@ from stackd.spec.load_context import DOCKER_FORMAT
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.nodes import Node, describe, nearest, plain
 from stackd.spec.schema_check import key_position, mismatches, node_at
+from stackd.spec.syntax import shorthand
 from stackd.spec.yaml.value import Value
 
 SETTINGS_FILE = ".stackd.yaml"
@@ -54,6 +56,8 @@ class DeployRules:
     """Left out of the text that stored digests of commits hash. It matters only through the stacks, which they hash too."""
     revert_group: str | None = field(default=None, repr=False)
     """Left out of that text too, so that the digests of earlier releases stay valid."""
+    self_heal_ns: Duration | None = field(default=None, repr=False)
+    """Also left out. Those digests are for sources that need approvals, whose stacks never heal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +73,7 @@ class StackRules:
     defaults: str = ""
     builds: bool = False
     revert_group: str = ALL_STACKS
+    self_heal_ns: Duration = Duration(0)
 
 
 _STACK_RULES = tuple(rule.name for rule in fields(StackRules))
@@ -119,6 +124,10 @@ class SourceSettings:
     def may_defer(self) -> bool:
         """Return True if any stack needs an approval or has deploy windows."""
         return any(rules.needs_approval or rules.windows for rules in (self.top, *self.folders.values(), *self.stacks.values()))
+
+    @property
+    def may_heal(self) -> bool:
+        return any(rules.self_heal_ns for rules in (self.top, *self.folders.values(), *self.stacks.values()))
 
     def for_environment(self, environment: NamedEnvironment) -> SourceSettings:
         """Return the settings for one environment, whose rules override the top-level ones."""
@@ -249,9 +258,15 @@ def _rules(configured: Mapping[str, Any]) -> DeployRules:
         defaults=str(configured["defaults"]) if "defaults" in configured else None,
         builds=configured.get("build"),
         revert_group=configured.get("revert_group"),
+        self_heal_ns=_healing_delay(configured["self_heal"]) if "self_heal" in configured else None,
         only=tuple(configured["only"]) if "only" in configured else None,
         files=tuple(map(posixpath.normpath, configured["files"])) if "files" in configured else None,
     )
+
+
+def _healing_delay(written: str) -> Duration:
+    written = written.strip()  # a pattern's `$` allows a newline
+    return Duration(0) if written == "off" else shorthand.duration(written)
 
 
 def _check_defaults(root: Node, problems: Problems) -> None:

@@ -47,6 +47,7 @@ from stackd.manager.views.services.ready_answers import answer_problems
 from stackd.manager.views.services.runs import run_problems
 from stackd.manager.views.sources.builds import build_problems
 from stackd.manager.views.sources.cluster_file import cluster_file_problems
+from stackd.manager.views.sources.healing import healing_problems
 from stackd.manager.views.sources.new_needs import new_need_problems
 from stackd.manager.views.sources.previews import forge_problems, mute_previews
 from stackd.manager.views.sources.problems import source_problems
@@ -106,6 +107,7 @@ FINDERS = (
     Finder("files outside volumes", lambda view, _now: layer_problems(view)),
     Finder("backups", backup_problems),
     Finder("rollbacks", lambda view, _now: hold_problems(view)),
+    Finder("changes by hand", lambda view, _now: healing_problems(view)),
     Finder("reverts", lambda view, _now: revert_problems(view)),
     Finder("failed reverts", lambda view, _now: failed_revert_problems(view)),
     Finder("notices", notice_problems),

@@ -12,6 +12,7 @@ from tests.explore.checks.data import Data
 from tests.explore.checks.endings import Endings
 from tests.explore.checks.entries import Entries
 from tests.explore.checks.gates import Gates, Previews
+from tests.explore.checks.healing import Healing
 from tests.explore.checks.health import Health
 from tests.explore.checks.hints import Hints
 from tests.explore.checks.holds import Holds, Retries
@@ -47,6 +48,7 @@ CHECKS = (
     Previews,
     Plans,
     Stops,
+    Healing,
     Requests,
     Pages,
     Entries,

@@ -68,6 +68,7 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
                 click.echo(f"Stack {target.stack} is {AFTER_STACK_ROLLBACK}; {retry}.", err=True)
             if not invocation.as_json:
                 _note_builds(found, target.stack)
+                _note_healings(found, invocation.now(), target.stack)
             return
         if target is not None:
             found = tuple(other for other in found if target.stack in other.stacks)[:limit]
@@ -83,10 +84,22 @@ def history(invocation: Invocation, revision: str, source: str, limit: int) -> N
             return
         earlier = [other for other in found if (other.source, other.commit) == (one.source, one.commit) and other is not one]
         click.echo(format_revision(with_image_labels(invocation, one), invocation.now(), earlier))
+        _note_healings((one, *earlier), invocation.now())
         if plan is not None:
             click.echo(f"\n{plan_text(with_image_labels(invocation, plan))}")
     else:
         print_list(invocation, "RevisionList", found, lambda wide: _revision_table(found, invocation.now(), wide=wide))
+        if not invocation.as_json:
+            _note_healings(found, invocation.now())
+
+
+def _note_healings(revisions: Sequence[RevisionView], now: Instant, stack: str = "") -> None:
+    """List what `self_heal` has undone, in one stack or in all. It is no deployment, and so has no row."""
+    for revision in revisions:
+        for healing in revision.healings:
+            if stack in ("", healing.stack):
+                title = f"self_heal restored stack {healing.stack} to {revision.commit[:_REVISION]} {ago(healing.at, now)}:"
+                click.echo("\n".join((title, *change_lines(healing.changes))), err=True)
 
 
 def _note_builds(revisions: Sequence[RevisionView], stack: str) -> None:

@@ -10,6 +10,7 @@ from stackd.base.records import Pairs, Record
 from stackd.base.time import Duration
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import NotificationSettings, Principal, SentNotification, SkippedCommit, SkippedFile, Webhook
+from stackd.engine.state.values.healing import HealingPlan
 from stackd.engine.state.values.known_tags import KnownTags
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.engine.state.values.source_previews import PreviewSettings
@@ -131,3 +132,10 @@ class ReportNotifications(Record):
     name: str
     told: tuple[SentNotification, ...]
     untold: str = ""
+
+
+class ReportHealingPlan(Record):
+    """Report of what `self_heal` does about a stack's changes by hand, or None if it has nothing to do."""
+
+    stack: str
+    plan: HealingPlan | None

@@ -182,9 +182,13 @@ class RestoreStacks(DeployRevision):
 
 
 class RepairStacks(DeployRevision):
-    """Command to undo the manual changes to stacks of a source's latest `revision`. No job runs, and nothing is retried."""
+    """Command to undo the manual changes to stacks of a source's latest `revision`. No job runs, and nothing is retried.
+
+    `heals` is set if no user has asked for it. It is the digest of the changes that were announced (`HealingPlan`).
+    """
 
     revision: RevisionId
+    heals: str = ""
 
     def leaves(self, stack: str) -> bool:
         return True

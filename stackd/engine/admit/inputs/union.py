@@ -80,6 +80,7 @@ from stackd.engine.admit.inputs.sources import (
     FreeStacks,
     PutSource,
     RemoveSource,
+    ReportHealingPlan,
     ReportNotifications,
     ReportPullRequests,
     ReportSource,
@@ -141,6 +142,7 @@ Input = (
     | FreeStacks
     | ApproveSource
     | ReportSource
+    | ReportHealingPlan
     | ReportNotifications
     | ReportTagLookups
     | RegisterNode
@@ -213,6 +215,7 @@ OBSERVATIONS = (
     RetryBuild,
     PlaceBuild,
     ReportBuilderLack,
+    ReportHealingPlan,
     ReportNotifications,
     ReportTagLookups,
     ReportAgreement,

@@ -17,6 +17,7 @@ from stackd.engine.state.model.runs import DEPLOYED_RUNS_LEVEL, OneOff, Runs, Sk
 from stackd.engine.state.task_state import EarlyCheck, Stranded, TaskState
 from stackd.engine.state.values import Attachment, IgnoredKey, NextVersion, Owner, PreviousSpec, ServedAtStart, StartGate
 from stackd.engine.state.values.environments import Preview
+from stackd.engine.state.values.healing import HEALING_LEVEL, HealingPlan
 from stackd.engine.state.values.held_redirects import HELD_REDIRECTS_LEVEL, HeldRedirect
 from stackd.engine.state.values.notices import AppliedCommit, GraceKill
 from stackd.engine.state.values.ready_checks import READY_LEVEL, Comparison, ReleaseCheck
@@ -74,6 +75,9 @@ class Stack(Record, tag="stack"):
     """None unless its last change was an `apply` in a git checkout."""
     rollback_defaults: Annotated[Pairs, since(12)] = ()
     """The services and fields that its newest file's `rollback_config` sets to their default value."""
+    rescued: Annotated[tuple[str, ...], since(HEALING_LEVEL)] = ()
+    """The services that a user has rolled back, or changed while they failed, since a deployment last changed the stack."""
+    healing: Annotated[HealingPlan | None, since(HEALING_LEVEL)] = None
 
     @property
     def key(self) -> str:

@@ -36,6 +36,7 @@ from stackd.engine.state.values import (
     Webhook,
 )
 from stackd.engine.state.values.auto_builder import BuilderHistory
+from stackd.engine.state.values.healing import HEALING_LEVEL, Healing
 from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.values.source_previews import PreviewOrigin, PreviewSettings
 
@@ -185,6 +186,8 @@ class Revision(Record, tag="revision"):
     """The decision about its automatic revert, once it has failed and if it `may_revert`."""
     independent: Annotated[tuple[str, ...], since(12)] = ()
     """The `changed` stacks with a `revert_group`. If it changed none, all such stacks, which don't decide its result."""
+    healings: Annotated[tuple[Healing, ...], since(HEALING_LEVEL)] = ()
+    """The last times that `self_heal` has restored its stacks, oldest first."""
 
     @property
     def kind(self) -> RevisionKind:

@@ -34,6 +34,8 @@ from stackd.manager.sources.watching.commit_review import deployed_commit, launc
 from stackd.manager.sources.watching.known_tags import review_tags, skips_highest
 from stackd.manager.sources.watching.poll_result import PollResult
 from stackd.manager.sources.watching.replaced_files import ReplacedFiles
+from stackd.manager.sources.watching.self_healing import HEALING_SECONDS, check_healing_level, heal_stacks
+from stackd.util.retry import wait_event
 
 log = logging.getLogger(__name__)
 
@@ -65,19 +67,21 @@ class SourceWatcher:
         self._poll_lock = asyncio.Lock()
         self._requested_polls: set[asyncio.Task[StackdError | None]] = set()
         self._woken = asyncio.Event()
+        self._polled = asyncio.Event()
         self._unstored: SyncProgress | None = None
         """Stands in for `SourceStatus.progress` until all managers are new enough to store that."""
 
     async def run(self) -> None:
         """Poll until cancelled. No poll is left running on return, so that another watcher can use the same mirror."""
+        healing = asyncio.ensure_future(self._keep_healing())
         try:
             while True:
                 await self._poll(POLL)
                 await self._wait_for_next_poll()
         finally:
-            for poll in self._requested_polls:
-                poll.cancel()
-            await asyncio.gather(*self._requested_polls, return_exceptions=True)
+            for task in (healing, *self._requested_polls):
+                task.cancel()
+            await asyncio.gather(healing, *self._requested_polls, return_exceptions=True)
             await self._provider.close()
 
     def wake(self) -> None:
@@ -115,9 +119,24 @@ class SourceWatcher:
             woken.cancel()
             await asyncio.gather(changed, woken, return_exceptions=True)
 
+    async def _keep_healing(self) -> None:
+        """Look for changes by hand after each poll and, with `self_heal`, also between polls."""
+        while True:
+            may_heal = self.snapshot is not None and self.snapshot.settings.may_heal
+            await wait_event(self._polled, HEALING_SECONDS if may_heal else None)
+            async with self._poll_lock:
+                self._polled.clear()
+                try:
+                    await heal_stacks(self._writer, self.name, self.snapshot or SourceSnapshot(""), self._clock.now())
+                except StackdError as error:
+                    log.info("source %s: failed to heal, will retry: %s", self.name, error)
+                except Exception:  # a bug must not end the loop
+                    log.exception("source %s: failed to heal", self.name)
+
     async def _poll(self, options: SyncOptions) -> StackdError | None:
         async with self._poll_lock:
             self._woken.clear()
+            self._polled.set()
             result = PollResult(self.name)
             previous = self.snapshot
             deployed = ""
@@ -171,6 +190,7 @@ class SourceWatcher:
             raise SpecErrors(snapshot.problems)
         if not snapshot.label:
             return
+        check_healing_level(self._writer.view, snapshot)
         commit, new_builds = match_builds(self._writer.view, self.name, snapshot, self._writer.deadline_time())
         if new_builds is not None:
             await self._writer.execute(new_builds)

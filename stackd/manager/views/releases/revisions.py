@@ -6,7 +6,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from stackd.api.control.revisions import CommitBuildView, EvidenceView, PhaseView, RemainsView, RevisionChangeView, RevisionView
+from stackd.api.control.revisions import (
+    CommitBuildView,
+    EvidenceView,
+    HealingView,
+    PhaseView,
+    RemainsView,
+    RevisionChangeView,
+    RevisionView,
+)
 from stackd.api.views import rfc3339
 from stackd.base.ids import RevisionId
 from stackd.base.remedies import Remedy, RemedyKind
@@ -16,6 +24,7 @@ from stackd.engine.slots.ordering.update_order import update_blockers
 from stackd.engine.state.model import Revision
 from stackd.engine.state.sources.release_tags import tag_of
 from stackd.engine.state.values import Change, FailureEvidence, RevisionState, SkippedCommit
+from stackd.engine.state.values.healing import Healing
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.releases.commit_builds import commit_builds
@@ -140,7 +149,12 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         ending=ending_of_revision(view, revision),
         fix=_fix(view, revision),
         builds=_builds(view, revision),
+        healings=tuple(map(_healing_view, reversed(revision.healings))),
     )
+
+
+def _healing_view(healing: Healing) -> HealingView:
+    return HealingView(stack=healing.stack, at=rfc3339(healing.at), changes=tuple(map(_change_view, healing.changes)))
 
 
 def _fix(view: View, revision: Revision) -> str:

@@ -258,7 +258,7 @@ class DeploymentWriter:
             event = "stack.created"
         elif wrote or present.owner != manifest.owner:
             # `applied_commit` describes the last change. An `apply` sets the field again, in `applied_commits`.
-            stack = replace(present, owner=manifest.owner, updated_at=draft.now, applied_commit=None)
+            stack = replace(present, owner=manifest.owner, updated_at=draft.now, applied_commit=None, rescued=(), healing=None)
             event = "stack.changed"
         else:  # an unchanged stack keeps its version and its revision
             draft.put(self._with_options(present, preview))

@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.engine.admit.commands.releases.records import end_releases
+from stackd.engine.admit.commands.services.rescues import record_rescue
 from stackd.engine.admit.commands.services.stack_objects import drop_objects_of
 from stackd.engine.admit.commands.services.updates import drop_service
 from stackd.engine.admit.inputs import Applied, RemoveService, RemoveStack
@@ -46,6 +47,7 @@ def remove_service(draft: Draft, dirty: Dirty, given: RemoveService) -> Applied:
     service = service_of(draft, given.name)
     if service.one_off is None:  # no source defines a one-off command
         check_not_owned(draft, service.stack, override=given.override)
+        record_rescue(draft, service.name)
     drop_service(draft, dirty, service, "removed manually")
     draft.event("service.removing", service.name, "removed manually", stack=service.stack, principal=given.principal)
     stack = draft.stacks.get(service.stack)

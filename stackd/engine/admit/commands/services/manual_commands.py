@@ -14,6 +14,7 @@ from stackd.engine.slots.slot_set import task_name
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
+from stackd.engine.state.sources.ownership import source_of
 
 
 def record_task_action(draft: Draft, given: RecordTaskAction) -> Applied:
@@ -49,6 +50,7 @@ def create_service(draft: Draft, dirty: Dirty, given: CreateService) -> Applied:
         updated_at=draft.now,
         version=draft.next_version,
         spec_version=draft.next_version,
+        override=bool(source_of(draft, given.stack)),
         iteration=int(given.settings.mode in JOB_MODES),
         knows_drain_order=True,
         allowed=allowed,

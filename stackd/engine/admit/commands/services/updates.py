@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from stackd.base.ids import RevisionId, SpecDigest
+from stackd.engine.admit.commands.services.rescues import record_rescue
 from stackd.engine.admit.inputs import Applied, ForceUpdate, RollbackService, ScaleService, SetSpec
 from stackd.engine.admit.policy.host_policy import HostAccessChecker
 from stackd.engine.admit.policy.ports import check_ports
@@ -255,6 +256,7 @@ def _submit(
     """Apply a manual change to a service. If the stack is synced from a GitOps source, mark the change as an override, which
     the next sync undoes.
     """
+    record_rescue(draft, service.name)
     override = _is_owned(draft, service) or service.override
     changed = change_service(draft, dirty, service, spec, settings, principal=principal, override=override, **fields)
     check_ports(draft, [changed])
@@ -263,6 +265,7 @@ def _submit(
 
 def _set_pending_version(draft: Draft, dirty: Dirty, service: Service, version: NextVersion, principal: Principal) -> Applied:
     """Queue a manual change that has to wait."""
+    record_rescue(draft, service.name)
     override = _is_owned(draft, service) or service.override
     queued = msgspec.structs.replace(service, next=version, override=override, version=draft.next_version)
     draft.put(queued)
@@ -280,6 +283,7 @@ def _is_owned(view: View, service: Service) -> bool:
 def rollback_service(draft: Draft, dirty: Dirty, given: RollbackService) -> Applied:
     service = service_of(draft, given.name, given.version)
     check_not_owned(draft, service.stack, override=given.override)
+    record_rescue(draft, service.name, is_rollback=True)
     if service.is_deployed_job and not given.interrupts:
         _cancel_updates_that_await(draft, dirty, service, given.principal)
     if service.next is not None:
