@@ -268,6 +268,7 @@ async def rollback(run):
 @operation("service-rollback", lambda run: len(run.commits) > 1)
 async def service_rollback(run):
     await accepted(run, "service", "rollback", WEB, "--override", *NO_TIMEOUT)
+    run.notify("rolled_back_service")
     run.has_drift = True
     run.is_paused = False
 

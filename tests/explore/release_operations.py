@@ -130,6 +130,7 @@ listed_operation("update-crash")(partial(update_service, kind="crash"))
 
 @listed_operation("scale-by-hand")
 async def scale_by_hand(run):
+    run.notify("scaling")
     run.has_drift = True
     await accepted(run, "service", "scale", f"{WEB}={run.world.definitions[WEB].replicas + 1}", "--override", *NO_TIMEOUT)
 

@@ -8,7 +8,7 @@ from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
 from stackd.api.control.service import HISTORY, HistoryRequest
 from tests.explore.journal import RECOVERED, SETTLED, Journal
 from tests.explore.operations import OPERATIONS, PROMOTION_SECONDS, NotApplicable, correct, install
-from tests.explore.shapes import SOURCE, STACK, WEB
+from tests.explore.shapes import HEAL_SECONDS, SOURCE, STACK, WEB
 from tests.explore.witness import Witness
 from tests.explore.world import CRASHED, KILLED, NODES, REPORT_SECONDS
 
@@ -377,7 +377,7 @@ class Run:
         self.is_settled = False
         await perform(self)
         self._quiet = (None, 0)
-        self.expect_effects_within(0)
+        self.expect_effects_within(HEAL_SECONDS + 15 if self.shape.heals else 0)
 
     async def finish(self):
         """Let the cluster settle, and deploy a corrected file unless the last step did."""

@@ -34,10 +34,12 @@ def test_healing_keeps_the_guarantees(scenario):
         ("stackd.manager.sources.watching.self_healing._is_due", False, "healing scale-by-hand", "isn't undone"),
         ("stackd.manager.sources.watching.self_healing.drift_digest", "", "healing update-good 15+update-good", "its time"),
         (f"{ENGINE}._rescue", "", "healing good service-rollback", "undoes a rollback"),
+        ("stackd.manager.sources.watching.self_healing.find_obstacle", "", "healing crash update-good", "undoes a repair"),
         (f"{ENGINE}.later_writes", [], "healing-database update-good", "7: "),
     ],
 )
 def test_a_fault_is_found(monkeypatch, function, replacement, scenario, violation):
+    monkeypatch.setattr("stackd.engine.admit.commands.releases.repairs._check_may_heal", lambda *_: None)
     monkeypatch.setattr(function, lambda *_: replacement)
     assert violation in "".join(replay(scenario, checks_invariants=False))
 

@@ -90,7 +90,7 @@ def _intervention(view: View, stack: StackManifest) -> str:
     if release is not None and release.state is RevisionState.ROLLING:
         return "the stack's release is still being deployed"
     if release is None or not release.has_worked:
-        return "the stack's release hasn't worked"
+        return "the stack's release has not converged"
     row = view.stacks.get(stack.name)
     if row is not None and row.stop is not None:
         return "the stack is stopped"

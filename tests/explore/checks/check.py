@@ -124,6 +124,12 @@ class Check:
     def updating(self, build):
         """Observe a `service update` of web."""
 
+    def scaling(self):
+        """Observe a `service scale` of web."""
+
+    def rolled_back_service(self):
+        """Observe that a `service rollback` of web was accepted."""
+
     def approved(self, release): ...
 
     def rolling_back(self, release):

@@ -37,6 +37,9 @@ class Corrections(Check):
     def updating(self, build):
         self._due = None
 
+    def scaling(self):
+        self._due = None
+
     def node_left(self, node):
         has_migration = any(one.node == node for one in self.run.running("migrate"))
         if self.exempt(has_migration and not self.run.is_doing(*PLANNED_WORK), "its migration loses its node"):

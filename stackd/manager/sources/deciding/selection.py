@@ -90,7 +90,7 @@ def _with_removals(view: View, commit: SourceCommit, facts: Facts, options: Sync
     """Find out what a commit means for the stacks that it lacks."""
     source = view.sources.get(commit.source)
     if source is not None and source.kind is SourceKind.DIRECTORY:
-        commit = replace(commit, snapshot=without_backup_copies(commit.snapshot, view.stacks))
+        commit = replace(commit, snapshot=without_backup_copies(commit.snapshot, {row.name for row in view.stacks.values()}))
     snapshot = commit.snapshot
     owned = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == commit.source}
     missing = owned.keys() - snapshot.stack_names() - snapshot.kept_stacks(owned)

@@ -289,7 +289,7 @@ async def removed_job(source):
         (paused, "shop", "the update of shop_web is paused"),
         (rolled_back_and_restarted, "shop", "shop_web was rolled back, or was failing before the change"),
         (rolled_back_to_another_change, "shop", "shop_web was rolled back"),
-        (repaired_release, "shop", "the stack's release hasn't worked"),
+        (repaired_release, "shop", "the stack's release has not converged"),
         (upgraded_database, "db", "db_web would start on data that a later version has opened"),
         (other_volume, "shop", "a data mount of shop_web would change"),
         (lambda source: source.scale("db_web"), "db", "a replica of db_web that has data would be removed or moved"),
