@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, replace
 
 from stackd.base.errors import Problem, SpecErrors
@@ -89,6 +89,7 @@ def select_stacks(view: View, commit: SourceCommit, facts: Facts, options: SyncO
 def _with_removals(view: View, commit: SourceCommit, facts: Facts, options: SyncOptions) -> Selection | FindMoved:
     """Find out what a commit means for the stacks that it lacks."""
     source = view.sources.get(commit.source)
+    read = commit.snapshot.stack_names()
     if source is not None and source.kind is SourceKind.DIRECTORY:
         commit = replace(commit, snapshot=without_backup_copies(commit.snapshot, {row.name for row in view.stacks.values()}))
     snapshot = commit.snapshot
@@ -109,8 +110,22 @@ def _with_removals(view: View, commit: SourceCommit, facts: Facts, options: Sync
         snapshot = without_stacks(snapshot, hidden, staying)
     removals = choose_removals(staying, snapshot, approved=approved, has_moved=source is not None and source.moved)
     renames = tuple(rename_warnings(view, commit, set(removals.held)))
+    removals = _hold_originals(removals, copies=read - commit.snapshot.stack_names())
     snapshot = replace(snapshot, warnings=(*renames, *snapshot.warnings))
     return Selection(replace(commit, snapshot=snapshot), owned, removals, renames)
+
+
+def _hold_originals(removals: Removals, copies: Set[str]) -> Removals:
+    """Hold back the removal of a stack whose files are left only as a backup. After `mv shop shop.bak`, neither would run."""
+    originals = {old for old in removals.prune if any(copy.startswith(old) for copy in copies)} - removals.approved
+    if not originals:
+        return removals
+    return replace(
+        removals,
+        prune=tuple(old for old in removals.prune if old not in originals),
+        held=tuple(sorted({*removals.held, *originals})),
+        reason=removals.reason or "a stack that is named like its backup is not deployed",
+    )
 
 
 def basis_of(view: View, selection: Selection, sealer: SecretSealer, cluster_time: Instant) -> str:

@@ -47,12 +47,29 @@ def test_settings_deploy_a_backup_only_if_they_name_it(path, settings, expected)
     assert is_deployed(path, settings) == expected
 
 
+async def become_directory(manager):
+    directory = Source(name="main", kind=SourceKind.DIRECTORY, location="/srv/stacks")
+    await manager.writer.execute(PutSource(source=directory, principal=SYSTEM))
+
+
+def test_a_stack_that_is_renamed_to_a_backup_keeps_running_until_its_removal_is_approved():
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        await become_directory(manager)
+        await source.push({"shop/compose.yaml": app(), "blog.yaml": app()})
+        await source.push({"shop/compose.yaml": None, COPY: app()})
+        assert (source.images().keys(), manager.view.source_statuses["main"].held_prune) == ({"shop", "blog"}, ("shop",))
+        await source.sync(approve_prune=True)
+        assert source.images().keys() == {"blog"}
+
+    play(story)
+
+
 def test_only_a_directory_leaves_out_a_copy_and_only_a_new_one():
     async def story(manager):
         source = await PlannedSource(manager).add()
         await source.push({"shop/compose.yaml": app(), "blog-old.yaml": app()})
-        directory = Source(name="main", kind=SourceKind.DIRECTORY, location="/srv/stacks")
-        await manager.writer.execute(PutSource(source=directory, principal=SYSTEM))
+        await become_directory(manager)
         source.commit({COPY: app(), "blog-old.yaml": app("app:2")})
         assert "shopbak_web" not in {service.name for service in (await source.plan()).services}
         await source.push({})
