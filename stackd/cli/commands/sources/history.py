@@ -98,7 +98,8 @@ def _note_healings(revisions: Sequence[RevisionView], now: Instant, stack: str =
     for revision in revisions:
         for healing in revision.healings:
             if stack in ("", healing.stack):
-                title = f"self_heal restored stack {healing.stack} to {revision.commit[:_REVISION]} {ago(healing.at, now)}:"
+                commit = revision.commit[:COMMIT_DIGITS]
+                title = f"self_heal restored stack {healing.stack} to {commit} {ago(healing.at, now)}:"
                 click.echo("\n".join((title, *change_lines(healing.changes))), err=True)
 
 
