@@ -33,30 +33,34 @@ class LowDescriptors:
         self._reserved: list[int] = []
         self._lock = threading.Lock()
 
-    def use(self, open_socket: Callable[[], T], close: Callable[[T], None]) -> T | None:
+    def use(self, open_socket: Callable[[], T], close: Callable[[T], None]) -> tuple[T, int] | None:
         """Call `open_socket` so that the non-blocking netlink socket that it opens gets a file descriptor below 1024, as
         libnftables requires.
 
-        Return its result, or None if no such descriptor is available.
+        Return its result and that descriptor, or None if no such descriptor is available.
         """
-        if resource.getrlimit(resource.RLIMIT_NOFILE)[0] <= FD_SETSIZE:
-            return open_socket()
         with self._lock:
-            self._refill()
+            if resource.getrlimit(resource.RLIMIT_NOFILE)[0] > FD_SETSIZE:
+                self._refill()
             for _ in range(_ATTEMPTS):
                 if (number := self._next_low_descriptor()) is None:
                     break
                 result = open_socket()
                 if _is_nftables_socket(number):
-                    return result
+                    return result, number
                 close(result)  # another thread has opened or closed a file in between
         return None
 
-    def release(self, close: Callable[[], None]) -> None:
-        """Call `close` to close a libnftables socket, then reserve the freed descriptor number (below 1024) again before a
-        long-lived file takes it.
+    def release(self, number: int, close: Callable[[], None]) -> None:
+        """Call `close` to close the libnftables socket `number`, then reserve the freed descriptor number (below 1024) again
+        before a long-lived file takes it.
+
+        A socket's last close can take 10 ms. A copy moves that wait out of `close`, which blocks all use of the library.
         """
+        with self._lock:  # `use` would mistake the copy for its new socket
+            copy = os.dup(number)
         close()
+        os.close(copy)
         with self._lock:
             if self._reserved:
                 self._refill()

@@ -73,9 +73,9 @@ def open_nft(namespace: str = "") -> Nft | None:
     except OSError:
         pass
     else:
-        context = namespaces.inside(namespace, lambda: _context(library)) if namespace else _context(library)
-        if context is not None:
-            return _Library(library, context)
+        opened = namespaces.inside(namespace, lambda: _context(library)) if namespace else _context(library)
+        if opened is not None:
+            return _Library(library, *opened)
     command = find_program("nft")
     return _Command(command, namespace) if command else None
 
@@ -211,23 +211,37 @@ _descriptors = LowDescriptors()
 
 _closers = threading.BoundedSemaphore(16)
 
+_library_lock = threading.Lock()
+"""All contexts share one cache of interface names, which each command and each `nft_ctx_free` frees. Two such calls at once can
+crash the process.
+"""
 
-def _context(library: ctypes.CDLL) -> int | None:
-    """Create a libnftables context in the calling thread's network namespace, or return None if too many are open."""
-    return _descriptors.use(lambda: int(library.nft_ctx_new(0)), library.nft_ctx_free)
+
+def _context(library: ctypes.CDLL) -> tuple[int, int] | None:
+    """Create a libnftables context in the calling thread's network namespace, and return it with its socket's descriptor.
+    Return None if too many are open.
+    """
+    return _descriptors.use(lambda: int(library.nft_ctx_new(0)), partial(_free_context, library))
+
+
+def _free_context(library: ctypes.CDLL, context: int) -> None:
+    with _library_lock:
+        library.nft_ctx_free(context)
 
 
 class _Library:
     """Runs nftables transactions in a libnftables context."""
 
-    def __init__(self, library: ctypes.CDLL, context: int) -> None:
+    def __init__(self, library: ctypes.CDLL, context: int, descriptor: int) -> None:
         self._library = library
         self._context = context
+        self._descriptor = descriptor
         library.nft_ctx_buffer_output(self._context)
         library.nft_ctx_buffer_error(self._context)
 
     def run(self, ruleset: str) -> str:
-        code = self._library.nft_run_cmd_from_buffer(self._context, ruleset.encode())
+        with _library_lock:
+            code = self._library.nft_run_cmd_from_buffer(self._context, ruleset.encode())
         output: bytes = self._library.nft_ctx_get_output_buffer(self._context)
         error: bytes = self._library.nft_ctx_get_error_buffer(self._context)
         if code != 0:
@@ -259,7 +273,7 @@ class _Library:
             _closers.release()
 
     def _free(self) -> None:
-        _descriptors.release(lambda: self._library.nft_ctx_free(self._context))
+        _descriptors.release(self._descriptor, partial(_free_context, self._library, self._context))
 
 
 class _Command:
