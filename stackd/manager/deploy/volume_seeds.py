@@ -1,7 +1,7 @@
 """Handles a commit that changes a directory that provided a volume's initial content (its seed). Does no I/O.
 
 The volume keeps its data, so such a change alone replaces no tasks. It is recorded with the stack's ignored keys, which `plan`
-and `status` report, until the service changes for another reason.
+and `status` report, until its tasks are replaced for another reason.
 """
 
 from __future__ import annotations
@@ -11,13 +11,13 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from stackd.engine.state.model import Service
-from stackd.engine.state.releases.definitions import is_same_spec, is_same_version
+from stackd.engine.state.releases.definitions import is_same_spec
 from stackd.engine.state.values import IgnoredKey
 from stackd.engine.state.view import View
-from stackd.spec.stack import KeyEffect, Mount, ServiceSettings, TaskSpec
+from stackd.spec.stack import KeyEffect, Mount, TaskSpec
 
 
-def keep_seeds(view: View, present: Service, task: TaskSpec, settings: ServiceSettings) -> tuple[TaskSpec, list[IgnoredKey]]:
+def keep_seeds(view: View, present: Service, task: TaskSpec) -> tuple[TaskSpec, list[IgnoredKey]]:
     """Return the task spec to deploy for the existing service `present`, and a record for each changed git directory that only
     provided a volume's initial content.
     """
@@ -32,7 +32,9 @@ def keep_seeds(view: View, present: Service, task: TaskSpec, settings: ServiceSe
         for path, volume in sorted(changed.items())
     ]
     kept = replace(task, container=replace(task.container, mounts=mounts))
-    return kept if is_same_version(present.submitted.settings, settings) and is_same_spec(row.spec, kept) else task, records
+    if is_same_spec(row.spec, replace(kept, placement=row.spec.placement)):  # other constraints alone replace no task
+        return kept, records
+    return task, records
 
 
 def _with_earlier_seed(mount: Mount, before: Mapping[str, Mount]) -> Mount:

@@ -129,6 +129,26 @@ def test_changing_the_git_directory_that_prefilled_a_volume_replaces_no_task_and
     play(story)
 
 
+@pytest.mark.parametrize(
+    "deploy", ["{labels: [team=sales]}", "{replicas: 2}", "{placement: {constraints: [node.labels.a!=b]}}"]
+)
+def test_changed_seed_waits_for_a_commit_that_replaces_the_tasks_anyway(tmp_path, deploy):
+    async def story(manager):
+        repository = await following(manager)
+
+        async def mounts_after(files):
+            await push(repository, tmp_path, "commit", files)
+            return manager.view.specs[manager.service("a_app").spec].spec.container.mounts
+
+        volume = "volumes: [./data:/data]"
+        first = await mounts_after({"a/compose.yaml": stack("a:1", volume), "a/data/x": "1"})
+        assert await mounts_after({"a/data/x": "2"}) == first
+        assert await mounts_after({"a/compose.yaml": stack("a:1", f"{volume}, deploy: {deploy}")}) == first
+        assert await mounts_after({"a/compose.yaml": stack("a:2", f"{volume}, deploy: {deploy}")}) != first
+
+    play(story)
+
+
 def test_port_clash_between_two_new_stacks_skips_only_the_second(tmp_path):
     async def story(manager):
         repository = await following(manager)
