@@ -15,7 +15,7 @@ from collections import Counter
 from pathlib import Path
 
 from tests.history.adapt import adapt_history
-from tests.history.compare import FINDINGS, Kind, result_of
+from tests.history.compare import FINDINGS, Kind, Verdict, result_of
 from tests.history.replay import Replay
 from tests.history.repository import Repository
 from tests.history.stand_in import Watcher
@@ -86,7 +86,10 @@ def _replay(trees, scratch, options):
                 if verdict.kind is not Kind.DEPLOYED:
                     print(f"      {verdict.kind} {verdict.service or verdict.stack}: {verdict.detail}")
             sys.stdout.flush()
-    return results
+            if any(verdict.kind is Kind.CRASHED for verdict in verdicts):
+                break
+    not_replayed = [[Verdict(Kind.UNJUDGED, "")] for _ in trees[len(results) :]]
+    return results + not_replayed
 
 
 def summarize(results):

@@ -92,9 +92,10 @@ class Kind(StrEnum):
     MISSED = "missed"
     MISPLANNED = "misplanned"
     MISREPORTED = "misreported"
+    CRASHED = "crashed"
 
 
-FINDINGS = (Kind.RESTARTED, Kind.HELD, Kind.REVERTED, Kind.MISSED, Kind.MISPLANNED, Kind.MISREPORTED)
+FINDINGS = (Kind.RESTARTED, Kind.HELD, Kind.REVERTED, Kind.MISSED, Kind.MISPLANNED, Kind.MISREPORTED, Kind.CRASHED)
 
 
 @dataclass(frozen=True)

@@ -36,6 +36,14 @@ def broken_stack(number):
     return json.dumps({"services": {"web": service}})
 
 
+def _changes_only_own_keys(planned):
+    """Return True if a planned change is invisible to Docker, as when a new service changes another's defaults."""
+    fields = [entry["field"] for entry in planned["entries"]]
+    if not fields or planned["created"] or planned["removed"]:
+        return False
+    return all(field.startswith("x-stackd.") for field in fields)
+
+
 class Replay:
     """The state between commits. `log` gets each command with its output."""
 
@@ -106,6 +114,9 @@ class Replay:
             verdicts.append(Verdict(Kind.UNJUDGED, "", detail=f"there is no plan: {plan_output}"))
         if code == TIMED_OUT:
             verdicts.append(Verdict(Kind.UNJUDGED, "", detail="the deployment has no result"))
+        for node in self._cluster.nodes:
+            if not node.is_running:
+                verdicts.append(Verdict(Kind.CRASHED, "", detail=f"the daemon of {node.name} exited with {node.exit_code}"))
         return code, verdicts
 
     def _commit(self, files, subject):
@@ -157,7 +168,7 @@ class Replay:
         if view["refused"]:
             waiting = (*self._wanted, *self._deployed)
         return Plan(
-            changed=frozenset(service["name"] for service in services),
+            changed=frozenset(service["name"] for service in services if not _changes_only_own_keys(service)),
             restarted=frozenset(service["name"] for service in services if service["created"] or service["removed"]),
             waiting=frozenset(waiting),
         )
