@@ -119,7 +119,7 @@ def run(
             "these options need a COMMAND: without one, the job runs with the settings in its stack file",
             f"add the command; or, {_image_hint()}",
         )
-    if command and command[0] in ("-d", "--detach", "--stop", "-i", "-t", "-T", "-it"):
+    if command and command[0] in ("-d", "--detach", "--stop", "-i", "-t", "-it"):
         raise click.UsageError(f"put {command[0]} before the name: stackd run {command[0]} {name}")
     if stop and (command or detach):
         raise click.UsageError("--stop takes only the name of a job or one-off command")

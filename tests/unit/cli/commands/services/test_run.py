@@ -12,3 +12,11 @@ def test_options_for_the_task_are_accepted_only_with_a_command(stackd):
     assert done.code == 0, done.err
     (sent,) = (request for request in stackd.control.requests if isinstance(request, RunCommandRequest))
     assert (sent.command, sent.env, sent.user, sent.working_dir) == (("ls",), ("DEBUG=1",), "ann", "/srv")
+
+
+def test_arguments_of_an_entrypoint_may_begin_with_the_option_for_no_terminal(stackd):
+    stackd.control.handlers[RUN_COMMAND] = lambda _: [ExecPiece(task="run1"), ExecPiece(is_over=True, exit_code=0)]
+    done = stackd("run", "shop_dump", "-T", "sessions")  # pg_dump's option to leave out a table
+    assert done.code == 0, done.err
+    (sent,) = (request for request in stackd.control.requests if isinstance(request, RunCommandRequest))
+    assert (sent.command, sent.interactive) == (("-T", "sessions"), False)
