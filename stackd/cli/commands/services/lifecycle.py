@@ -30,6 +30,7 @@ from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.service_change import change_services
 from stackd.cli.wait.verdict import RolloutExpectation
+from stackd.engine.state.values import SYSTEM
 
 
 def _verb(command: Callable[..., None]) -> click.Command:
@@ -186,8 +187,17 @@ def _unfinished_deployments(daemon: Daemon, stacks: set[str]) -> list[RevisionVi
         history = daemon.call(HISTORY, HistoryRequest()).items
     except StackdError:
         return []  # the services have results of their own
-    own = (revision for revision in history if not stacks.isdisjoint(revision.changed or ()))
-    return [revision for revision in own if revision.result == "rolling" or (revision.ending and not revision.ending.is_over)]
+    unfinished = []
+    redeployed: set[str] = set()
+    for revision in history:  # newest first
+        own = stacks.intersection(revision.changed or ())
+        # A failure that a later deployment has answered is no longer the result, even if its revert goes on.
+        is_failing = revision.ending is not None and not revision.ending.is_over and bool(own - redeployed)
+        if own and (revision.result == "rolling" or is_failing):
+            unfinished.append(revision)
+        if revision.principal != str(SYSTEM):
+            redeployed |= own
+    return unfinished
 
 
 def _is_reverting(revision: RevisionView, services: tuple[str, ...]) -> bool:

@@ -182,3 +182,19 @@ def test_commit_status_and_alert_say_what_runs_once_the_updates_have_ended(tell)
         assert statuses[-1][2].startswith("on the new version: shop_api, shop_web; not running: shop_worker; shop_worker")
 
     tell(story, "notify: [chat]")
+
+
+@pytest.mark.parametrize(("is_fixed", "code"), [(False, 6), (True, 0)])
+def test_wait_during_a_revert_reports_a_fix_that_has_followed(tell, is_fixed, code):
+    async def story(team):
+        await team.push(shop=stack(api=("api:1", SLOW), web="web:1"))
+        await team.commit(shop=stack(api=("api:2", SLOW), web="bad"))
+        await team.run("sync main")
+        while "(rollback" not in await team.run("history"):
+            await asyncio.sleep(1)
+        if is_fixed:
+            await team.commit(shop=stack(api=("api:1", SLOW), web="web:3"))
+            await team.run("sync main")
+        await team.run("wait shop", code)
+
+    tell(story)
