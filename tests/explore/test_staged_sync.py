@@ -85,3 +85,11 @@ def test_time_and_people_are_not_awaited(play, gate):
         assert asyncio.get_running_loop().time() - began < 60
 
     play(story)
+
+
+def test_suspended_staging_is_no_failure_while_nothing_is_pushed(play):
+    async def story(pipeline):
+        await pipeline.type("source suspend staging")
+        await pipeline.sync_live(0, "live")
+
+    play(story)

@@ -9,6 +9,7 @@ import click
 from msgspec.structs import replace
 
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitState
+from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.control.service import STATUS, SYNC, SyncRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView, StatusView
@@ -94,7 +95,7 @@ def check_promoted(daemon: Daemon, status: StatusView, source: SourceView, commi
     """Raise the error of a commit that has stopped before it could reach a source, unless that source shows the wait itself."""
     chain = upstream_sources(status, source.name)
     for upstream in status.sources:
-        if upstream.name in chain and upstream.suspended is not None:  # it can't have seen the newest push
+        if upstream.name in chain and upstream.suspended is not None and not _has_seen_newest(daemon, upstream):
             message = f"source {source.name} follows {upstream.name}, which is suspended"
             raise Refused("source.waits", message, hint=RESUMPTION.hint(upstream.name))
     result = daemon.call(COMMIT_RESULT, CommitResultRequest(source=source.name, commit=commit))
@@ -103,3 +104,12 @@ def check_promoted(daemon: Daemon, status: StatusView, source: SourceView, commi
     shows_wait = bool(source.awaits or source.waits or source.promotion or source.held_prune)
     if result.state in (CommitState.PENDING, CommitState.BLOCKED) and not shows_wait:
         raise commit_error(source.name, replace(result, state=CommitState.BLOCKED), BuildOutputs(daemon))
+
+
+def _has_seen_newest(daemon: Daemon, source: SourceView) -> bool:
+    """Return True if nothing was pushed since a suspended source's last poll. Only a plan still reads its repository."""
+    try:
+        plan = daemon.call(PLAN_SOURCE, PlanSourceRequest(source=source.name, hide_values=True))
+    except StackdError:
+        return False
+    return plan.commit is not None and plan.commit.id == source.seen
