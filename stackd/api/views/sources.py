@@ -64,6 +64,8 @@ class SkippedFileView(View, frozen=True, kw_only=True):
     path: str
     reason: str
     stack: str = ""
+    is_held: bool = False
+    """The stack has no error, but waits for a decision about data."""
 
 
 class SourceView(View, frozen=True, kw_only=True):

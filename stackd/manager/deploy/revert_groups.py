@@ -16,13 +16,15 @@ from stackd.engine.state.sources.stack_groups import split_by_group
 from stackd.engine.state.view import View
 from stackd.gitops.conflicts.environment_claims import ClaimKind, claims_of
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.spec.stack import ServiceSettings, TaskSpec
+from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
 
 
 def find_moves(
     view: View, prepared: PreparedStacks, changed: Collection[str], removed: Collection[str] = ()
 ) -> tuple[tuple[str, ...], ...]:
-    """Return each set of `changed` and `removed` stacks between which data, a host name or a port moves."""
+    """Return each set of `changed` and `removed` stacks between which data, a host name or a port moves, or that share a
+    config or secret with new content.
+    """
     unstored = {row.digest: row for row in prepared.specs}
     wanted = {stack.name: set(_wanted_claims(view, stack, unstored)) for stack in prepared.manifests if stack.name in changed}
     givers: defaultdict[str, set[str]] = defaultdict(set)
@@ -34,6 +36,13 @@ def find_moves(
             givers[claim].add(stack)
         for claim in after - before:
             takers[claim].add(stack)
+    for manifest in prepared.manifests:
+        if manifest.name not in changed:
+            continue
+        for claim in _renewed_files(view, manifest):
+            givers[claim].add(manifest.name)
+        for external in manifest.externals:
+            takers[f"{external.kind} {external.name}"].add(manifest.name)
     return tuple(sorted({tuple(sorted(givers[claim] | takers[claim])) for claim in givers.keys() & takers.keys()}))
 
 
@@ -43,6 +52,15 @@ def find_renames(view: View, pushes: Mapping[str, str], removed: Set[str]) -> It
     for stacks in split_by_group(pushes, added | removed):
         if not (added.isdisjoint(stacks) or removed.isdisjoint(stacks)):
             yield stacks
+
+
+def _renewed_files(view: View, stack: StackManifest) -> Iterator[str]:
+    for file in stack.configs:
+        if (config := view.configs.get(file.name)) is not None and config.digest != file.digest:
+            yield f"{ExternalKind.CONFIG} {file.name}"
+    for file in stack.secrets:
+        if (secret := view.secrets.get(file.name)) is not None and secret.digest != file.digest:
+            yield f"{ExternalKind.SECRET} {file.name}"
 
 
 def _present_claims(view: View, stack: str) -> Iterator[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from stackd.base.errors import Forbidden, Problem, Refused, SpecErrors, StackdError
 from stackd.base.masking import Mask
@@ -22,12 +22,13 @@ def format_warnings(warnings: Sequence[Problem]) -> tuple[str, ...]:
     return tuple(map(format_warning, warnings[:MAX_WARNINGS]))
 
 
-def skipped_files(snapshot: SourceSnapshot, sealer: SecretSealer) -> tuple[SkippedFile, ...]:
+def skipped_files(snapshot: SourceSnapshot, sealer: SecretSealer, held: Container[str] = ()) -> tuple[SkippedFile, ...]:
     """List the files that aren't deployed. The digests of stacks are keyed, because they cover secrets."""
     broken = []
     for stack in snapshot.broken:
         digest = sealer.secret_digest(stack.digest.encode()) if stack.digest else ""
-        broken.append(SkippedFile(path=stack.file, reason=format_warning(stack.problem), stack=stack.name, digest=digest))
+        reason = format_warning(stack.problem)
+        broken.append(SkippedFile(path=stack.file, reason=reason, stack=stack.name, digest=digest, is_held=stack.name in held))
     others = (SkippedFile(path=path, reason=reason) for path, reason in snapshot.skipped.items() if path.isprintable())
     return (*broken, *others)[:MAX_SKIPPED]
 

@@ -161,6 +161,8 @@ class SkippedFile(Record):
     reason: str
     stack: str = ""
     digest: Annotated[str, since(8)] = ""
+    is_held: Annotated[bool, since(12)] = False
+    """The stack has no error, but waits for a decision about data."""
 
 
 class FailedBuild(Record):

@@ -258,8 +258,12 @@ class _DraftedCommit:
         for group in divide_groups(self._pushes, division):
             orphans = [orphan for orphan in self._orphans if cause_of(orphan) in group]
             refusal = self._check_data(part, orphans, [(old, new) for old, new in contests if new.stack in group])
-            if refusal is not None and refusal.code != WAITING:
-                held |= dict.fromkeys(group, Problem(refusal.code, refusal.message, hint=refusal.hint))
+            if refusal is None or refusal.code == WAITING:
+                continue
+            message = refusal.message
+            if len(group) > 1:
+                message += f"; these stacks go together: {', '.join(group)}"
+            held |= dict.fromkeys(group, Problem(refusal.code, message, hint=refusal.hint))
         if self._options.is_plan and any(self._changes.origin_of(stack) == self._snapshot.label for stack in held):
             return {}  # the check of the pull request that causes a hold must fail
         return held

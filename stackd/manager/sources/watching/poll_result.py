@@ -96,7 +96,7 @@ class PollResult:
             tag=self.snapshot.tag,
             held_prune=self._held_removals(),
             warnings=format_warnings(warnings),
-            skipped=skipped_files(selected, sealer),
+            skipped=skipped_files(selected, sealer, held=self.decision.data_hold.problems if self.decision else ()),
             passed=tuple(self._undeployed_commits(selected, before)),
             progress=with_new_warnings(progress, before, self.snapshot, warnings),
         )

@@ -75,6 +75,8 @@ def source_problems(source: SourceView, since: str | None = None, fix: Remedy | 
     skipped = [one for one in source.skipped if one.stack] if source.error_code == STACKS_SKIPPED else []
     for one in skipped:
         what, then = f"stack {one.stack} of source {source.name} was skipped", f"fix the error in {one.path}"
+        if one.is_held:
+            then = "keep or abandon the data, as described above"
         found = problem("source", ACT, what, one.reason, then, source.error_code, effect="the other stacks are deployed")
         yield msgspec.structs.replace(found, subject=one.stack, stack=one.stack)
     if source.error and not skipped:

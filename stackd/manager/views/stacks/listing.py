@@ -149,7 +149,8 @@ def source_view(
         standing="waiting" if promotion and standing in ("", RevisionState.CONVERGED) else standing,
         moved=source.moved,
         skipped=tuple(
-            SkippedFileView(path=one.path, reason=one.reason, stack=one.stack) for one in (status.skipped if status else ())
+            SkippedFileView(path=one.path, reason=one.reason, stack=one.stack, is_held=one.is_held)
+            for one in (status.skipped if status else ())
         ),
         allowed=source.allowed,
         interval_seconds=source.interval_ns / SECOND,

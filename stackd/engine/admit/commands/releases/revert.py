@@ -185,9 +185,12 @@ def _failure_of(view: View, group: Revision) -> Release | Revision | None:
     if group.cause is None:
         return None
     service = view.service_named(group.cause.service)
-    if service is not None and service.stack in affected_stacks(view, group):
-        return group
-    return None
+    if service is None or service.stack not in affected_stacks(view, group):
+        return None
+    is_in_other_group = any(service.stack in other for other in group.groups if other != group.changed)
+    if group.independent and is_in_other_group:  # a config or secret with new content would have joined the two groups
+        return None
+    return group
 
 
 def _is_still_deployed(view: View, failed: Revision) -> bool:

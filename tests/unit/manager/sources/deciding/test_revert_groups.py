@@ -85,6 +85,17 @@ def test_stacks_return_with_those_of_their_group(tell, settings, blog, wiki):
     tell(story, settings, reverts=True)
 
 
+def test_pushes_in_one_poll_are_reverted_separately(tell):
+    async def story(team):
+        healthy = await team.commit(blog=app("app:2"))
+        breaking = await team.commit(shop=app("bad"))
+        await team.wait(breaking, 6)
+        await team.wait(healthy, 0)
+        assert images(team) == ("app:1", "app:2")
+
+    tell(story, ALONE, reverts=True)
+
+
 def test_two_failed_stacks_are_reverted_and_repaired_separately(tell):
     async def story(team):
         await team.wait(await team.commit(shop=app("bad"), blog=app("bad")), 6)
@@ -114,6 +125,22 @@ def test_a_volume_that_both_stacks_keep_does_not_link_them(tell):
         await team.push(shop=app_with("volume", "app:1"))
         await team.push(shop=app_with("volume", "bad"), blog=app_with("volume", "app:2"))
         assert images(team) == ("app:1", "app:2")
+
+    tell(story, ALONE, reverts=True)
+
+
+@pytest.mark.parametrize(("content", "owner"), [("old", "app:2"), ("new", "app:1")])
+def test_the_owner_of_a_config_returns_with_its_user_only_if_the_content_is_new(tell, content, owner):
+    def stacks(blog, shop, content):
+        return {
+            "blog": app(blog, "configs: [site]") + f"configs: {{site: {{name: site, content: {content}}}}}",
+            "shop": app(shop, "configs: [site]") + "configs: {site: {external: true}}",
+        }
+
+    async def story(team):
+        await team.push(**stacks("app:1", "app:1", "old"))
+        await team.push(**stacks("app:2", "bad", content))
+        assert images(team) == ("app:1", owner)
 
     tell(story, ALONE, reverts=True)
 
