@@ -11,6 +11,7 @@ from stackd.images.model import ImageSettings
 from tests.explore import virtual_cli
 from tests.explore.hints.server import Server
 from tests.explore.search import replay
+from tests.explore.shapes import LINE
 from tests.explore.world import Command
 from tests.support.simulator.host import FakeVolume
 from tests.support.simulator.loop import run
@@ -263,6 +264,20 @@ def test_a_nodes_silence_keeps_only_the_proven_change_waiting():
         await shop.release(db("app:2", "data:/srv"))
         assert not await shop.wait_message()
         assert "could not tell" in (await shop.output("status"))[1]
+
+    play(story, APP)
+
+
+def test_a_proven_loss_keeps_waiting_after_another_stack_was_deployed():
+    async def story(shop):
+        await shop.release(db("app:files", "data:/srv"))
+        blog = json.dumps({"services": {"site": {"image": "app:1"}}})
+        shop.push({"shop/stack.yaml": shop._stack, "blog.yaml": blog, ".stackd.yaml": json.dumps({"defaults": LINE})})
+        await shop.output("sync main")
+        assert "blog" in shop.cluster.view.stacks
+        await shop.cluster.kill_agent(shop.cluster.nodes[0])
+        await shop.output("sync main")
+        assert "could not tell" in await shop.wait_message()
 
     play(story, APP)
 

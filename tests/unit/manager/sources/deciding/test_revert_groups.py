@@ -9,9 +9,12 @@ import pytest
 
 from stackd.base.errors import SpecErrors
 from stackd.gitops.settings.file import read_settings
+from stackd.manager.notify.pending import statuses_due
+from stackd.notify.commit_status import Outcome
 from tests.support.builders.gated_source import GatedSource
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import app
+from tests.unit.manager.builds.runner_support import with_builder
 from tests.unit.manager.sources.deciding.test_stack_groups import approve, images
 from tests.unit.manager.sources.promotion.stack_promotion_support import BY_STACK, with_teams
 
@@ -28,6 +31,12 @@ MOVABLE = {
 }
 
 
+def newest_status(team):
+    view = team.manager.view
+    posted = {status.commit: status.outcome for status, _ in statuses_due(view, view.sources["main"], (), view.now)}
+    return posted[view.source_statuses["main"].seen]
+
+
 def app_with(what, image):
     keys, top = MOVABLE[what]
     return app(image, keys) + top
@@ -40,15 +49,18 @@ def test_only_the_commit_that_breaks_a_stack_fails(tell, more, options):
         assert "revert_group" not in await team.wait(breaking, 6)
         await asyncio.sleep(60)
         assert images(team) == ("app:1", "app:2")
+        assert newest_status(team) is not Outcome.DONE
         await team.wait(breaking, 0, "--stack blog")
         later = [await team.commit()]
         await team.wait(later[0], 0)
+        assert newest_status(team) is Outcome.DONE
         later.append(await team.commit(blog=app("app:3")))
         await team.wait(later[1], 0)
         assert images(team) == ("app:1", "app:3")
         await team.wait(breaking, 6)
         states = {row["commit"]: row["ending"]["state"] for row in (await team.read("history"))["items"]}
         assert [states[commit] for commit in later] == ["converged", "converged"]
+        assert newest_status(team) is Outcome.DONE
 
     tell(story, ALONE + more, **options)
 
@@ -94,6 +106,17 @@ def test_pushes_in_one_poll_are_reverted_separately(tell):
         assert images(team) == ("app:1", "app:2")
 
     tell(story, ALONE, reverts=True)
+
+
+def test_a_failed_build_fails_only_its_own_commit():
+    async def story(project, _builder):
+        breaking = await project.push({".stackd.yaml": "build: true\n" + ALONE, "shop/src/code": "2"})
+        await asyncio.sleep(60)
+        later = await project.push({"README": "text"})
+        await project.run(f"sync main --wait --commit {later}", 0)
+        await project.run(f"sync main --wait --commit {breaking}", 5)
+
+    with_builder(story)
 
 
 def test_two_failed_stacks_are_reverted_and_repaired_separately(tell):
