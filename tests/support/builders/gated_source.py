@@ -10,7 +10,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ApproveSource
 from stackd.manager.sources.options import SyncOptions
-from tests.support.builders.live_manager import ANN
+from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
 
 OPENS_SECONDS = 3600
@@ -70,6 +70,13 @@ class GatedSource(PlannedSource):
         await asyncio.sleep(OPENS_SECONDS)
         for _ in range(3):
             await self.poll()
+
+
+def with_source(story, **options):
+    async def main(manager):
+        await story(await GatedSource(manager).start(**options))
+
+    play(main)
 
 
 def database(volume: str, image: str = "v1") -> str:

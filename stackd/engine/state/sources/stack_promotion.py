@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from stackd.base.time import Instant, after
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.model.promotion_candidates import Candidate
-from stackd.engine.state.sources.progress import waits_of
+from stackd.engine.state.sources.progress import progress_of, waits_of
 from stackd.engine.state.sources.stack_groups import RevertGroups, divide_groups, linked_stacks, split_by_group
 from stackd.engine.state.values import PrincipalKind, RevisionState, TrialState
 from stackd.engine.state.view import View
@@ -53,6 +53,11 @@ def candidates_of(view: View, source: str) -> dict[str, Candidate]:
 
 def groups_of(candidates: Mapping[str, Candidate]) -> dict[str, str]:
     return {name: row.group for name, row in candidates.items()}
+
+
+def linked_groups(view: View, source: Source) -> dict[str, str]:
+    """Return the group in which each linked stack is promoted, by its name with the suffix of `source`."""
+    return {name + source.suffix: row.group for name, row in candidates_of(view, source.name).items() if row.group}
 
 
 def with_linked(candidates: Mapping[str, Candidate], stacks: Iterable[str]) -> set[str]:
@@ -100,6 +105,8 @@ def after_reading(
     known, status = candidates_of(view, source.name), view.source_statuses.get(source.after)
     suffix = upstream_of(view, source).suffix
     origins = {one.stack.removesuffix(suffix): one.commit for one in waits_of(status)}
+    held = (change for change in progress_of(status).pending if not (change.gates or change.is_interrupted))  # for their data
+    origins |= {change.stack.removesuffix(suffix): change.commit for change in held}
     untested: defaultdict[str, set[str]] = defaultdict(set)
     rows = {}
     for name in sorted(known.keys() | definitions.keys()):

@@ -21,6 +21,7 @@ from stackd.engine.state.model.manifest import manifest_of
 from stackd.engine.state.releases.definitions import as_running
 from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.sources.stack_groups import RevertGroups, divide_groups
+from stackd.engine.state.sources.stack_promotion import linked_groups, stack_offer
 from stackd.engine.state.store import Tables
 from stackd.engine.state.values import Wait, WaitReason
 from stackd.engine.state.values.pending_changes import WHOLE_COMMIT, Consent
@@ -188,6 +189,9 @@ class _DraftedCommit:
         """Return the push group of each stack that the commit changes or removes."""
         changed = {*differing_stacks(self._view, self._whole, self._drafted.changed), *self._whole.prune}
         groups = self._changes.groups_with(changed)
+        source = self._view.sources.get(self._source)
+        if source is not None and stack_offer(self._view, source) is not None:  # it may have read several pushes at once
+            groups |= linked_groups(self._view, source)
         return {stack: groups[stack] for stack in changed}
 
     def _moves(self) -> tuple[tuple[str, ...], ...]:

@@ -26,7 +26,7 @@ from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.releases.holds import holds_of
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.sources.stack_groups import divide_groups
-from stackd.engine.state.sources.stack_promotion import candidates_of
+from stackd.engine.state.sources.stack_promotion import linked_groups
 from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
 
@@ -105,8 +105,7 @@ def _groups_of(view: View, given: DeployRevision, changed: Set[str]) -> tuple[tu
         earlier.update(given.groups)
         source = view.sources.get(given.source)
         if source is not None and given.promoted is not None:
-            candidates = candidates_of(view, source.name).values()
-            earlier |= {candidate.stack + source.suffix: candidate.group for candidate in candidates if candidate.group}
+            earlier |= linked_groups(view, source)
     return divide_groups({stack: earlier.get(stack, given.label) for stack in changed}, given.revert_groups)
 
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
-from tests.support.builders.gated_source import database
+from stackd.base.errors import StackdError
+from tests.support.builders.gated_source import database, with_source
 from tests.support.builders.planned_source import app
-from tests.unit.manager.sources.deciding.test_pending_changes import with_source
+from tests.unit.manager.sources.promotion.stack_promotion_support import PASSED, with_teams
 
 pytestmark = pytest.mark.slow
 
@@ -146,3 +149,21 @@ def test_the_held_commit_fails_and_later_ones_succeed(tell, settings, readme, ga
         await team.wait(await team.commit(), 3 if gate and readme else readme)
 
     tell(story, settings)
+
+
+def test_a_hold_on_staging_keeps_only_its_stack_from_production():
+    async def story(teams):
+        async def push(files=None, **images):
+            with pytest.raises(StackdError, match="left behind"):
+                await teams.push(files, **images)
+
+        await teams.push({"shop.yaml": database("data")})
+        await teams.released()
+        await push({"shop.yaml": database("files", "v2")})
+        await push(blog="v2")
+        await asyncio.sleep(PASSED)
+        assert updated(teams.production) == ["blog"]
+        await teams.push({"shop.yaml": database("data", "v3")})
+        assert await teams.released() == {"blog": "v2", "shop": "v3"}
+
+    with_teams(story)

@@ -13,17 +13,9 @@ from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.values.pending_changes import PENDING_LEVEL
 from stackd.manager.sources.deciding.lookups import Lookups
 from stackd.manager.sources.options import SyncOptions
-from tests.support.builders.gated_source import GatedSource, database
-from tests.support.builders.live_manager import play
+from tests.support.builders.gated_source import database, with_source
 from tests.support.builders.planned_source import app
 from tests.support.simulator.stacks import a_service, a_stack
-
-
-def with_source(story, **options):
-    async def main(manager):
-        await story(await GatedSource(manager).start(**options))
-
-    play(main)
 
 
 def failing_reports(source):

@@ -15,7 +15,6 @@ from tests.support.builders.gated_source import GatedSource
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import app
 from tests.unit.manager.builds.runner_support import with_builder
-from tests.unit.manager.sources.deciding.test_stack_groups import approve, images
 from tests.unit.manager.sources.promotion.stack_promotion_support import BY_STACK, with_teams
 
 pytestmark = pytest.mark.slow
@@ -29,6 +28,16 @@ MOVABLE = {
     "label": ("deploy: {labels: {traefik.http.routers.r.rule: 'Host(`example.org`)'}}", ""),
     "volume": ("volumes: ['data:/data']", "volumes: {data: {name: data}}\n"),
 }
+
+
+def images(team):
+    return team.source.images()["shop"], team.source.images()["blog"]
+
+
+async def approve(team):
+    await team.run("approve main --yes")
+    await team.run("sync main")
+    await asyncio.sleep(60)
 
 
 def newest_status(team):
