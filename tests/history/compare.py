@@ -201,6 +201,11 @@ def find_cause(name, deployed, wanted):
     for target, source in sorted(_data(stack.services) - _data(predecessors)):
         if target in lost_targets:
             return f"{source} replaces the data at {target}"
+    for key in sorted(old.keys() & stack.services.keys()):
+        before = set(old[key].data.values())
+        after = set(stack.services[key].data.values())
+        if before - after and after - before:
+            return f"{min(after - before)} replaces {min(before - after)}"
     return ""
 
 

@@ -126,6 +126,14 @@ def test_a_renamed_volume_excuses_the_hold_of_its_own_stack_only():
     assert found == [Kind.HELD, Kind.REFUSED]
 
 
+@pytest.mark.parametrize(
+    ("data", "kind"),
+    [({"/media": "new"}, Kind.REFUSED), ({"/media": "old"}, Kind.HELD), ({"/data": "old", "/media": "new"}, Kind.HELD)],
+)
+def test_a_volume_at_another_path_excuses_a_hold_only_if_it_replaces_one(data, kind):
+    assert kinds(shop(a_service(data={"/data": "old"})), shop(a_service(data=data)), SKIPS, UNTOUCHED) == [kind]
+
+
 def test_a_port_conflict_excuses_the_newcomer_but_not_the_owner():
     ports = frozenset({(80, "tcp")})
     wanted = {"blog": Stack({"blog_web": a_service(ports=ports)}), **shop(a_service("web:2", ports=ports))}
