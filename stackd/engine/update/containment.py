@@ -17,10 +17,11 @@ from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, is_live, is_lost, node_matches
 from stackd.engine.slots.volumes.data_guard import may_replica_return
 from stackd.engine.state.dirty import SlotKey, slot_key
-from stackd.engine.state.model import Task
+from stackd.engine.state.model import Service, Task
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
-from stackd.engine.state.values import PAUSED, PreviousSpec, RolloutState
+from stackd.engine.state.values import PAUSED, RolloutState
+from stackd.engine.state.view import View
 from stackd.engine.update.versions import earlier_version, has_worked
 from stackd.spec.stack import FailureAction
 
@@ -37,12 +38,12 @@ def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
     if version is None or slots.wanted.is_up_to_date(task):
         return slots
     old_slots = slots.at_version(version, task.revision)
-    if not _may_fill(old_slots, slot_key(task)):
+    if _excludes_node(old_slots, slot_key(task)):
         return slots
     if rollout.state in PAUSED:  # a paused update or a paused rollback
         return old_slots
     if rollout.state is not RolloutState.UPDATING:
-        return slots  # the task has the version that is being rolled back
+        return slots  # a rollback is under way, and the task has the version that it replaces
     if version.is_unproven:
         return slots  # the old version has never worked, so it is no safer
     if _lacks_new_image(slots):
@@ -92,67 +93,83 @@ def _is_on_trial_elsewhere(slots: SlotSet, task: Task) -> bool:
 def for_empty_slot(slots: SlotSet, slot: Slot) -> SlotSet:
     """Return the slots at the version for a slot that has no live task.
 
-    During an update from v1 to v2, the first rule that applies decides:
-
-    1. stackd has stopped a working task in the slot, as for a drain: the version that `for_successor` chooses for a move.
-    2. The update is paused, and v1 has worked while v2 hasn't: v1. An example is a slot that scaling adds during the pause.
-    3. Otherwise: v2.
-
-    Rules 1 and 2 give v2 instead of v1 in these cases:
-
-    - A later version may have written to the replica's data (`data_guard`).
-    - The restart policy forbids replacing the slot's stopped v1 task.
-    - The service is global, and v1's constraints exclude the slot's node.
+    During an update from v1 to v2, that is v2, with two exceptions: stackd has stopped a working v1 task in the slot
+    (`_for_stopped_task`), or the update is paused (`_for_paused_update`).
     """
     rollout = current_rollout(slots.draft, slots.service)
     if rollout is None:
         return slots
-    chosen = _last_working_version(slots, slot, rollout)
-    if chosen is not slots and not may_replica_return(slots.draft, slots.service, chosen.wanted.spec, slot.key):
-        return slots  # only a rollback may start an older version on this data
+    chosen = _for_stopped_task(slots, slot)
+    if chosen is None:
+        chosen = _for_paused_update(slots, slot, rollout)
+    if chosen is slots:
+        return slots
+    if not may_replica_return(slots.draft, slots.service, chosen.wanted.spec, slot.key):
+        return slots  # a later version may have written to the data, so only a rollback may start an older version on it
     return chosen
 
 
-def _last_working_version(slots: SlotSet, slot: Slot, rollout: Rollout) -> SlotSet:
-    """Apply the three rules of `for_empty_slot`."""
+def _for_stopped_task(slots: SlotSet, slot: Slot) -> SlotSet | None:
+    """Return the slots at the version that follows a working task which stackd has stopped in `slot`, as for a drain.
+
+    Return None if the slot's past tasks don't decide the version.
+    """
     view = slots.draft
     service = slots.service
     stopped = [task for task in slot.tasks if task.desired is TaskState.SHUTDOWN and not task.is_canary]
     for task in reversed(stopped):
-        status = view.status_of(task.id)
-        # A task of the newest version counts as working only if it became stable. For an older version, having run is enough.
-        if earlier_version(service, task) is None:
-            has_served = task.spec == service.spec and was_stable(view, service, task)
-        else:
-            has_served = bool(status.running_at)
-            if has_served and not may_restart(view, task):
-                return slots  # the restart policy forbids another task of the old version
-        if has_served and status.state not in SELF_TERMINATED:
+        if not _has_served(view, service, task):
+            continue
+        is_old = task.spec != service.spec
+        if is_old and not may_restart(view, task):
+            return slots  # the restart policy forbids another task of the old version
+        has_ended_by_itself = view.status_of(task.id).state in SELF_TERMINATED
+        if not has_ended_by_itself:
             return for_successor(slots, task, is_moving=True)
+    return None
 
-    if rollout.state is not RolloutState.PAUSED:  # rule 2 covers only a paused update, and not a paused rollback
-        return slots
+
+def _has_served(view: View, service: Service, task: Task) -> bool:
+    """Return True if a stopped task shows that its version works for its replica."""
+    if task.spec == service.spec:
+        # Having run isn't enough. A replica that crashed as a bad release began has got that release out of turn, and would
+        # keep failing with it after the pause.
+        return was_stable(view, service, task)
+    if earlier_version(service, task) is None:
+        return False  # the service no longer keeps that version
+    return bool(view.status_of(task.id).running_at)
+
+
+def _for_paused_update(slots: SlotSet, slot: Slot, rollout: Rollout) -> SlotSet:
+    """Return the slots at the last working version if the update is paused, as for a slot that scaling adds meanwhile."""
+    if rollout.state is not RolloutState.PAUSED:
+        return slots  # no reason is known for leaving out a paused rollback, which `for_successor` treats like an update
     if slots.fallback is None:  # cached, because the answer reads all tasks and is the same for every slot
-        slots.fallback = _at_working_version(slots, service.previous)
-    if _may_fill(slots.fallback, slot.key):
-        return slots.fallback
-    return slots
+        slots.fallback = _at_working_version(slots)
+    if _excludes_node(slots.fallback, slot.key):
+        return slots
+    return slots.fallback
 
 
-def _may_fill(slots: SlotSet, key: SlotKey) -> bool:
-    """Return False for a global service's slot on a node that the constraints of the desired spec exclude."""
+def _excludes_node(slots: SlotSet, key: SlotKey) -> bool:
+    """Return True for a global service's slot on a node that the constraints of the desired spec exclude.
+
+    A release may have widened the constraints. On such a node, an old task would be stopped and created again without end.
+    """
     _, node_id = key
-    return not node_id or node_matches(slots.draft, slots.wanted.spec, node_id)
+    return bool(node_id) and not node_matches(slots.draft, slots.wanted.spec, node_id)
 
 
-def _at_working_version(slots: SlotSet, previous: PreviousSpec | None) -> SlotSet:
-    """Return the slots at the `previous` version if that version has worked and the newest hasn't."""
+def _at_working_version(slots: SlotSet) -> SlotSet:
+    """Return the slots at the previous version if that version has worked and the newest hasn't."""
     view = slots.draft
     service = slots.service
+    previous = service.previous
     if previous is None or previous.is_unproven:
         return slots
     if previous.spec == service.spec or has_worked(view, service):
         return slots
+    # `PreviousSpec` doesn't record the revision that deployed it, but a remaining task of that version does.
     for task in view.tasks_of_service(service.id):
         if task.spec == previous.spec and is_live(task):
             return slots.at_version(previous, task.revision)
