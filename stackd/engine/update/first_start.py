@@ -11,12 +11,13 @@ update pauses.
 The waiting slots don't run the old version meanwhile, because people stop a service to convert its data. The one exception is
 a replicated database whose first batch doesn't become ready without the other members (`for_needed_member`).
 
-`stackd stop` deletes the tasks, so `Service.data_at_stop` records the last working version, and the slots whose data another
-version has opened (design/services). `data_before_release` returns that same record, but only while the service has a newer
-release and could still return to the recorded version.
+`stackd stop` deletes the tasks. So `Service.data_at_stop` records the last working version, and the slots whose data another
+version has opened (design/services).
 """
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 from msgspec.structs import replace
 
@@ -43,17 +44,19 @@ def watch_first_tasks(slots: SlotSet) -> None:
     total = _replica_count(slots)
     if total and _is_untried(draft, service):
         start_rollout(draft, service, RolloutState.UPDATING, "update in progress", total=total)
-    elif resumed := active_rollout(draft, service):
-        put_rollout(draft, resumed, total=resumed.total or total)  # a resumed update begins with a total of 0
+    elif rollout := active_rollout(draft, service):
+        put_rollout(draft, rollout, total=rollout.total or total)  # a resumed update begins with a total of 0
 
-    if service.data_at_stop and total:
-        # The record of the opened volumes matters only while replicas could still return to the old version.
-        is_needed = current_rollout(draft, service) is not None and data_before_release(service) is not None
-        if not is_needed:
-            draft.put(replace(service, data_at_stop=None))
+    if total and service.data_at_stop and not _may_return_to_stopped_version(draft, service):
+        draft.put(replace(service, data_at_stop=None))
     if slots.awaits_proof and not _is_on_trial(draft, service):
         # This pass has left slots empty to wait for the first batch. That wait has just ended, so another pass must fill them.
         draft.more[service.id] = None
+
+
+def _may_return_to_stopped_version(view: View, service: Service) -> bool:
+    """Return True while an unfinished update could return replicas to the version in `Service.data_at_stop`."""
+    return current_rollout(view, service) is not None and data_before_release(service) is not None
 
 
 def _replica_count(slots: SlotSet) -> int:
@@ -64,7 +67,6 @@ def _replica_count(slots: SlotSet) -> int:
 
 def waits_for_first_batch(slots: SlotSet, key: SlotKey) -> bool:
     """Return True if the slot `key` stays empty for now, because `parallelism` other replicas are trying the release."""
-    view = slots.draft
     service = slots.service
     config = service.settings.update
     data = data_before_release(service)
@@ -76,19 +78,27 @@ def waits_for_first_batch(slots: SlotSet, key: SlotKey) -> bool:
         return False
     if not config.parallelism:
         return False  # all replicas start together
-    if not _is_on_trial(view, service):
+    if not _is_on_trial(slots.draft, service):
         return False
+    return _first_batch_size(slots, data.opened) >= config.parallelism
 
-    # The batch consists of the slots that are opened already or have a task. A slot without a node doesn't count.
-    can_run: dict[SlotKey, bool] = {}
-    for opened in data.opened:
-        number, _ = opened
+
+def _first_batch_size(slots: SlotSet, opened: Iterable[SlotKey]) -> int:
+    """Count the slots that are trying the release: those that have a task, and the `opened` ones, which needn't wait.
+
+    A slot without a node doesn't count, or it would keep all other replicas from starting.
+    """
+    view = slots.draft
+    service = slots.service
+    has_node: dict[SlotKey, bool] = {}
+    for key in opened:
+        number, _ = key
         if number <= service.settings.replicas:  # the service may have been scaled down since
-            can_run[opened] = accepts_tasks(view, service, slots.wanted.spec, opened)
+            has_node[key] = accepts_tasks(view, service, slots.wanted.spec, key)
     for task in view.each_task_of_service(service.id):
         if is_live(task):
-            can_run[slot_key(task)] = not is_unplaceable(view, task)
-    return sum(can_run.values()) >= config.parallelism
+            has_node[slot_key(task)] = not is_unplaceable(view, task)
+    return sum(has_node.values())
 
 
 def for_needed_member(slots: SlotSet, key: SlotKey) -> SlotSet | None:
@@ -103,15 +113,17 @@ def for_needed_member(slots: SlotSet, key: SlotKey) -> SlotSet | None:
         return None
     unready = (task for slot in slots for task in slot.live if not is_running_and_healthy(draft, task))
     start_times = (draft.status_of(task.id).started_at for task in unready)
-    first_start = min(filter(None, start_times), default=None)
-    if first_start is None:
+    unready_since = min(filter(None, start_times), default=None)
+    if unready_since is None:
         return None
-    due = monitor_end(draft, service, first_start)
+    due = monitor_end(draft, service, unready_since)
     if due > draft.now:
         draft.wake(due, service.id)
         return None
     earlier = slots.at_version(service.previous, service.revision)
-    return earlier if may_replica_return(draft, service, earlier.wanted.spec, key) else None
+    if not may_replica_return(draft, service, earlier.wanted.spec, key):
+        return None
+    return earlier
 
 
 def _is_on_trial(view: View, service: Service) -> bool:
