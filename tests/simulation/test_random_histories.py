@@ -37,7 +37,7 @@ UNREACHABLE = {
         "these images have no volumes; tests/unit/engine/volumes/test_unless_data.py has those that do"
     ),
     "branch: rollout.roll_back: previous is None": "the caller has already checked this",
-    "branch: turns.give: not (not awaits_old_answers(draft, self._service) and (not awaits_rejected_version(self._service)))": (
+    "branch: turns.give: not (not awaits_answers)": (
         "these programs answer no requests; tests/explore/test_ready.py has those that do"
     ),
     "branch: updater.update: last_rollout is not None and last_rollout.handovers": (

@@ -67,12 +67,14 @@ class Turns:
         self._adopt_prepared(outdated)
         outdated.sort(key=self._turn_order)
         # With `x-stackd.ready`, and in a revert, the old tasks get a short time to answer before any of them is replaced.
-        if not awaits_old_answers(draft, self._service) and not awaits_rejected_version(self._service):
+        awaits_answers = awaits_old_answers(draft, self._service) or awaits_rejected_version(self._service)
+        if not awaits_answers:
             self._start_turns(outdated)
-        waiting = [replica for replica in outdated if replica.phase is Phase.OUTDATED]
+        waiting = [replica for replica in outdated if replica.phase is Phase.OUTDATED]  # a turn has changed the others' phase
 
         if urgent := self._urgent_tasks(replicas):
-            self._preempt_prepared([task for task in urgent if not task.node_id], waiting)
+            unscheduled = [task for task in urgent if not task.node_id]
+            self._preempt_prepared(unscheduled, waiting)
             return  # further prepared tasks could take the ports or memory that the urgent tasks need
         self._prepare_ahead(replicas, waiting)
         announce_next_turns(self._slots, self._rollout, replicas, waiting)
@@ -104,7 +106,8 @@ class Turns:
         if not started:
             return min(self._config.parallelism, LOOKAHEAD)
         batch = min(self._config.parallelism, LOOKAHEAD_MAX)
-        if any(is_running_and_healthy(draft, task) and is_checked(draft, task) for task in started):
+        has_passed_check = any(is_running_and_healthy(draft, task) and is_checked(draft, task) for task in started)
+        if has_passed_check:
             return max(batch, LOOKAHEAD)
         return batch
 
@@ -132,36 +135,43 @@ class Turns:
         If the new task of replica 1 finds no node, the turn goes to replica 2 after all. Other DOUBTFUL replicas then get no
         task for that turn, because their tasks would find no node either.
         """
-        draft = self._draft
-        allowance = self._allowance
         reserved_turns = 0
         tasks_without_node = 0
-        for replica in draft.budgeted(self._service.id, outdated):
-            free_turns = allowance.turns - reserved_turns + self._overdue_turns(replica)
+        for replica in self._draft.budgeted(self._service.id, outdated):
+            free_turns = self._allowance.turns - reserved_turns + self._overdue_turns(replica)
             needs_turn = replica.fitness is not Fitness.UNPLACEABLE  # replicas without a node are all updated at once
             if needs_turn and free_turns <= 0:
                 continue
+            if self._take_turn(replica):
+                continue
+            if replica.fitness is not Fitness.DOUBTFUL:
+                continue
 
-            stops_ready_task = self._stops_ready_task(replica)
-            is_stop_allowed = allowance.stops > 0 or not stops_ready_task
-            if self._can_start(replica) and is_stop_allowed:
-                must_wait = self._ask_dependents_to_stop(replica)
-                if not must_wait:
-                    self._start_turn(replica)
-                # An UNPLACEABLE replica takes a turn too. The next pass frees that turn if the new task has no node either.
-                allowance.turns -= 1
-                if stops_ready_task:
-                    allowance.stops -= 1
-            elif replica.fitness is Fitness.DOUBTFUL:
-                if replica.new is None and tasks_without_node < free_turns:
-                    replica.new = self._prepare(replica)
-                if replica.new is not None and is_unplaceable(draft, replica.new):
-                    tasks_without_node += 1
-                else:
-                    # After a new task has failed, the next attempt has a `gate` with the restart delay. That attempt reserves
-                    # no turn, so other replicas go ahead meanwhile.
-                    is_start_delayed = replica.new is not None and replica.new.gate is not None
-                    reserved_turns += not is_start_delayed
+            if replica.new is None and tasks_without_node < free_turns:
+                replica.new = self._prepare(replica)
+            if replica.new is not None and is_unplaceable(self._draft, replica.new):
+                tasks_without_node += 1
+                continue
+            # After a new task has failed, the next attempt has a `gate` with the restart delay. Other replicas go ahead
+            # meanwhile. No reason is known why such an attempt reserves no turn.
+            reserves_turn = replica.new is None or replica.new.gate is None
+            reserved_turns += int(reserves_turn)
+
+    def _take_turn(self, replica: Replica) -> bool:
+        """Let a replica use a free turn, and deduct it from the allowance. Return False if the replica can't start yet."""
+        allowance = self._allowance
+        stops_ready_task = self._stops_ready_task(replica)
+        is_stop_allowed = allowance.stops > 0 or not stops_ready_task
+        if not self._can_start(replica) or not is_stop_allowed:
+            return False
+        must_wait = self._ask_dependents_to_stop(replica)
+        if not must_wait:
+            self._start_turn(replica)
+        # An UNPLACEABLE replica takes a turn too. The next pass frees that turn if the new task has no node either.
+        allowance.turns -= 1
+        if stops_ready_task:
+            allowance.stops -= 1
+        return True
 
     def _overdue_turns(self, replica: Replica) -> int:
         """Return the turns beyond `parallelism` that a replica may use because it fails its health check anyway.
@@ -187,15 +197,16 @@ class Turns:
         draft = self._draft
         is_preparing = replica.new is not None and draft.status_of(replica.new.id).state < TaskState.READY
         if is_preparing and self._starts_first(replica):
-            # Only look: the dependents aren't asked to stop until the new task is prepared.
+            # A start-first turn begins before its task is prepared. Only look, or the dependents would be down during the pull.
             return bool(awaited_dependents(draft, self._service))
         # Each call records its task's wait, which stops the dependents. So no task may be skipped.
         waits = [waits_for_dependents(self._slots, task) for task in replica.old]
+        must_wait = any(waits)
         has_waited = any(task.ready_to_stop_at for task in replica.old)
-        if has_waited and not any(waits):
-            # The wait doesn't count toward the progress deadline.
+        if has_waited and not must_wait:
+            # The wait has just ended, and doesn't count toward the progress deadline.
             self._rollout = put_rollout(draft, self._rollout, progress_at=draft.now)
-        return any(waits)
+        return must_wait
 
     def _fails_health_check(self, replica: Replica) -> bool:
         """Return True if a replica is missing because its old task fails its health check."""
@@ -220,14 +231,15 @@ class Turns:
             return False  # the restart delay isn't over
         status = draft.status_of(new.id)
         # A task that needs the old task's fixed address can't be prepared until the old task has stopped.
-        if not replica.is_up or status.reason == AWAITS_ADDRESS:
+        awaits_address = status.reason == AWAITS_ADDRESS
+        if not replica.is_up or awaits_address:
             return True
+        is_accepted = status.state > TaskState.ASSIGNED
         is_prepared = status.state is TaskState.READY
-        if self._starts_first(replica):
-            # The old task keeps serving, so it is enough that a node has accepted the new task.
-            is_prepared = status.state > TaskState.ASSIGNED
+        # With start-first, the old task keeps serving, so it is enough that a node has accepted the new task.
+        is_far_enough = is_accepted if self._starts_first(replica) else is_prepared
         # The turn waits if HTTP requests can reach the old task's node, but not the new task's node.
-        return is_prepared and not would_cut_off(draft, self._service, new)
+        return is_far_enough and not would_cut_off(draft, self._service, new)
 
     def _start_turn(self, replica: Replica) -> None:
         """Let a replica's new task start: at once with start-first, and otherwise when the old tasks have stopped."""
@@ -252,7 +264,7 @@ class Turns:
     def _preempt_prepared(self, unscheduled: Sequence[Task], waiting: Sequence[Replica]) -> None:
         """Remove the prepared tasks of serving replicas if a replica that is down finds no node in time.
 
-        This ends a deadlock: the `unscheduled` tasks wait for resources, and the prepared tasks that hold them wait for a turn.
+        This ends a deadlock: the `unscheduled` tasks wait for resources, and the prepared tasks that have them wait for a turn.
         """
         if not unscheduled:
             return
