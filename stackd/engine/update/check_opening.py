@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import enum
 from collections import defaultdict
-from collections.abc import Mapping, Set
+from collections.abc import Mapping, Sequence, Set
 
 from msgspec.structs import replace
 
@@ -44,24 +44,31 @@ class _Change(enum.Enum):
 
 def begin_release_checks(draft: Draft, dirty: Dirty) -> None:
     """Bring the checks up to date with the services that this step's commands and reverts have changed."""
-    changed = defaultdict[str, list[Service]](list)
-    for service in filter(None, map(draft.services.get, sorted(draft.changed(Service)))):
-        changed[service.stack].append(service)
-    for stack in filter(None, map(draft.stacks.get, changed)):
-        if not asked_services(draft, stack):
-            put_check(draft, dirty, stack, None)
-            continue
-        changes = {}
-        for service in changed[stack.name]:
-            if change := _change_of(draft, stack, service):
-                changes[service.id] = change
-        check = stack.release_check
-        if check is not None:
-            check = _after_changes(draft, check, changes)
-        released = {id for id, change in changes.items() if change in (_Change.RELEASE, _Change.RETRY)}
-        if released:
-            check = begin_check(draft, check, released)
-        put_check(draft, dirty, stack, check)
+    changed_by_stack = defaultdict[str, list[Service]](list)
+    for id in sorted(draft.changed(Service)):
+        if service := draft.services.get(id):
+            changed_by_stack[service.stack].append(service)
+    for name, changed in changed_by_stack.items():
+        if stack := draft.stacks.get(name):
+            put_check(draft, dirty, stack, _next_check(draft, stack, changed))
+
+
+def _next_check(draft: Draft, stack: Stack, changed: Sequence[Service]) -> ReleaseCheck | None:
+    """Return the check that a stack needs after this step has written its `changed` services, or None."""
+    if not asked_services(draft, stack):
+        return None
+    changes = {}
+    for service in changed:
+        if change := _change_of(draft, stack, service):
+            changes[service.id] = change
+    check = stack.release_check
+    if check is not None:
+        tiers = _remaining_tiers(draft, check.tiers, changes)
+        check = replace(check, tiers=tiers, rejection=_remaining_rejection(draft, check.rejection, changes))
+    released = {id for id, change in changes.items() if change in (_Change.RELEASE, _Change.RETRY)}
+    if not released:
+        return check
+    return begin_check(draft, check, released)
 
 
 def asked_services(view: View, stack: Stack) -> list[Service]:
@@ -97,13 +104,13 @@ def begin_check(view: View, earlier: ReleaseCheck | None, released: Set[ServiceI
     if earlier.phase is not CheckPhase.IDLE:
         # The earlier release is still under way, like v2 in the example.
         return replace(check, started_at=earlier.started_at, required=earlier.required)
-    # The earlier release has failed or is paused. A service that resumes or retries that release stays required. For any other
+    # The earlier release has failed or is paused. Only a service that goes on with that release stays required. For any other
     # service, such as one that gets a fix, the answers of its running tasks decide afresh.
-    continued = set[ServiceId]()
+    going_on = {id for id in earlier.required if _is_tried_again(view, id)}
     if not released:
-        continued = {id for id in earlier.tiers if not _has_converged(view, id)}
-    required = tuple(id for id in earlier.required if id in continued or _is_tried_again(view, id))
-    return replace(check, required=required)
+        # A tier that was stopped before its turn has no old task left to ask. After its start, a failure would only warn.
+        going_on.update(id for id in earlier.tiers if not _has_converged(view, id))
+    return replace(check, required=tuple(id for id in earlier.required if id in going_on))
 
 
 def _change_of(draft: Draft, stack: Stack, service: Service) -> _Change | None:
@@ -124,7 +131,8 @@ def _change_of(draft: Draft, stack: Stack, service: Service) -> _Change | None:
 
     old = former.submitted
     new = service.submitted
-    if new.spec_version < old.spec_version or is_rolled_back(draft, service):
+    is_older_version = new.spec_version < old.spec_version
+    if is_older_version or is_rolled_back(draft, service):
         return _Change.ROLLBACK
     if old.spec != new.spec:
         if _is_restart(draft, old, new):
@@ -163,11 +171,11 @@ def _is_restart(view: View, old: Service, new: Service) -> bool:
     return after.force > before.force and replace(after, force=before.force) == before
 
 
-def _after_changes(view: View, check: ReleaseCheck, changes: Mapping[ServiceId, _Change]) -> ReleaseCheck:
-    """Return a check without the tiers that can no longer be blamed, because a restart or a rollback has intervened."""
+def _remaining_tiers(view: View, tiers: Sequence[ServiceId], changes: Mapping[ServiceId, _Change]) -> tuple[ServiceId, ...]:
+    """Return the tiers that can still be blamed after the restarts and rollbacks among `changes`."""
     has_rollback = _Change.ROLLBACK in changes.values()
-    tiers = []
-    for id in check.tiers:
+    remaining = []
+    for id in tiers:
         change = changes.get(id)
         if change is _Change.ROLLBACK:
             continue
@@ -175,20 +183,26 @@ def _after_changes(view: View, check: ReleaseCheck, changes: Mapping[ServiceId, 
         has_other_cause = has_rollback or change is _Change.RESTART
         if has_other_cause and not _is_switching(view, id):
             continue
-        tiers.append(id)
-    return replace(check, tiers=tuple(tiers), rejection=_remaining_rejection(view, check.rejection, changes))
+        remaining.append(id)
+    return tuple(remaining)
 
 
 def _remaining_rejection(view: View, rejection: Rejection | None, changes: Mapping[ServiceId, _Change]) -> Rejection | None:
     """Return the part of a rejection that outlasts the `changes`.
 
     Any change but a retry may be the fix. After such a change, only the unchanged tiers whose update is paused stay rejected.
+    Without the rejection, their update would count as recovered (`recovery`), since their tasks run.
     """
     fixes = {id for id, change in changes.items() if change is not _Change.RETRY}
     if rejection is None or not fixes:
         return rejection
-    rollouts = filter(None, (view.rollouts.get(id) for id in rejection.tiers if id not in fixes))
-    return replace(rejection, tiers=tuple(rollout.service_id for rollout in rollouts if rollout.state in PAUSED))
+    unchanged = (id for id in rejection.tiers if id not in fixes)
+    return replace(rejection, tiers=tuple(id for id in unchanged if _is_paused(view, id)))
+
+
+def _is_paused(view: View, id: ServiceId) -> bool:
+    rollout = view.rollouts.get(id)
+    return rollout is not None and rollout.state in PAUSED
 
 
 def _is_switching(view: View, id: ServiceId) -> bool:
