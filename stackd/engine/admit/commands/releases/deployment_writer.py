@@ -1,5 +1,4 @@
-"""Writes the stacks and services of a deployment to the draft. `deploy.write_stacks` drives the writer; start at
-`put_stack`.
+"""Writes the stacks and services of a deployment to the draft. `deploy.write_stacks` drives the writer; start at `put_stack`.
 
 Each service in a manifest is created, updated or found unchanged, and a service that the manifest lacks is removed. An
 update that has to wait is queued as `Service.next`, and `Service.submitted` is the service with that update applied. Later
@@ -18,7 +17,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from stackd.base.ids import RevisionId, ServiceId, SpecDigest
+from stackd.base.ids import RevisionId, ServiceId
 from stackd.engine.admit.commands.releases.changed_keys import ChangeCollector
 from stackd.engine.admit.commands.releases.job_rollbacks import JobRollback, RollbackTarget, decide_job_rollback, examine_target
 from stackd.engine.admit.commands.releases.previews import preview_after
@@ -49,16 +48,17 @@ from stackd.engine.state.values.environments import Preview
 from stackd.engine.state.volumes.stack_data import record_drill_schedule
 from stackd.engine.update.restoration import restoration_of
 from stackd.engine.update.versions import without_unproven_target
-from stackd.spec.stack import ServiceSettings
 from stackd.spec.stack.digest import spec_digest
 
 
 def _may_repair(service: Service | None, wanted: ServiceManifest) -> bool:
     """Return True if a service is written even while its stack waits, to undo a manual change or removal."""
-    would_run_job = wanted.settings.mode in JOB_MODES and wanted.settings.run is None
-    if would_run_job:
-        return False
-    return service is None or service.override  # `override` marks a manual change
+    is_deployed_job = wanted.settings.mode in JOB_MODES and wanted.settings.run is None
+    if is_deployed_job:
+        return False  # writing the job would run it
+    if service is None:
+        return True  # it was removed by hand
+    return service.override  # it was changed by hand
 
 
 class DeploymentWriter:
@@ -81,9 +81,9 @@ class DeploymentWriter:
         self.touched: set[str] = set()
         """The stacks in which anything was written."""
         self._objects = StackObjects(draft, dirty, given)
-        self._changed_objects: set[str] = set()
+        self._stacks_with_changed_objects: set[str] = set()
         self._changes = ChangeCollector(given.places)
-        self._keys = {keys.stack: keys for keys in given.ignored_keys}
+        self._key_notes = {notes.stack: notes for notes in given.ignored_keys}
         self._histories = release_histories(draft, given.stack_names if given.is_rollback else ())
         self._restores_data = isinstance(given, RestoreStacks) and bool(given.data_rollback)
 
@@ -91,13 +91,14 @@ class DeploymentWriter:
         self._checkpoint: CheckpointRequest
         """The backup that must be made before the changed services start on their data."""
         self._target = RollbackTarget()
+        """What a rollback knows about the manifest that it restores. Any other deployment keeps the defaults."""
 
     def put_objects(self, manifest: StackManifest) -> None:
         """Write a stack's networks, configs and secrets. This happens before any service is written, because other stacks may
         use them with `external: true`.
         """
         if self._objects.put(manifest):
-            self._changed_objects.add(manifest.name)
+            self._stacks_with_changed_objects.add(manifest.name)
 
     def update_content_users(self) -> None:
         """Update the services of stacks outside this deployment that use a config or secret whose content the deployment
@@ -113,19 +114,28 @@ class DeploymentWriter:
         draft = self._draft
         self._protect_jobs(manifest.name)
         history = self._histories.get(manifest.name)
-        if history is not None:
+        if history is not None:  # only a rollback has read the histories
             self._target = examine_target(draft, self._given, manifest, history)
         self._checkpoint = CheckpointRequest(draft, manifest, is_rollback=self._target.skips_jobs or self._restores_data)
-        wrote = self._cancel_removals(manifest)
-        wrote |= manifest.name in self._changed_objects
         # Reinstated services already run the failed release's versions, so a retry of that release may change no service. The
         # retry must still count as a change, and rerun jobs such as smoke tests.
         is_retry = ends_reinstatement(self._given, draft.stored_releases(manifest.name))
-        wrote |= is_retry
 
+        wrote = is_retry or manifest.name in self._stacks_with_changed_objects
+        wrote |= self._cancel_removals(manifest)
+        wrote |= self._put_services(manifest, is_retry=is_retry)
+        wrote |= self._objects.drop_unlisted(manifest)
+        self._put_stack_record(manifest, wrote)
+        self._checkpoint.store(self._dirty, self.revision_id)
+        record_drill_schedule(draft, manifest.name)  # a drill tests the stack on its restored backups (`rehearsals`)
+
+    def _put_services(self, manifest: StackManifest, *, is_retry: bool) -> bool:
+        """Create, update and remove the services of a stack. Return True if anything was written."""
         # A stack that is held, or waits for an approval or a window, comes with the definition that it already has.
         is_waiting = self._given.leaves(manifest.name)
-        unmatched = {service.name: service for service in draft.services_of_stack(manifest.name) if not service.removing}
+        existing = self._draft.services_of_stack(manifest.name)
+        unmatched = {service.name: service for service in existing if not service.removing}
+        wrote = False
         for wanted in manifest.services:
             name = self._name_of(manifest.name, wanted.name, unmatched)
             service = unmatched.pop(name, None)
@@ -141,19 +151,16 @@ class DeploymentWriter:
         for service in unmatched.values():
             self._drop(service, "removed from the stack file")
             wrote = True
-
-        wrote |= self._objects.drop_unlisted(manifest)
-        self._put_stack_record(manifest, wrote)
-        self._checkpoint.store(self._dirty, self.revision_id)
-        record_drill_schedule(draft, manifest.name)  # a drill tests the stack on its restored backups (`rehearsals`)
+        return wrote
 
     def _protect_jobs(self, stack: str) -> None:
         services = self._draft.services_of_stack(stack)
         self.protected.update(service.id for service in services if is_protected(self._draft, service))
 
     def _cancel_removals(self, manifest: StackManifest) -> bool:
-        """Cancel the removal of services that are back in the stack file and were still serving or finishing, so that their
-        tasks keep running. Return True if there are any.
+        """Cancel the removal of services that are back in the stack file, and return True if there are any.
+
+        This concerns only services that were left to serve or to finish. Their tasks keep running.
         """
         draft = self._draft
         names = {f"{manifest.name}_{wanted.name}" for wanted in manifest.services}
@@ -162,7 +169,8 @@ class DeploymentWriter:
             if not service.keeps_serving:
                 continue
             # A removed service frees its name at once, so another service may have taken the name.
-            if service.name in names and draft.service_named(service.name) is None:
+            is_name_free = draft.service_named(service.name) is None
+            if service.name in names and is_name_free:
                 returning[service.name] = service
         for service in returning.values():
             restored = replace(
@@ -201,17 +209,17 @@ class DeploymentWriter:
 
     def _rerun_job(self, job: Service) -> None:
         """Start a job's next iteration, or queue the iteration if the job has a queued change or must not be interrupted."""
-        version = self._draft.next_version
+        draft = self._draft
         latest = job.submitted
         queued = NextVersion(
-            spec=latest.spec, settings=latest.settings, spec_version=version, at=self._draft.now, allowed=latest.allowed
+            spec=latest.spec, settings=latest.settings, spec_version=draft.next_version, at=draft.now, allowed=latest.allowed
         )
-        rerun = replace(job, revision=self.revision_id, version=version)
+        rerun = replace(job, revision=self.revision_id, version=draft.next_version)
         if job.next is not None or self._would_interrupt_job(job, queued):
             rerun = replace(rerun, next=queued)
         else:
-            rerun = replace(rerun, iteration=job.iteration + 1, spec_version=version, updated_at=self._draft.now)
-        self._draft.put(rerun, "the job runs on every deployment of its stack")
+            rerun = replace(rerun, iteration=job.iteration + 1, spec_version=draft.next_version, updated_at=draft.now)
+        draft.put(rerun, "the job runs on every deployment of its stack")
         self._add_written(rerun)
 
     def _add_written(self, service: Service) -> None:
@@ -227,7 +235,7 @@ class DeploymentWriter:
     def _emit_event(self, kind: str, subject: str, message: str, stack: str) -> None:
         self._draft.event(kind, subject, message, stack=stack, principal=self._given.principal, revision=self.revision_id)
 
-    def _resolved(self, stack: StackManifest, wanted: ServiceManifest, present: Service | None) -> ServiceManifest:
+    def _resolved(self, manifest: StackManifest, wanted: ServiceManifest, present: Service | None) -> ServiceManifest:
         """Return the service manifest with the parts of its task spec filled in that depend on the cluster.
 
         These parts are the current content of external configs and secrets, and whether a mounted Docker socket leads to
@@ -236,7 +244,7 @@ class DeploymentWriter:
         Raises Refusal if the service uses a network that does not exist.
         """
         draft = self._draft
-        name = f"{stack.name}_{wanted.name}"
+        name = f"{manifest.name}_{wanted.name}"
         spec = existing_spec(draft, wanted.spec)
         check_networks(draft, name, spec)
         resolved = with_docker_socket(draft, with_contents(draft, name, spec), wanted.settings, present)
@@ -257,7 +265,8 @@ class DeploymentWriter:
             stack = Stack(name=manifest.name, owner=manifest.owner, created_at=draft.now, updated_at=draft.now)
             event = "stack.created"
         elif wrote or present.owner != manifest.owner:
-            # `applied_commit` describes the last change. An `apply` sets the field again, in `applied_commits`.
+            # The cleared fields describe the last change, and what users have done since. An `apply` sets `applied_commit`
+            # again, in `applied_commits`.
             stack = replace(present, owner=manifest.owner, updated_at=draft.now, applied_commit=None, rescued=(), healing=None)
             event = "stack.changed"
         else:  # an unchanged stack keeps its version and its revision
@@ -276,41 +285,40 @@ class DeploymentWriter:
 
         The notes name the ignored keys, the external volumes, and the pins that only the `defaults` line sets (`loose_pins`).
         """
-        keys = self._keys.get(stack.name)
-        if keys is not None:
+        notes = self._key_notes.get(stack.name)
+        if notes is not None:
             stack = replace(
                 stack,
-                ignored_keys=keys.ignored,
-                external_volumes=keys.external_volumes,
-                loose_pins=keys.loose_pins,
-                rollback_defaults=keys.rollback_defaults,
+                ignored_keys=notes.ignored,
+                external_volumes=notes.external_volumes,
+                loose_pins=notes.loose_pins,
+                rollback_defaults=notes.rollback_defaults,
             )
         environment = self._given.environment
         if environment is not None:
             stack = replace(stack, environment=environment.name, suffix=environment.suffix)
         return replace(stack, preview=preview)
 
-    def _put_service(self, stack: StackManifest, wanted: ServiceManifest, service: Service | None, name: str) -> bool:
+    def _put_service(self, manifest: StackManifest, wanted: ServiceManifest, service: Service | None, name: str) -> bool:
         """Create or update one service. Return True if anything was written."""
         spec = existing_spec(self._draft, wanted.spec)
         # `allowed` lists the host paths and privileges that the deploying user or source may give the service.
-        allowed = self.rights.grant(stack.name, name, spec, service, source=stack.owner.source)
+        allowed = self.rights.grant(manifest.name, name, spec, service, source=manifest.owner.source)
         if service is None:
-            self._add_written(self._create(stack, wanted, allowed, name))
+            self._add_written(self._create(manifest, wanted, allowed, name))
             return True
         if isinstance(self._given, RestoreStacks):
-            # Remember the locally built images that the rollback rejects, so that a later command doesn't pick them up by
-            # tag.
+            # Remember the locally built images that the rollback rejects, so that no later command picks them up by tag.
             service = before_rollback(self._draft, service, wanted.spec)
 
-        job_rollback = decide_job_rollback(self._draft, self._target, stack, service, wanted)
+        job_rollback = decide_job_rollback(self._draft, self._target, manifest, service, wanted)
         if job_rollback is JobRollback.RESTORE:
             self._restore_job(service, wanted, allowed)
             return True
         if job_rollback is JobRollback.LEAVE:
             return self._drop_queued_version(service)
 
-        unchanged = self._if_unchanged(service, keep_force(self._draft, service, wanted.spec), wanted.settings, allowed)
+        unchanged = self._if_unchanged(service, wanted, allowed)
         if unchanged is not None:
             return self._put_unchanged(service, unchanged)
         changed = self._change(service, wanted, allowed)
@@ -340,30 +348,32 @@ class DeploymentWriter:
         return True
 
     def _restore_job(self, job: Service, wanted: ServiceManifest, allowed: tuple[str, ...]) -> None:
-        """Give a job an earlier definition without running it. The rollback's result doesn't wait for a running attempt."""
+        """Give a job an earlier definition without running it."""
         restored = self._change(job, wanted, allowed, skips_run=True)
         self._changes.updated(self._draft, job.submitted, restored.submitted)
         self.services.append(job.id)
         if restored.next is None:
             self.written.append(restored)
         else:
+            # The definition is queued behind a running attempt. A rollback's result waits only for the jobs of its own
+            # revision (`outcome.members`), and must not wait for that attempt.
             self._draft.put(replace(restored, revision=job.revision))
 
     def _would_interrupt_job(self, service: Service, version: NextVersion) -> bool:
         return would_interrupt_job(self._draft, service, version, is_protected=service.id in self.protected)
 
-    def _if_unchanged(
-        self, service: Service, spec: SpecDigest, settings: ServiceSettings, allowed: tuple[str, ...]
-    ) -> Service | None:
+    def _if_unchanged(self, service: Service, wanted: ServiceManifest, allowed: tuple[str, ...]) -> Service | None:
         """Return the record to store if a service's queued or current version is the wanted version, and otherwise None.
 
         The record loses the mark of a manual change (`override`). If only the current version matches, the queued version is
-        dropped. The settings are copied because `is_same_version` ignores the fields that an upgrade of stackd fills in.
+        dropped. The settings are stored again because `is_same_version` ignores the fields that an upgrade of stackd fills in.
         """
-        version = service.next
-        if version is not None and spec == version.spec and is_same_version(version.settings, settings):
-            version = replace(version, settings=settings, allowed=allowed)
-            return replace(service, override=False, next=version)
+        spec = keep_force(self._draft, service, wanted.spec)
+        settings = wanted.settings
+        queued = service.next
+        if queued is not None and spec == queued.spec and is_same_version(queued.settings, settings):
+            queued = replace(queued, settings=settings, allowed=allowed)
+            return replace(service, override=False, next=queued)
         if spec == service.spec and is_same_version(service.settings, settings):
             return replace(service, override=False, settings=settings, allowed=allowed, next=None)
         return None
@@ -380,7 +390,7 @@ class DeploymentWriter:
         if not self._given.is_rollback:
             # Earlier stackd versions stored `x-stackd.drain: stop-first` like an unset key. New settings tell them apart.
             service = replace(service, knows_drain_order=True)
-        elif self._given.principal != SYSTEM:
+        elif self._given.principal != SYSTEM:  # a user's rollback follows `rollback_config`, and an automatic revert doesn't
             service = replace(service, restoration=restoration_of(draft, service, wanted.settings, draft.next_version))
         version = NextVersion(
             spec=spec,
@@ -390,7 +400,9 @@ class DeploymentWriter:
             allowed=allowed,
             skips_run=skips_run,
         )
-        awaits_snapshot = spec != service.spec and self._checkpoint.add_change(service.name)
+        awaits_snapshot = False
+        if spec != service.spec:
+            awaits_snapshot = self._checkpoint.add_change(service.name)
         if self._must_queue(service, version, awaits_snapshot=awaits_snapshot):
             service = replace(service, next=version, revision=self.revision_id, override=False, version=draft.next_version)
             draft.put(service)
@@ -416,15 +428,16 @@ class DeploymentWriter:
         if self._would_interrupt_job(service, version):
             return True
         if self._target.has_run_before:
-            return False
+            return False  # these versions have run together before, so they needn't wait for their dependencies
         return may_wait(self._draft, service, version)
 
-    def _create(self, stack: StackManifest, wanted: ServiceManifest, allowed: tuple[str, ...], name: str) -> Service:
+    def _create(self, manifest: StackManifest, wanted: ServiceManifest, allowed: tuple[str, ...], name: str) -> Service:
         draft = self._draft
-        present_stack = draft.stacks.get(stack.name)
+        present_stack = draft.stacks.get(manifest.name)
+        is_job = wanted.settings.mode in JOB_MODES
         service = Service(
             id=ServiceId(draft.new_id()),
-            stack=stack.name,
+            stack=manifest.name,
             name=name,
             spec=wanted.spec,
             settings=wanted.settings,
@@ -433,7 +446,7 @@ class DeploymentWriter:
             version=draft.next_version,
             spec_version=draft.next_version,
             revision=self.revision_id,
-            iteration=int(wanted.settings.mode in JOB_MODES),
+            iteration=1 if is_job else 0,
             stop=present_stack.stop if present_stack else None,  # a service that is added to a stopped stack is stopped too
             knows_drain_order=True,
             allowed=allowed,
@@ -441,7 +454,7 @@ class DeploymentWriter:
         draft.put(service, "added to the stack")
         self._checkpoint.add_change(name)
         self._changes.created(service.name)
-        self._emit_event("service.created", service.name, "created", stack.name)
+        self._emit_event("service.created", service.name, "created", manifest.name)
         if present_stack is None:  # jobs run even in a rollback if their whole stack is created again
             return service
         if self._target.has_completed(wanted.name) and draft.supports(DEPLOYED_RUNS_LEVEL):
@@ -454,14 +467,15 @@ class DeploymentWriter:
         belongs to another source.
         """
         stack = self._draft.stacks.get(name)
-        if stack is not None and stack.owner.source == self._given.source:
-            self.touched.add(name)
-            self._protect_jobs(name)
-            for service in self._draft.services_of_stack(name):
-                if not service.removing:
-                    self.removed.append(service)
-                    self._changes.removed(service.name)
-            drop_stack(self._draft, self._dirty, stack, "the stack was removed from its source", self._given.principal)
+        if stack is None or stack.owner.source != self._given.source:
+            return
+        self.touched.add(name)
+        self._protect_jobs(name)
+        for service in self._draft.services_of_stack(name):
+            if not service.removing:
+                self.removed.append(service)
+                self._changes.removed(service.name)
+        drop_stack(self._draft, self._dirty, stack, "the stack was removed from its source", self._given.principal)
 
     def revision(self) -> Revision:
         """Return the deployment's record for the history. `history.record_revision` completes and stores the record."""
