@@ -11,8 +11,11 @@ Restoring the volumes first and rolling back afterwards would let the newer rele
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
+from stackd.base.time import Instant
 from stackd.engine.admit.commands.releases.deploy import restore_stacks
 from stackd.engine.admit.commands.services.job_versions import record_as_completed
 from stackd.engine.admit.commands.services.runs import end_run
@@ -76,11 +79,12 @@ def deploy_without_tasks(draft: Draft, dirty: Dirty, given: RestoreStacks) -> Ap
 def _rollback_to_deploy(view: View, rollback_id: str) -> DataRollback:
     """Return a rollback whose revision may be deployed now. Raises Refusal otherwise."""
     rollback = active_rollback(view)
-    if rollback is None or (rollback.id, rollback.phase) != (rollback_id, RollbackPhase.DOWNLOADING):
+    if rollback is None or rollback.id != rollback_id or rollback.phase is not RollbackPhase.DOWNLOADING:
         raise Refusal("rollback.data.none", "the rollback was cancelled")
     if _is_outdated(view, rollback):
         raise Refusal("revision.stale", "another revision was deployed during the download")
-    if (job := running_migration(view, {volume.saved.name for volume in rollback.volumes})) is not None:
+    job = running_migration(view, _volume_names(rollback))
+    if job is not None:
         raise Refusal(MIGRATION_RUNS, f"{job.name} is still running")
     return rollback
 
@@ -94,7 +98,8 @@ def _is_outdated(view: View, rollback: DataRollback) -> bool:
         last = view.stored_releases(target.stack)[-1]
         if last.replaced_at:  # the stack was removed
             return True
-        return last.created_at > rollback.started_at and last.manifest != target.rollback_manifest
+        is_newer = last.created_at > rollback.started_at
+        return is_newer and last.manifest != target.rollback_manifest
     newer = (revision for revision in view.revisions.values() if revision.created_at > rollback.started_at)
     other_commits = (revision for revision in newer if revision.label != target.label)
     return any(set(revision.stacks) & set(target.stacks) for revision in other_commits)
@@ -112,20 +117,26 @@ def _mark_undone(draft: Draft, rollback: DataRollback, given: RestoreStacks) -> 
             continue
         history = draft.stored_releases(stack.name)
         restored = releases_with(draft, history, stack)
-        # Find the time after which other versions are undone. If the target is Tuesday's commit, and this stack got the
-        # restored manifest on Monday, that time is Monday. If the stack had the manifest again later, `min` caps the time
-        # at Tuesday. The current release, which has no `replaced_at`, is ignored.
-        starts = (release.created_at for release in restored if release.replaced_at)
-        last_start = max(starts, default=target.created_at)
-        undone_since = min(target.created_at, last_start)
-
         digest = manifest_of(stack).digest
         revisions = (revision for revision in draft.revisions.values() if stack.name in revision.stacks)
         other_versions: list[Release | Revision] = [release for release in history if release not in restored]
         other_versions.extend(revision for revision in revisions if digest not in revision.manifests)
+        undone_since = _undone_since(target, restored)
         for record in other_versions:
             if record.created_at > undone_since:
                 draft.put(replace(record, is_undone=True))
+
+
+def _undone_since(target: Release | Revision, restored: Sequence[Release]) -> Instant:
+    """Return the time after which a stack's other versions are undone. `restored` has its releases of the target's manifest.
+
+    If the target is Tuesday's commit, and the stack got that manifest on Monday, the time is Monday. If the stack had the
+    manifest again on Thursday, the time is Tuesday: it is never later than the target.
+    """
+    # No reason is known for leaving out the current release, which has no `replaced_at`.
+    starts = (release.created_at for release in restored if release.replaced_at)
+    last_start = max(starts, default=target.created_at)
+    return min(target.created_at, last_start)
 
 
 def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None:
@@ -137,24 +148,32 @@ def _stop_data_users(draft: Draft, dirty: Dirty, rollback: DataRollback) -> None
     for stack in rollback.stacks:
         update_stack_data(draft, stack, changed_at=draft.now)
     for service in data_users(draft, rollback):
-        if service.is_triggered:  # a job that runs on a schedule or by hand
-            end_run(draft, dirty, service, _REASON)
-        elif (skip := service.current_skip) is not None:
-            # The job went from v2 back to v1 without a run. `skip.completed` still names v2, so deploying v2 again would skip
-            # the migration. The restored data lacks that migration, so record v1 as the last completed version.
-            record_as_completed(draft, service, skip)
-        elif not service.iteration:  # not a job
-            slots = SlotSet(draft, service, None)
-            for task in draft.tasks_of_service(service.id):
-                slots.remove(task, _REASON)
-        elif has_started(draft, service) and not is_complete(draft, service):
-            stop_job(draft, dirty, service, RunResult.STOPPED, _REASON)
+        _stop_data_user(draft, dirty, service)
+
+
+def _stop_data_user(draft: Draft, dirty: Dirty, service: Service) -> None:
+    if service.is_triggered:  # a job that runs on a schedule or by hand
+        end_run(draft, dirty, service, _REASON)
+    elif service.current_skip is not None:
+        # The job went from v2 back to v1 without a run. `current_skip.completed` still names v2, so deploying v2 again would
+        # skip the migration. The restored data lacks that migration, so record v1 as the last completed version.
+        record_as_completed(draft, service, service.current_skip)
+    elif not service.iteration:  # not a job
+        slots = SlotSet(draft, service, None)
+        for task in draft.tasks_of_service(service.id):
+            slots.remove(task, _REASON)
+    elif has_started(draft, service) and not is_complete(draft, service):  # an unfinished run of a deployed job
+        stop_job(draft, dirty, service, RunResult.STOPPED, _REASON)
 
 
 def data_users(view: View, rollback: DataRollback) -> list[Service]:
     """Return the services that mount a rollback's volumes, or depend on a service that does."""
-    names = {volume.saved.name for volume in rollback.volumes}
+    names = _volume_names(rollback)
     return [service for service in view.services.values() if uses_data(view, service, names)]
+
+
+def _volume_names(rollback: DataRollback) -> set[str]:
+    return {volume.saved.name for volume in rollback.volumes}
 
 
 def report_data_rollback(draft: Draft, dirty: Dirty, given: ReportDataRollback) -> Applied:
@@ -164,18 +183,22 @@ def report_data_rollback(draft: Draft, dirty: Dirty, given: ReportDataRollback) 
         return Applied(changed=False)
     if given.phase is RollbackPhase.FAILED:
         return _fail(draft, dirty, rollback, given.error)
-    if (volume := given.volume) is not None:
-        volumes = tuple(volume if known.saved == volume.saved else known for known in rollback.volumes)
+    reported = given.volume
+    if reported is not None:
+        volumes = tuple(reported if known.saved == reported.saved else known for known in rollback.volumes)
         rollback = replace(rollback, volumes=volumes)
-        if not volume.is_exchanged:
-            # `kept[0]` names the extra volume that receives the download and, in the exchange, the replaced data.
-            draft.put(replace(copy_on(draft, volume.kept[0], volume.node_id), since=draft.now))
+        if not reported.is_exchanged:
+            # Record the extra volume that receives the download and, in the exchange, the replaced data, so that it is listed.
+            download = copy_on(draft, reported.kept[0], reported.node_id)
+            draft.put(replace(download, since=draft.now))
     _store(draft, dirty, replace(rollback, phase=given.phase or rollback.phase, error=given.error))
     return Applied(changed=True)
 
 
 def cancel_data_rollback(draft: Draft, dirty: Dirty, given: CancelDataRollback) -> Applied:
-    if (rollback := active_rollback(draft)) is None:
+    """End the rollback in progress as failed. Raises Refusal if there is none."""
+    rollback = active_rollback(draft)
+    if rollback is None:
         raise Refusal("rollback.data.none", "cannot cancel: no rollback with data is in progress")
     return _fail(draft, dirty, rollback, f"cancelled by {given.principal.name}")
 
@@ -184,11 +207,13 @@ def _fail(draft: Draft, dirty: Dirty, rollback: DataRollback, why: str) -> Appli
     """End a rollback early. Its downloads stay listed as volumes, because an exchange may have gone unrecorded."""
     effect = "the rollback has changed nothing"
     if rollback.phase is RollbackPhase.EXCHANGING:
-        unexchanged = ", ".join(volume.saved.name for volume in rollback.volumes if not volume.is_exchanged) or "no volume"
-        effect = f"the earlier revision is deployed, and {unexchanged} may still have the newer data"
-    _store(draft, dirty, replace(rollback, phase=RollbackPhase.FAILED, error=f"{why}; {effect}"))
+        unexchanged = [volume.saved.name for volume in rollback.volumes if not volume.is_exchanged]
+        names = ", ".join(unexchanged) or "no volume"
+        effect = f"the earlier revision is deployed, and {names} may still have the newer data"
+    message = f"{why}; {effect}"
+    _store(draft, dirty, replace(rollback, phase=RollbackPhase.FAILED, error=message))
     for stack in rollback.stacks:
-        draft.event("volume.rollback_failed", stack, f"{why}; {effect}", stack=stack)
+        draft.event("volume.rollback_failed", stack, message, stack=stack)
     return Applied(changed=True, version=draft.next_version)
 
 
