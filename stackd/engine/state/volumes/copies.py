@@ -1,6 +1,10 @@
 """Decides whether a node's copy of a volume has the data that the cluster expects (design/volumes).
 
-After a restore, a rebuild or a cloned disk, two volumes of the same name can have different data. So each copy has an
+A *copy* is the data of a volume or host folder on one node, and a `Volume` is its record. Its `holders` are the replicas whose
+data it contains, and `since` is 0 until it has data. A copy without holders is *stale*, unless its `candidacy` says that a
+replica may still get it, as after a restore.
+
+After a restore, a rebuild or a cloned disk, two copies of the same name can have different data. So each copy has an
 identity. Its *lineage* is chosen when the volume starts empty, and survives moves and restores. Its *generation* rises
 whenever one copy takes the place of another.
 
@@ -13,12 +17,9 @@ whenever one copy takes the place of another.
 A second kind of dispute begins when a node reports an unknown copy that may be newer than the copy in use
 (`Candidacy.DISPUTED`). No task then starts on any copy of the volume until a user chooses.
 
-A mark needs rewriting when the identity changes, for example because it counts the copy's backups. A node refuses to rewrite
-a mark that contradicts `confirmed`. Clearing `confirmed` is therefore how a user's choice reaches the disk. A host folder
-belongs to the user and gets no mark, so its filesystem is compared instead.
-
-A copy's `holders` are the replicas whose data it contains, and `since` is 0 until it has data. A copy without holders is
-*stale*, unless its `candidacy` says that a replica may still get it, as after a restore.
+The node rewrites the mark when the identity changes, as after each backup, but never if the mark on its disk contradicts
+`confirmed`. So a user's choice reaches the disk by clearing `confirmed`. A host folder belongs to the user and gets no mark,
+so its filesystem is compared instead.
 """
 
 from __future__ import annotations
@@ -102,14 +103,15 @@ def as_next_generation(view: View, copy: Volume, lineage: str, after: int = 0) -
     A restore passes its snapshot's generation as `after`. The result has no confirmed mark, so the node overwrites the mark on
     its disk.
     """
+    copies = view.copies_of(copy.name)
     generations = [after]
-    for other in view.copies_of(copy.name):
+    for other in copies:
         generations.append(identity_of(other).generation)
         if other.found is not None and other.found.mark is not None:
             generations.append(other.found.mark.generation)
     identity = DataIdentity(lineage=lineage, generation=max(generations) + 1)
-    # The copy of an anonymous volume inherits the mount path: `max` picks a nonempty `target`. Other data has none.
-    target = max((other.target for other in view.copies_of(copy.name)), default="")
+    # Only an anonymous volume has a `target`, its mount path. `max` takes it from any copy in which it isn't empty.
+    target = max((other.target for other in copies), default="")
     return replace(
         copy,
         identity=identity,
@@ -123,15 +125,15 @@ def as_next_generation(view: View, copy: Volume, lineage: str, after: int = 0) -
 
 
 def is_stale(copy: Volume) -> bool:
-    """Return True if no replica holds a copy or may get it."""
+    """Return True if a copy has no holders, and no replica may get it."""
     return not copy.holders and copy.candidacy is None
 
 
 def is_gone(copy: Volume) -> bool:
-    """Return True if a copy's node reports that a stale copy is absent, or that data which the node should have is missing."""
+    """Return True if a copy's node reports that the data isn't on its disk."""
     is_absent = copy.found is not None and copy.found.state is DiskState.ABSENT
     if is_absent and is_stale(copy):
-        return True
+        return True  # even without a confirmed mark, because no task will create a stale copy
     return mismatch_of(copy) is Mismatch.MISSING
 
 
@@ -157,7 +159,9 @@ def is_disputed(copy: Volume) -> bool:
     """Return True if no task may start on a copy before a user has chosen the data to use."""
     if copy.candidacy is Candidacy.DISPUTED:  # the copy may be newer than the copy in use
         return True
-    return bool(copy.holders) and mismatch_of(copy) is not None
+    if not copy.holders:
+        return False
+    return mismatch_of(copy) is not None
 
 
 def describe_dispute(copy: Volume) -> str:
@@ -187,33 +191,32 @@ def expected_copies(view: View, node_id: NodeId) -> tuple[ExpectedCopy, ...]:
     """Return the copies with data that a node must check and mark."""
     if not tracks_identity(view):
         return ()
-    expected = []
-    for copy in sorted(view.volumes_on(node_id), key=lambda copy: copy.name):
-        if is_folder(copy.name) and not reports_data(view, node_id):
-            continue
-        if not copy.since or copy.removing:
-            continue
-        if "{{" in copy.name:  # a template stands for volumes that only the node knows
-            continue
-        # An upgrade raises the feature level, which changes the expectation, so the node reports its copies again. The managers
-        # then get the fields of `FoundCopy` that they couldn't store at the old level, such as `filesystem`.
-        expected.append(replace(_expectation_for_node(view, copy), feature_level=view.feature_level))
-    return tuple(expected)
+    copies = sorted(view.volumes_on(node_id), key=lambda copy: copy.name)
+    return tuple(_expectation_for_node(view, copy) for copy in copies if _is_checked_by_node(view, copy))
+
+
+def _is_checked_by_node(view: View, copy: Volume) -> bool:
+    if not copy.since or copy.removing:
+        return False
+    if "{{" in copy.name:
+        return False  # a template stands for volumes that only the node knows
+    if is_folder(copy.name):
+        return reports_data(view, copy.node_id)
+    return True
 
 
 def _expectation_for_node(view: View, copy: Volume) -> ExpectedCopy:
     if is_disposable(view, copy):
-        # Logs and caches must not keep a task from starting. Without a confirmed mark, even an older agent accepts any
-        # disk.
-        return expectation_of(accepting_any_disk(copy))
-    return replace(
-        expectation_of(copy),
-        # While this flag is set, the agent keeps a task on the copy running even if the node's assignments omit the task.
-        # After a cluster restore, such a task may have the latest data. Clearing the flag lets the agent stop that task too
-        # when a user stops the services.
-        is_disputed=is_disputed(copy) and not _are_holders_stopped(view, copy.name),
-        accepts_blank_disk=accepts_blank_disk(view, copy),
-    )
+        # Logs and caches must not keep a task from starting. Without a confirmed mark, even an older agent accepts any disk.
+        expected = expectation_of(accepting_any_disk(copy))
+    else:
+        # The agent keeps a task on a disputed copy running even if the node's assignments omit the task, because after a
+        # cluster restore that task may have the latest data. Once a user has stopped the services, the task must stop too.
+        keeps_tasks = is_disputed(copy) and not _are_holders_stopped(view, copy.name)
+        expected = replace(expectation_of(copy), is_disputed=keeps_tasks, accepts_blank_disk=accepts_blank_disk(view, copy))
+    # An upgrade raises the feature level, which changes the expectation, so the node reports its copies again. The managers
+    # then get the fields of `FoundCopy` that they couldn't store at the old level, such as `filesystem`.
+    return replace(expected, feature_level=view.feature_level)
 
 
 def accepting_any_disk(copy: Volume) -> Volume:
@@ -225,7 +228,7 @@ def accepting_any_disk(copy: Volume) -> Volume:
 
 
 def _are_holders_stopped(view: View, name: str) -> bool:
-    """Return True if services hold copies of a volume, and all those services are stopped."""
+    """Return True if the copies of a volume have holders, and the services of all those holders are stopped."""
     service_names = (holder.service for copy in view.copies_of(name) for holder in copy.holders)
     services = list(filter(None, map(view.service_named, service_names)))
     return bool(services) and all(service.stop for service in services)
@@ -268,6 +271,7 @@ def copy_arguments(view: View, copy: Volume) -> str:
     others = [other for other in view.copies_of(copy.name) if other.key != copy.key]
     if not any(other.holders for other in others):
         return name
-    if copy.hostname and all(other.hostname != copy.hostname for other in others):
+    is_hostname_unique = all(other.hostname != copy.hostname for other in others)
+    if copy.hostname and is_hostname_unique:
         return f"{name} --node {copy.hostname}"
     return f"{name} --node {copy.node_id}"
