@@ -91,7 +91,7 @@ class DeploymentWriter:
         self._checkpoint: CheckpointRequest
         """The backup that must be made before the changed services start on their data."""
         self._target = RollbackTarget()
-        """What a rollback knows about the manifest that it restores. Any other deployment keeps the defaults."""
+        """The past of the manifest that a rollback restores. Any other deployment keeps the defaults."""
 
     def put_objects(self, manifest: StackManifest) -> None:
         """Write a stack's networks, configs and secrets. This happens before any service is written, because other stacks may
