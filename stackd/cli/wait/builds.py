@@ -27,7 +27,7 @@ def builds_underway(source: WaitingSource) -> list[WaitView]:
     """Return a source's waits for builds that end by themselves: its builder has them, or their images have just arrived."""
     failed = {wait.stack for wait in source.waits if wait.build_state == "failed"}
     states = ("built", "wanted") if source.builder else ("built",)
-    if source.error and source.error_code != "source.stack.skipped":
+    if source.error and not source.error_code.startswith(("source.stack.skipped", "volume.")):  # these hold single stacks
         return []
     return [wait for wait in source.waits if wait.build_state in states and wait.stack not in failed]
 

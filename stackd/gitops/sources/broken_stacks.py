@@ -6,7 +6,7 @@ source has never deployed, all removals are held back.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 
 from stackd.base.digest_encoding import encode_for_digest
@@ -34,11 +34,10 @@ def without_stacks(snapshot: SourceSnapshot, problems: Mapping[str, Problem], fi
     )
 
 
-def skipped_error(broken: Sequence[BrokenStack]) -> StackdError:
-    """Return the error that reports the skipped stacks, with the first one's cause."""
+def skipped_error(broken: Sequence[BrokenStack], held: Container[str]) -> StackdError:
+    """Return the error that reports the skipped stacks, with the first one's cause. Some are only `held` for their data."""
     first, names = broken[0], list(dict.fromkeys(one.name for one in broken))
     others = f" (and {len(names) - 1} more)" if len(names) > 1 else ""
     where = f"{first.problem.position}: " if first.problem.position else ""
-    return StackdError(
-        STACKS_SKIPPED, f"skipped stack {first.name}{others}: {where}{first.problem.message}", hint=first.problem.hint
-    )
+    code = first.problem.code if first.name in held else STACKS_SKIPPED  # scripts know a hold by its code
+    return StackdError(code, f"skipped stack {first.name}{others}: {where}{first.problem.message}", hint=first.problem.hint)

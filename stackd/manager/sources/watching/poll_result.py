@@ -64,7 +64,7 @@ class PollResult:
         snapshot = self.decision.selection.snapshot
         if isinstance(self.reply, Rejected) and self.is_refused:
             return refusal_error(with_rename_hints(self.reply, self.decision.selection.renames), snapshot)
-        return skipped_error(snapshot.broken) if snapshot.broken else None
+        return skipped_error(snapshot.broken, self.decision.data_hold.problems) if snapshot.broken else None
 
     def report(self, before: SourceStatus | None, progress: SyncProgress, sealer: SecretSealer) -> ReportSource:
         """Return the report that follows the status `before`. If the source couldn't be read, only the error changes."""

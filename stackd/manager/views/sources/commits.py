@@ -15,7 +15,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.api.control.commits import CommitResultView, CommitState
-from stackd.api.views import ServiceResultView
+from stackd.api.views import ServiceResultView, SourceView
 from stackd.base.time import SECOND, Instant
 from stackd.base.waiting import (
     APPROVAL,
@@ -136,6 +136,13 @@ def _service_results(
     if found.state in UNSUCCESSFUL or any(has_deferred_failure(view, release) for release in releases):
         return tuple(service_results(view, releases))
     return ()
+
+
+def skips_only_stacks(source: SourceStatus | SourceView) -> bool:
+    """Return True if a source's error concerns only its skipped stacks, and the others are deployed."""
+    if source.error_code.startswith("volume."):
+        return any(file.is_held for file in source.skipped)
+    return source.error_code == STACKS_SKIPPED
 
 
 def source_chain(view: View, source: Source) -> list[Source]:
@@ -299,7 +306,7 @@ class _Commit:
         if polled is None:
             is_unreported = own is self._history[-1] and (self._status is None or self._status.at <= own.created_at)
             return (_UNDEPLOYED if is_unreported else OVERTAKEN) if is_left else None
-        if (polled.error_code == STACKS_SKIPPED or (is_left and not polled.waits)) and (refused := self._refusal(polled)):
+        if (skips_only_stacks(polled) or (is_left and not polled.waits)) and (refused := self._refusal(polled)):
             return refused
         return self._held_back(polled) if is_left or polled.waits or polled.held_prune else None
 
@@ -319,7 +326,7 @@ class _Commit:
         return OVERTAKEN if upstream is None else self._unpromoted(upstream)
 
     def _refusal(self, polled: SourceStatus) -> Finding | None:
-        if polled.error_code == STACKS_SKIPPED and (self.stacks or self._independent):
+        if skips_only_stacks(polled) and (self.stacks or self._independent):
             skipped = next((one for one in polled.skipped if one.stack and self._concerns(one.stack)), None)
             if skipped is None:
                 return None

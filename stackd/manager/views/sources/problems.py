@@ -15,10 +15,10 @@ from stackd.engine.state.sources.directories import DORMANT
 from stackd.engine.state.values import SourceKind, TrialState, WaitReason
 from stackd.gitops.git.hints import hint_for_git_error, is_host_outage
 from stackd.gitops.git.tag_selector import DOWNGRADE, NO_TAG
-from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.hints import (
     steps_after_rollback,
 )
+from stackd.manager.views.sources.commits import skips_only_stacks
 
 _EXPECTED = ("suspended", "held", "window", "promotion", "image")
 """Kinds of warnings about a git source that only reflect an operator's decision."""
@@ -72,7 +72,7 @@ def source_problems(source: SourceView, since: str | None = None, fix: Remedy | 
         then = RESUMPTION.hint(source.name)
         yield problem("suspended", KNOW, f"source {source.name} is suspended", why, then)
         return
-    skipped = [one for one in source.skipped if one.stack] if source.error_code == STACKS_SKIPPED else []
+    skipped = [one for one in source.skipped if one.stack] if skips_only_stacks(source) else []
     for one in skipped:
         what, then = f"stack {one.stack} of source {source.name} was skipped", f"fix the error in {one.path}"
         if one.is_held:

@@ -10,9 +10,8 @@ from stackd.engine.state.model import Source, Stack
 from stackd.engine.state.sources.promotion import promotion_of
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.view import View
-from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.releases.drift import has_left_definition, has_returned_by_hand, stack_hold
-from stackd.manager.views.sources.commits import source_chain
+from stackd.manager.views.sources.commits import skips_only_stacks, source_chain
 
 SYNCED = "synced"
 OUT_OF_SYNC = "out-of-sync"
@@ -63,7 +62,7 @@ def _waiting(view: View, source: Source, names: set[str], now: Instant) -> set[s
 
 
 def _broken(view: View, status: SourceStatus, stacks: list[Stack]) -> set[str]:
-    if status.error_code == STACKS_SKIPPED and status.skipped:
+    if skips_only_stacks(status) and status.skipped:
         names = {file.stack for file in status.skipped}
         # A broken file may be listed under another name than that of its stack. Several stacks can share a base file.
         paths = {file.path for file in status.skipped if file.stack and file.stack not in view.stacks}

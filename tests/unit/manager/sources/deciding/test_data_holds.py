@@ -32,6 +32,7 @@ def test_a_hold_covers_its_group_and_no_later_commit(settings, waiting, fix):
         await source.change(db=database("files", "v2"), shop=app("v2"))
         assert held(source) == waiting
         assert "--abandon-volume db_data" in source.status.error
+        assert source.status.error_code == "volume.orphaned"
         source.restart()
         await source.change(blog=app("v2"))
         await source.poll()
