@@ -262,7 +262,10 @@ class _Commit:
     def _of_stack(self, name: str, history: list[Release], own: Revision) -> Finding:
         is_released = any(one.label == self._commit for one in history)
         is_asked = bool(self._focus.stacks) and not self._focus.is_inherited
-        found = stack_result(self._view, name, history, own, as_it_runs=is_asked or not is_released)
+        # A stack that has worked can still crash before the others are done, and then fails the deployment.
+        failed = self._view.service_named(own.cause.service) if own.cause is not None else None
+        is_in_doubt = own.state is RevisionState.ROLLING or (failed is not None and failed.stack == name)
+        found = stack_result(self._view, name, history, own, as_it_runs=is_asked or is_in_doubt or not is_released)
         if found.state is CommitState.PAUSED and own.state is RevisionState.CONVERGED and not is_asked:
             return CONVERGED  # a stopped service that the commit didn't change doesn't count
         if name not in self._view.stacks and any(
