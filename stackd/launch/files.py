@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from fnmatch import fnmatchcase
 from typing import Any
 
@@ -19,10 +18,9 @@ from stackd.launch.env_files import own_version
 from stackd.launch.findings import NONE, Edit, Finding, Kind
 from stackd.launch.overlay import OVERLAY
 from stackd.launch.repository import Repository, contains, joined, relative
-from stackd.launch.yaml_edits import inline, value_at, with_lines, with_value
+from stackd.launch.yaml_edits import value_at, with_edits, with_lines, with_value
 from stackd.spec.extension.defaults import PROPOSED_DEFAULTS
 from stackd.spec.load_context import COMPOSE_DIALECT
-from stackd.spec.yaml.writer import scalar_text
 
 MIGRATE = "migrate"
 GIT_COMMENT = "# stackd deploys these files. Their secrets are encrypted."
@@ -51,7 +49,7 @@ def overlay_text(findings: Collection[Finding], env_files: Collection[str]) -> s
     edits = _edits_of(findings, env_files)
     if not any(edit.path[0] == "services" for edit in edits):
         edits.append(Edit(("services",), {}, _NO_SERVICES))
-    return with_lines(edits_text(_HEADER, edits), _declined_jobs(findings))
+    return with_lines(with_edits(_HEADER, OVERLAY, edits), _declined_jobs(findings))
 
 
 def no_job_comment(key: str) -> str:
@@ -65,17 +63,7 @@ def _declined_jobs(findings: Iterable[Finding]) -> list[str]:
 
 def amended_overlay(text: str, path: str, findings: Sequence[Finding], env_files: Collection[str]) -> str:
     """Add to an existing overlay. If all was declined, it gets a comment, since a commit of it marks what is settled."""
-    amended = with_lines(text, _declined_jobs(findings))
-    for edit in _edits_of(findings, env_files):
-        present = value_at(amended, edit.path)
-        value = edit.value
-        if value in ({}, []) and present is not None:
-            continue
-        if value == []:
-            value = None  # a line can be added below a bare key, and not below `[]`
-        if isinstance(value, list) and isinstance(present, list):
-            value = [*present, *(item for item in value if item not in present)]
-        amended = with_value(amended, path, replace(edit, value=value))
+    amended = with_edits(with_lines(text, _declined_jobs(findings)), path, _edits_of(findings, env_files))
     declined = [finding.key for finding in findings if finding.kind is not Kind.NOTE]
     comment = escape_line(f"# Reviewed, and left as it is: {', '.join(declined)}")
     if amended == text and declined and comment not in text.splitlines():
@@ -90,30 +78,6 @@ def _edits_of(findings: Iterable[Finding], env_files: Collection[str]) -> list[E
     if not env_files and any(edit.path[-1] == "env_file" for edit in edits):
         edits.append(Edit(("x-stackd", "env_overrides"), {}, "`environment` beats the env files here, as in Compose"))
     return edits
-
-
-def edits_text(header: str, edits: Sequence[Edit]) -> str:
-    """Write a new Compose file that has the edits' values, each with its comment."""
-    return "\n".join((header, *_lines(edits, 0))) + "\n"
-
-
-def _lines(edits: Sequence[Edit], depth: int) -> Iterator[str]:
-    groups: dict[str, list[Edit]] = {}
-    for edit in edits:
-        groups.setdefault(edit.path[depth], []).append(edit)
-    indent = "  " * depth
-    for name, group in groups.items():
-        key = f"{indent}{scalar_text(name)}:"
-        leaf = next((edit for edit in group if len(edit.path) == depth + 1), None)
-        if leaf is None:
-            yield key
-            yield from _lines(group, depth + 1)
-        elif isinstance(leaf.value, list):
-            items = {item: edit.comment for edit in group if isinstance(edit.value, list) for item in edit.value}
-            yield key if items else f"{key}  # {leaf.comment}"
-            yield from (f"{indent}  - {scalar_text(item)}  # {comment}" for item, comment in items.items())
-        else:
-            yield f"{key} {inline(leaf.value)}  # {leaf.comment}"
 
 
 def exclusions(repository: Repository, file: StackFile) -> list[str]:

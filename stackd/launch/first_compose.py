@@ -11,11 +11,11 @@ from stackd.gitops.layout.discovery import StackFile, is_conventional
 from stackd.gitops.layout.not_stacks import services_in
 from stackd.launch import env_files, written_files
 from stackd.launch.application import Application, Service, load_application, words
-from stackd.launch.files import edits_text
 from stackd.launch.findings import NONE, Edit, Finding, Findings, bad_answer, service_edit
 from stackd.launch.mounts import check_owner
 from stackd.launch.programs import choose_stage
 from stackd.launch.repository import Repository, contains, joined, relative
+from stackd.launch.yaml_edits import with_edits
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.syntax.ports import LARGEST_PORT
 
@@ -64,7 +64,7 @@ def review_dockerfile(repository: Repository, answers: Mapping[str, str]) -> lis
 
 
 def compose_text(findings: Iterable[Finding]) -> str:
-    return edits_text(HEADER, [edit for finding in findings for edit in finding.edits])
+    return with_edits(HEADER, COMPOSE_FILE, [edit for finding in findings for edit in finding.edits])
 
 
 def _build_of(repository: Repository, dockerfile: str, findings: Findings) -> str | dict[str, str]:

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from stackd.engine.state.values.source_previews import NUMBER_PLACEHOLDER
 from stackd.launch import env_files
 from stackd.launch.application import Application
-from stackd.launch.files import edits_text
 from stackd.launch.findings import Edit, Override, service_edit
 from stackd.launch.repository import joined
 from stackd.launch.routes import routes_of
 from stackd.launch.variables import DEBUGGING
+from stackd.launch.yaml_edits import with_edits
 from stackd.spec.env.passwords import URL_PASSWORD, is_password_name
 from stackd.spec.extension.structured import render_route
 from stackd.spec.named_environment import HOST_VARIABLE, NUMBER_VARIABLE
@@ -58,7 +58,7 @@ def overlay_text(application: Application, hosts: Mapping[str, str]) -> str:
         for file in files:
             shared = (name for name, keys in _mapping(file, kind).items() if _SHARING_KEYS.intersection(keys or ()))
             edits += (Edit((kind, name), Override({}), "each preview has its own") for name in shared)
-    return edits_text(_HEADER, edits)
+    return with_edits(_HEADER, "the previews' overlay", edits)
 
 
 def _route_edits(application: Application, hosts: Mapping[str, str]) -> Iterator[Edit]:

@@ -1,4 +1,4 @@
-"""Sets one value in a user's YAML file, at the positions that the parser reports. All other text stays as it is.
+"""Sets values in a YAML file, at the positions that the parser reports. All other text stays as it is.
 
 Each result is parsed again, and refused unless exactly that value has changed.
 """
@@ -41,6 +41,21 @@ def value_at(text: str, path: Sequence[str]) -> Any:
     return _lookup(root and nodes.plain(root), path)
 
 
+def with_edits(text: str, file: str, edits: Iterable[Edit]) -> str:
+    """Make each edit in the text of `file`. A list gains the items that it lacks. Raises Refused."""
+    for edit in edits:
+        present = value_at(text, edit.path)
+        value = edit.value
+        if value in ({}, []) and present is not None:
+            continue
+        if value == []:
+            value = None  # a line can be added below a bare key, and not below `[]`
+        if isinstance(value, list) and isinstance(present, list):
+            value = [*present, *(item for item in value if item not in present)]
+        text = with_value(text, file, replace(edit, value=value))
+    return text
+
+
 def with_value(text: str, file: str, edit: Edit) -> str:
     """Return the text of `file` with the edit's value at its path. A list that only grows keeps its lines. Raises Refused."""
     before = value_at(text, ()) or {}
@@ -53,7 +68,7 @@ def with_value(text: str, file: str, edit: Edit) -> str:
     source = nodes.SourceText(file, text)
     root = scan(source, partial(_read_spans, source))
     edited = _edit(text, root, edit, before, after)
-    if value_at(edited, ()) != _without_resets(after):
+    if value_at(edited, ()) != _without_tags(after):
         raise _uneditable(file, edit, "an anchor, a tag or the layout there would change its meaning")
     return edited
 
@@ -154,10 +169,12 @@ def _assigned(data: Any, path: Sequence[str], value: object) -> object:
     return entries
 
 
-def _without_resets(data: object) -> object:
+def _without_tags(data: object) -> object:
+    if isinstance(data, Override):
+        return data.value
     if not isinstance(data, dict):
         return data
-    return {key: _without_resets(value) for key, value in data.items() if value is not Tag.RESET}
+    return {key: _without_tags(value) for key, value in data.items() if value is not Tag.RESET}
 
 
 def _has_lines(value: object) -> bool:
@@ -165,7 +182,7 @@ def _has_lines(value: object) -> bool:
 
 
 def _block(value: Any, comment: str) -> list[str]:
-    """Write a mapping or a list in block style. The comment goes on the last line that has a key."""
+    """Write a mapping or a list in block style. The comment goes beside the value, or above one with several entries."""
     suffix = f"  # {comment}" if comment else ""
     if isinstance(value, list):
         return [f"- {inline(item)}{suffix}" for item in value]
@@ -176,7 +193,7 @@ def _block(value: Any, comment: str) -> list[str]:
             lines.append(key + suffix)
         elif not _has_lines(item):
             lines.append(f"{key} {inline(item)}{suffix}")
-        elif isinstance(item, list):
+        elif len(item) > 1:
             lines += [key + suffix, *(f"  {line}" for line in _block(item, ""))]
         else:
             lines += [key, *(f"  {line}" for line in _block(item, comment))]

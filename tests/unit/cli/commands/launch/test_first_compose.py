@@ -44,7 +44,7 @@ def test_one_of_several_dockerfiles_is_chosen(launch, shop):
     shop.commit({"docker/live.Dockerfile": DOCKERFILE})
     assert "settled: dockerfile" in launch(*ANSWERS).err
     done = launch(*ANSWERS, "--answer", "dockerfile=docker/live.Dockerfile", "--answer", "context=.")
-    assert "build: {context: ., dockerfile: docker/live.Dockerfile}" in done.out
+    assert "+      context: .\n+      dockerfile: docker/live.Dockerfile\n" in done.out
 
 
 def test_uncommitted_compose_file_is_never_overwritten(launch, shop):
