@@ -5,10 +5,9 @@ from __future__ import annotations
 import http.client
 import socket
 import ssl
-import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
@@ -44,18 +43,21 @@ class SiteClient:
         unread = []
 
         def fetch(target: str) -> Page:
-            page = Page(target)
-            left = min(deadline - time.monotonic(), _REQUEST_SECONDS)
+            end = min(deadline, time.monotonic() + _REQUEST_SECONDS)
+            data = b""
             try:
-                with self._request(target, left) as response:
-                    data = response.read(MAX_PAGE_BYTES)
-                    text = data.decode("utf-8-sig", errors="replace")
-                    page = Page(target, text, response.getheader("Server", ""), response.getheader("Location", ""))
-                    if len(data) == MAX_PAGE_BYTES or response.getheader("Content-Encoding", "identity") != "identity":
-                        unread.append(target)
+                with self._request(target, end - time.monotonic()) as response:
+                    # The socket's own timeout would never end a stream of events.
+                    while time.monotonic() < end and (chunk := response.read1(MAX_PAGE_BYTES - len(data))):
+                        data += chunk
             except REQUEST_ERRORS:
                 unread.append(target)
-            return page
+                return Page(target)
+            is_cut = len(data) == MAX_PAGE_BYTES or time.monotonic() >= end
+            if is_cut or response.getheader("Content-Encoding", "identity") != "identity":
+                unread.append(target)
+            text = data.decode("utf-8-sig", errors="replace")
+            return Page(target, text, response.getheader("Server", ""), response.getheader("Location", ""))
 
         return list(visit(url, fetch)), unread
 
@@ -70,31 +72,8 @@ class SiteClient:
         headers = {"Host": parts.netloc, "User-Agent": OWN_USER_AGENT, "Accept": "text/html,*/*"}
         with closing(http.client.HTTPConnection(self.address, port, timeout=seconds)) as connection:
             connection.sock = self.connect((self.address, port), seconds)
-            with _limited(connection.sock, seconds):
-                if is_secure:
-                    connection.sock = self.tls.wrap_socket(connection.sock, server_hostname=parts.hostname)
-                connection.request("GET", target, headers=headers)
-                with connection.getresponse() as response:
-                    yield response
-
-
-@contextmanager
-def _limited(connection: socket.socket, seconds: float) -> Iterator[None]:
-    """Raise TimeoutError after `seconds`. The socket's own timeout would never end a stream of events."""
-    expired = threading.Event()
-
-    def interrupt() -> None:
-        expired.set()
-        with suppress(OSError):
-            copy.shutdown(socket.SHUT_RDWR)
-
-    with connection.dup() as copy:  # TLS detaches the original
-        timer = threading.Timer(seconds, interrupt)
-        timer.start()
-        try:
-            yield
-        finally:
-            timer.cancel()
-            timer.join()
-    if expired.is_set():
-        raise TimeoutError("timed out")
+            if is_secure:
+                connection.sock = self.tls.wrap_socket(connection.sock, server_hostname=parts.hostname)
+            connection.request("GET", target, headers=headers)
+            with connection.getresponse() as response:
+                yield response
