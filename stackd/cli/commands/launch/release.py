@@ -5,11 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 import click
-from msgspec import structs
 
 from stackd.api.control.service import PlanRequest
 from stackd.base.errors import Problem, Refused, SpecErrors
-from stackd.base.levels import field_level
 from stackd.cli.apply.planning import request_plan
 from stackd.cli.commands.launch.draft import Draft
 from stackd.cli.commands.launch.session import Session
@@ -24,7 +22,7 @@ from stackd.manager.sources.plans.empty_cluster import EmptyCluster, without_sec
 from stackd.spec.env.encrypted import is_encrypted
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
-from stackd.spec.stack import MountType, Route, ServiceSettings, StackSpec
+from stackd.spec.stack import MountType, Route
 
 _OVERLAY_LEVEL = 10
 """The feature level of the first managers that read the overlay's keys."""
@@ -70,11 +68,7 @@ def load_release(session: Session, draft: Draft) -> Release:
         raise SpecErrors(problems)
     file = next(file for file in found.files if file.name == draft.file.name)
     application = load_application(repository, file, session.environment, {})
-    jobs = application.loaded.document.services.keys() - application.services.keys()
-    if jobs and not session.supports_jobs:
-        message = f"cannot launch with the job {min(jobs)}: the server has stackd {session.server_version}, and it needs 1.6"
-        hint = "upgrade the server, or answer none, and write the migration as a service of your Compose file"
-        raise Refused("cluster.upgrading", message, hint=hint)
+    _check_version(session, application)
     paths = (joined(file.folder, path) for path in stack.side_files)
     contents = {path: draft.repository.read(path) or b"" for path in paths}
     return Release(
@@ -93,20 +87,22 @@ def _with_remedy(problem: Problem) -> Problem:
     return replace(problem, hint=hint)
 
 
-def _without_closed_ports(spec: StackSpec) -> StackSpec:
-    """Leave out what changes no task, so that an older manager plans the stack too, and reports its level."""
-    services = []
-    for service in spec.services:
-        settings = structs.replace(service.settings, closed_ports=())
-        services.append(structs.replace(service, settings=settings))
-    return structs.replace(spec, services=tuple(services))
+def _check_version(session: Session, application: Application) -> None:
+    """Raise Refused if the managers are too old for a key of the overlay."""
+    cause = f"the server has stackd {session.server_version}"
+    jobs = application.loaded.document.services.keys() - application.services.keys()
+    if jobs and not session.supports_jobs:
+        hint = "upgrade the server, or answer none, and write the migration as a service of your Compose file"
+        raise Refused("cluster.upgrading", f"cannot launch with the job {min(jobs)}: {cause}, and it needs 1.6", hint=hint)
+    if application.loaded.document.extension.public_ports is not None and not session.supports_public_ports:
+        hint = "upgrade all managers, or pass `--answer public_ports=no` to close only the ports that the files have today"
+        raise Refused("cluster.upgrading", f"cannot launch with x-stackd.public_ports: {cause}", hint=hint)
 
 
 def check_plan(session: Session, release: Release) -> None:
     """Have the real cluster plan the release, and print the result. Raises Refused if it wouldn't run, or would lose data."""
-    spec = _without_closed_ports(release.stack.spec)
     request = PlanRequest(
-        stacks=(without_secrets(spec),),
+        stacks=(without_secrets(release.stack.spec),),
         files=(release.stack.file,),
         adopt=session.is_deployed,
         as_written=True,
@@ -118,11 +114,6 @@ def check_plan(session: Session, release: Release) -> None:
         raise Refused("plan.refused", f"cannot launch {release.name}: {plan.refused}", hint=plan.refused_hint or None)
     if plan.known_level < _OVERLAY_LEVEL:
         raise Refused("cluster.upgrading", "cannot launch: the manager runs an older stackd", hint="upgrade all managers")
-    lists_ports = release.application.loaded.document.extension.public_ports is not None
-    if lists_ports and plan.known_level < field_level(ServiceSettings, "closed_ports"):
-        message = "cannot launch with x-stackd.public_ports: the manager runs an older stackd"
-        hint = "upgrade all managers, or pass `--answer public_ports=no` to close only the ports that the files have today"
-        raise Refused("cluster.upgrading", message, hint=hint)
     if blocked := [f"{service.name}: {service.blocked}" for service in plan.services if service.blocked]:
         raise Refused("plan.blocked", "; ".join(blocked))
     if plan.replaced_volumes:

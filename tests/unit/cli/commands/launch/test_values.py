@@ -90,6 +90,11 @@ def test_public_address_replaces_localhost_in_the_variable_and_not_in_the_overla
     assert b"API" not in drafts[0].files["compose.stackd.yaml"]
 
 
+def test_older_server_is_given_no_list_of_public_ports(launch, monkeypatch):
+    monkeypatch.setattr(NewServer, "version", lambda _: "1.4.0")
+    assert "public_ports: the server has stackd 1.4.0" in launch("--yes", *ANSWERS, "--answer", "public_ports=yes").err
+
+
 def test_older_server_is_given_no_job(launch, monkeypatch):
     monkeypatch.setattr(NewServer, "version", lambda _: "1.5.0")
     assert "it needs 1.6" in launch("--yes", *ANSWERS, "--answer", "web.migrate=upgrade").err
