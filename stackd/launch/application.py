@@ -133,6 +133,14 @@ class Application:
     """The services that an answer has taken out of `services`."""
 
     @property
+    def builds(self) -> list[Build]:
+        return [service.build for service in self.services.values() if service.build]
+
+    @property
+    def profiles(self) -> set[str]:
+        return {profile for service in self.services.values() for profile in service.document.profiles}
+
+    @property
     def env_like_paths(self) -> list[str]:
         """Return the committed files that may be env files, or their examples."""
         return [path for path in self.repository.files_in("") if "env" in path and "env" in words(posixpath.basename(path))]

@@ -43,7 +43,7 @@ def env_files_of(application: Application) -> list[str]:
     repository = application.repository
     folder = application.file.folder
     paths = []
-    if referenced_names(application) or (_profiles(application) and _is_known(repository, joined(folder, VARIABLES_FILE))):
+    if referenced_names(application) or (application.profiles and _is_known(repository, joined(folder, VARIABLES_FILE))):
         paths.append(VARIABLES_FILE)
     if any(secret.committed is None for secret in secret_files(application)):
         paths.append(VARIABLES_FILE)
@@ -215,13 +215,9 @@ def is_in_checkout(repository: Repository, path: str) -> bool:
     return any(file in repository.untracked for file in with_layers(path))
 
 
-def _profiles(application: Application) -> list[str]:
-    return sorted({profile for service in application.services.values() for profile in service.document.profiles})
-
-
 def production_profiles(application: Application) -> list[str]:
     """Return the profiles that are named after production."""
-    return [profile for profile in _profiles(application) if profile in ("prod", PRODUCTION)]
+    return sorted(application.profiles & {"prod", PRODUCTION})
 
 
 def _is_known(repository: Repository, path: str) -> bool:

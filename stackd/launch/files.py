@@ -109,10 +109,9 @@ def settings_text(existing: str, file: StackFile, environment: str, *, is_deploy
 def docker_ignore_lines(application: Application, paths: Iterable[str]) -> Mapping[str, list[str]]:
     """Return the lines that keep `.stackd.yaml`, the stack's files and `paths` out of the builds, by ignore file."""
     repository = application.repository
-    builds = [service.build for service in application.services.values() if service.build]
     lines: dict[str, list[str]] = {}
     for path in dict.fromkeys((SETTINGS_FILE, *application.file.paths, *paths)):
-        for build in builds:
+        for build in application.builds:
             if not contains(build.context, path) or build.ignores(repository, path):
                 continue
             line = relative(path, build.context)
@@ -124,7 +123,7 @@ def docker_ignore_lines(application: Application, paths: Iterable[str]) -> Mappi
 def _is_named_in_dockerfile(application: Application, path: str) -> bool:
     """Return True if any Dockerfile needs a file. That includes those that only the laptop builds."""
     repository = application.repository
-    dockerfiles = {service.build.dockerfile for service in application.services.values() if service.build}
+    dockerfiles = {build.dockerfile for build in application.builds}
     dockerfiles.update(file for file in repository.files_in("") if "dockerfile" in posixpath.basename(file).lower())
     for dockerfile in dockerfiles:
         text = re.sub(r"(?m)^\s*#.*", "", repository.text(dockerfile))

@@ -5,9 +5,8 @@ Findings name variables, and never their values.
 
 from __future__ import annotations
 
-import posixpath
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
@@ -16,7 +15,6 @@ from stackd.launch.application import Application, words
 from stackd.launch.build_variables import FOR_BROWSERS, has_bundler, names_given_to_builds
 from stackd.launch.findings import Finding, Findings
 from stackd.launch.laptop_override import override_paths
-from stackd.launch.repository import Repository
 from stackd.launch.value_shapes import has_harmless_shape
 from stackd.security.sops.file import EncryptedFile
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
@@ -36,28 +34,6 @@ class Readable:
     path: str
     name: str
     text: str
-
-
-@dataclass(frozen=True, slots=True)
-class PublicFacts:
-    """The facts of an application that need no variable. `texts` are the committed files that may show some."""
-
-    texts: Sequence[str]
-    services: Collection[str]
-    profiles: Collection[str]
-    has_bundler: bool
-
-
-def public_facts(application: Application, committed: Repository) -> PublicFacts:
-    services = application.services.values()
-    paths = [*application.file.paths, *(service.build.dockerfile for service in services if service.build)]
-    examples = [path for path in committed.files_in("") if "env" in words(posixpath.basename(path))]
-    return PublicFacts(
-        texts=[committed.text(path) for path in (*paths, *override_paths(application), *examples[:_MAX_FILES])],
-        services=application.services.keys(),
-        profiles={profile for service in services for profile in service.document.profiles},
-        has_bundler=any(has_bundler(application, service) for service in services),
-    )
 
 
 def is_meant_encrypted(path: str) -> bool:
@@ -87,19 +63,22 @@ def copied_values(path: str, findings: Iterable[Finding], env_texts: Iterable[st
         yield from (Readable(path, name, values[name]) for name in sorted(used & values.keys()))
 
 
-def review_readable(readable: Sequence[Readable], facts: PublicFacts, remedy: str, answers: Mapping[str, str]) -> list[Finding]:
-    """Return an obstacle for each name with a value that may be secret. `remedy` says how to keep one out of git."""
+def review_readable(items: Sequence[Readable], public: Application, remedy: str, answers: Mapping[str, str]) -> list[Finding]:
+    """Return an obstacle for each name with a value that may be secret. `remedy` says how to keep one out of git.
+
+    The repository of `public` must have only committed files, since a value that these show counts as no secret.
+    """
     listed = names_given_to_builds(answers)
     doubtful: dict[str, str] = {}
     known: dict[str, str] = {}
-    for item in readable:
+    for item in items:
         written = _unquoted(item.text)
         adds_text = bool(_expanded(written, dict.fromkeys(known, "")))  # the variables that it names have had their review
         value = _expanded(written, known)
         known[item.name] = value
         if not adds_text or item.name in listed:
             continue
-        if not (_is_public(item.name, value, facts) or _is_shown(item.name, written, facts.texts)):
+        if not (_is_public(item.name, value, public) or _is_shown(item.name, written, public)):
             doubtful.setdefault(item.name, item.path)
     findings = Findings(answers)
     for name, path in doubtful.items():
@@ -114,22 +93,24 @@ def _expanded(text: str, values: Mapping[str, str]) -> str:
     return _REFERENCE.sub(lambda found: values.get(found[1] or found[2], found[0]), text)
 
 
-def _is_public(name: str, value: str, facts: PublicFacts) -> bool:
-    if facts.has_bundler and name.startswith(FOR_BROWSERS):
+def _is_public(name: str, value: str, application: Application) -> bool:
+    if name.startswith(FOR_BROWSERS) and any(has_bundler(application, service) for service in application.services.values()):
         return True
-    if name == env_files.PROFILES and all(profile.strip() in facts.profiles for profile in value.split(",")):
+    if name == env_files.PROFILES and all(profile.strip() in application.profiles for profile in value.split(",")):
         return True
-    if "host" in words(name) and value in facts.services:
+    if "host" in words(name) and value in application.services:
         return True
     if is_password_name(name):  # people choose passwords that look like a number, a date or a host
         return False
     return has_harmless_shape(value)
 
 
-def _is_shown(name: str, value: str, texts: Iterable[str]) -> bool:
+def _is_shown(name: str, value: str, public: Application) -> bool:
     """Return True if a committed file gives this variable this value. The word alone wouldn't tell that it is the password."""
     assignment = re.compile(rf"""(?<!\w){re.escape(name)}["']?[ \t]*(:?-|[=:])[ \t]*["']?{re.escape(value)}(?![^\s"'}}])""")
-    return any(map(assignment.search, texts))
+    paths = [*public.file.paths, *override_paths(public), *public.env_like_paths[:_MAX_FILES]]
+    paths += (build.dockerfile for build in public.builds)
+    return any(assignment.search(public.repository.text(path)) for path in paths)
 
 
 def _unquoted(text: str) -> str:

@@ -33,7 +33,7 @@ from stackd.launch.application import Application, load_application
 from stackd.launch.findings import Finding, Findings
 from stackd.launch.first_compose import COMPOSE_FILE, OUTLINE, lone_dockerfiles
 from stackd.launch.later_commits import Baseline
-from stackd.launch.readable_values import copied_values, is_meant_encrypted, public_facts, readable_in
+from stackd.launch.readable_values import copied_values, is_meant_encrypted, readable_in
 from stackd.launch.repository import Repository, joined
 from stackd.launch.variables import review_values
 from stackd.launch.yaml_edits import with_lines
@@ -107,12 +107,12 @@ def prepare_draft(session: Session, base: Repository) -> Draft:
     application = load_application(base.with_files(begun), own, session.environment)
     click.echo(f"Found {' + '.join(own.paths)} with {', '.join(application.services)}. The stack's name is {own.name}.")
     encrypted = [_encrypted_path(session, own, path) for path in (VARIABLES_FILE, *env_files.env_files_of(application))]
-    ignore_files = [service.build.ignore_file(base) for service in application.services.values() if service.build]
+    ignore_files = [build.ignore_file(base) for build in application.builds]
     marked = [path for path in (_GIT_IGNORE, *ignore_files) if _has_new_rules(session, base, path)]
     _check_committed(session, application, {_GIT_IGNORE, *ignore_files}.difference(marked), begun)
     copies = [joined(own.folder, path) for path in application.loaded.side_files if path.endswith(ENCRYPTED_SUFFIX)]
     draft.files = begun | _uncommitted(session, base, [overlay, *encrypted, *copies, *marked])
-    settle_kept_files(session, draft.files, public_facts(application, base))
+    settle_kept_files(session, draft.files, replace(application, repository=base))
     if checkout.read(overlay) is None:
         _decide(session, draft, replace(application, repository=draft.repository))
     elif baseline is not None and overlay not in draft.files:
@@ -157,7 +157,7 @@ def review_unpushed(session: Session, draft: Draft) -> None:
     """Raise Refused if the push would publish a value that an earlier run has committed, and that may be secret."""
     application = load_application(draft.repository.with_files(draft.sealed), draft.file, session.environment)
     plain = draft.base.tree.without_files(list(filter(is_meant_encrypted, draft.base.files_in(""))))
-    settle_unpushed_launches(session, public_facts(application, Repository(plain)))
+    settle_unpushed_launches(session, replace(application, repository=Repository(plain)))
 
 
 def _choose_stack(session: Session, repository: Repository) -> StackFile:
@@ -187,11 +187,7 @@ def _choose_stack(session: Session, repository: Repository) -> StackFile:
 
 
 def _check_committed(session: Session, application: Application, ignore_files: set[str], begun: Collection[str]) -> None:
-    needed = {
-        *ignore_files,
-        *application.file.paths,
-        *(service.build.dockerfile for service in application.services.values() if service.build),
-    }
+    needed = {*ignore_files, *application.file.paths, *(build.dockerfile for build in application.builds)}
     if changed := ", ".join(sorted(needed.difference(begun).intersection(session.checkout.changed()))):
         message = f"cannot launch: the server gets only what is committed, and {changed} has changes"
         raise Refused("launch.git", message, hint="commit them, and run `stackd launch` again")
@@ -265,7 +261,7 @@ def _add_secrets(
         )
     shown = [item for path, data in draft.sealed.items() for item in readable_in(path, data)]
     shown += copied_values(files.overlay_path(outline.file), findings, typed.values())
-    settle_readable(session, shown, public_facts(outline, draft.base))
+    settle_readable(session, shown, replace(outline, repository=draft.base))
 
 
 def _wants_to_correct(session: Session, application: Application) -> bool:

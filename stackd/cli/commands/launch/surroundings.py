@@ -51,8 +51,8 @@ def review_server(session: Session, outline: Application | None, answers: Mappin
     if outline is not None:
         _check_name(session, outline.file.name)
         _check_projects(session, _running_containers(session) or "", outline.file.name, set(outline.services), findings)
-    if outline is not None and any(service.build for service in outline.services.values()):
-        _check_builder(session, findings)
+        if outline.builds:
+            _check_builder(session, findings)
     for port, text in _busy_web_ports(session).items():
         if session.options.domain:
             findings.obstruct(f"port:{port}", text)
