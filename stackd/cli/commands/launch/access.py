@@ -20,7 +20,6 @@ from stackd.api.views import SourceView
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.launch.deploy_key import new_deploy_key, trusted_host_keys
 from stackd.cli.commands.launch.session import Session
-from stackd.cli.commands.launch.typed_values import forget_typed, keep_typed, read_typed
 from stackd.cli.commands.sources.git_options import read_text
 from stackd.cli.core.width import wrap
 from stackd.cli.ssh_remotes import SshRemote
@@ -65,7 +64,7 @@ def find_access(session: Session) -> Access | None:
     else:
         access = Access(remote.url, given)
     tested, failure = _test(access)
-    if failure and not (given.token or given.ssh_key) and (kept := read_typed(session, _kept_name(session))):
+    if failure and not (given.token or given.ssh_key) and (kept := session.typed.read(_kept_name(session))):
         tested, failure = _test(msgspec.json.decode(kept, type=Access))
     if failure and session.interview.is_attended and access.url.startswith("https://"):
         tested, failure = _ask(session, Access(access.url, given), over_ssh, failure)
@@ -83,7 +82,7 @@ def find_access(session: Session) -> Access | None:
 
 def forget_access(session: Session) -> None:
     """Delete the copy of what the user has typed, once the cluster has it."""
-    forget_typed(session, _kept_name(session))
+    session.typed.forget(_kept_name(session))
 
 
 def _kept_name(session: Session) -> str:
@@ -123,7 +122,7 @@ def _ask(session: Session, given: Access, over_ssh: SshRemote | None, failure: s
         if not failure:
             break
     if not failure and not session.options.dry_run:
-        keep_typed(session, _kept_name(session), msgspec.json.encode(access))
+        session.typed.keep(_kept_name(session), msgspec.json.encode(access))
     return access, failure
 
 
@@ -135,7 +134,7 @@ def _ask_for_deploy_key(session: Session, remote: SshRemote, given: Credentials)
         click.prompt("Press Enter once it is added", default="", show_default=False)
         _, failure = _test(access)
         if not failure:
-            keep_typed(session, _kept_name(session), msgspec.json.encode(access))  # also in a dry run: there is no other copy
+            session.typed.keep(_kept_name(session), msgspec.json.encode(access))  # also in a dry run: there is no other copy
             break
         click.echo(f"The key doesn't work yet: {failure}")
     return access, failure

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 
 import click
+import msgspec
 
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, StackdError
 from stackd.base.numbers import whole_number
-from stackd.cli.commands.launch.kept_answers import KeptAnswers
 from stackd.cli.commands.launch.options import LaunchOptions
+from stackd.cli.commands.launch.typed_input import TypedInput
 from stackd.cli.core.width import wrap
 from stackd.launch.findings import IGNORE, NO, YES, Finding, Kind
 from stackd.launch.routine import is_routine, subjects_of
@@ -19,17 +21,33 @@ from stackd.spec.nodes import nearest
 
 Analysis = Callable[[Mapping[str, str]], list[Finding]]
 
+ANSWERS_FILE = "answers.enc"
+
 _OPEN_FOLD = "all"
+_ASKED_EACH_TIME = frozenset({"access", "compose", "compose-runs", "empty-data", "readable", "written"})
+"""The topics that consent to a risk for secrets or data. The next run may have other values, or another server."""
+
+
+class _Answer(msgspec.Struct, frozen=True):
+    """An answer, with the finding's text and proposal when it was given."""
+
+    text: str
+    proposal: str
+    value: str
 
 
 class Interview:
-    """The answers so far. `findings` has all that were settled, and `kept` what was typed in this run or a stopped one."""
+    """The answers so far. `findings` has all that were settled. Typed answers are kept for the next run, if this one stops."""
 
-    def __init__(self, options: LaunchOptions, *, is_attended: bool) -> None:
+    def __init__(self, options: LaunchOptions, typed: TypedInput, *, is_attended: bool) -> None:
         self.is_attended = is_attended
         self.answers: dict[str, str] = {}
         self.findings: list[Finding] = []
-        self.kept = KeptAnswers()
+        self._typed = typed
+        self._is_dry_run = options.dry_run
+        self._kept: dict[str, _Answer] = {}
+        with suppress(msgspec.DecodeError):  # another version has written them, so they are asked again
+            self._kept = msgspec.json.decode(typed.read(ANSWERS_FILE) or b"{}", type=dict[str, _Answer])
         self._recalled: set[str] = set()
         self._shows_all = options.show_all
         self._domain = options.domain
@@ -94,10 +112,11 @@ class Interview:
         for finding in findings:
             if finding.key in self.answers or (self._domain and finding.is_required and finding.topic == "host"):
                 continue
-            if (answer := self.kept.recall(finding)) is not None:
+            kept = self._kept.get(finding.key)
+            if kept and (kept.text, kept.proposal) == (finding.text, finding.proposal):  # otherwise the files have changed
                 if not self._recalled:
                     click.echo("Continuing with the answers that you typed before. The list shows them.")
-                self.answers[finding.key] = answer
+                self.answers[finding.key] = kept.value
                 self._recalled.add(finding.key)
                 return True
         return False
@@ -152,11 +171,18 @@ class Interview:
 
     def _answer(self, finding: Finding, answer: str) -> None:
         self.answers[finding.key] = answer
-        self.kept.keep(finding, answer)
+        if finding.topic not in _ASKED_EACH_TIME:
+            self._kept[finding.key] = _Answer(finding.text, finding.proposal, answer)
+            self._save()
 
     def _withdraw(self, key: str) -> None:
         del self.answers[key]
-        self.kept.forget(key)
+        if self._kept.pop(key, None):
+            self._save()
+
+    def _save(self) -> None:
+        if not self._is_dry_run:
+            self._typed.keep(ANSWERS_FILE, msgspec.json.encode(self._kept))
 
 
 def _remedy(finding: Finding) -> str:

@@ -13,6 +13,7 @@ from stackd.cli.commands.launch.checkout import Checkout
 from stackd.cli.commands.launch.interview import Interview
 from stackd.cli.commands.launch.options import LaunchOptions
 from stackd.cli.commands.launch.target import Target
+from stackd.cli.commands.launch.typed_input import TypedInput
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.servers.server import release_of
 from stackd.cli.ssh_remotes import repositories_at
@@ -29,6 +30,7 @@ class Session:
     checkout: Checkout
     target: Target
     interview: Interview
+    typed: TypedInput
     source: SourceView | None = None
     server_version: str = __version__
 

@@ -16,7 +16,6 @@ from stackd.cli.commands.launch.release import Release
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.surroundings import ACME_EMAIL
 from stackd.cli.commands.launch.target import Target
-from stackd.cli.commands.launch.typed_values import forget_typed
 from stackd.cli.commands.objects.sops_files import replace_file
 from stackd.cli.commands.sources.builder import put_source, with_first_builder
 from stackd.cli.servers.server import MANAGER, STOPPED, admin_name
@@ -115,7 +114,7 @@ class DeploymentSteps:
         for path, data in files.items():
             (checkout.top / path).parent.mkdir(parents=True, exist_ok=True)
             replace_file(checkout.top / path, data)
-            forget_typed(self.session, path)
+            self.session.typed.forget(path)
         checkout.commit(list(files))
 
     def _open_entry(self) -> None:

@@ -9,7 +9,6 @@ import click
 
 from stackd.base.errors import Refused, SpecErrors
 from stackd.cli.commands.launch.session import Session
-from stackd.cli.commands.launch.typed_values import keep_typed, read_typed
 from stackd.cli.commands.launch.value_checks import checked_text, mistakes_in, print_problems
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.commands.objects.sops_files import run_editor
@@ -96,7 +95,7 @@ def _ask(session: Session, application: Application, path: str, others: Values) 
     """Open an editor on what was typed in an earlier run, or on a copy of the laptop's values or the repository's example."""
     folder = application.file.folder
     own = joined(folder, env_files.own_version(path, session.environment))
-    typed = read_typed(session, own + ENCRYPTED_SUFFIX)
+    typed = session.typed.read(own + ENCRYPTED_SUFFIX)
     if typed is not None:
         click.echo(f"Continuing with the values that you typed for {own}. --env-file replaces them.")
         if session.interview.is_attended and not session.options.dry_run:
@@ -138,7 +137,7 @@ def _edit(session: Session, application: Application, path: str, values: Values)
     while True:
         click.prompt(f"Press Enter to edit production's variables ({version})", default="", show_default=False)
         data = run_editor(data, posixpath.basename(version), session.invocation.environment)
-        keep_typed(session, version + ENCRYPTED_SUFFIX, data)
+        session.typed.keep(version + ENCRYPTED_SUFFIX, data)
         try:
             return checked_text(application, path, FileText(data, version), values)
         except SpecErrors as error:

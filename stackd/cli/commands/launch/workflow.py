@@ -18,8 +18,7 @@ from stackd.cli.checkout import DigestOnlyStore, untracked_paths
 from stackd.cli.commands.launch.access import Access, find_access
 from stackd.cli.commands.launch.checkout import Checkout
 from stackd.cli.commands.launch.draft import Draft, early_outline, prepare_draft, review_unpushed
-from stackd.cli.commands.launch.interview import Interview
-from stackd.cli.commands.launch.kept_answers import ANSWERS_FILE, KeptAnswers
+from stackd.cli.commands.launch.interview import ANSWERS_FILE, Interview
 from stackd.cli.commands.launch.keys import Keys
 from stackd.cli.commands.launch.options import LaunchOptions
 from stackd.cli.commands.launch.release import Release, check_plan, load_release
@@ -28,7 +27,7 @@ from stackd.cli.commands.launch.site import print_site_warnings, request_sites
 from stackd.cli.commands.launch.steps import DeploymentSteps, Step, access_step, server_steps
 from stackd.cli.commands.launch.surroundings import ACME_EMAIL, check_server, oldest_version, review_server, review_surroundings
 from stackd.cli.commands.launch.target import LAUNCH, Target
-from stackd.cli.commands.launch.typed_values import forget_typed, keep_typed, read_typed
+from stackd.cli.commands.launch.typed_input import TypedInput
 from stackd.cli.commands.launch.webhook import check_webhook_option, offer_webhook
 from stackd.cli.core.confirm import will_ask
 from stackd.cli.core.invocation import Invocation
@@ -50,16 +49,16 @@ _SHOWN_FILES = 10
 
 def run_launch(invocation: Invocation, options: LaunchOptions, report: dict[str, object]) -> None:
     """Launch the checkout in the working directory. `report` gets the results so far, also if it raises StackdError."""
-    interview = Interview(options, is_attended=will_ask(invocation, yes=options.yes))
-    if not (interview.is_attended or options.yes or options.dry_run):
+    is_attended = will_ask(invocation, yes=options.yes)
+    if not (is_attended or options.yes or options.dry_run):
         raise click.UsageError("without a terminal, pass --yes to accept the proposals, or --dry-run to see them")
+    checkout = Checkout(Path.cwd())
+    typed = TypedInput(checkout.git_directory(), invocation.environment)
+    interview = Interview(options, typed, is_attended=is_attended)
     if options.acme_email:
         interview.answers[ACME_EMAIL] = options.acme_email
-    checkout = Checkout(Path.cwd())
     target = Target(invocation, Server(options.server, LAUNCH) if options.server else None)
-    session = Session(invocation, options, checkout, target, interview)
-    store = None if options.dry_run else partial(keep_typed, session, ANSWERS_FILE)
-    interview.kept = KeptAnswers(read_typed(session, ANSWERS_FILE), store)
+    session = Session(invocation, options, checkout, target, interview, typed)
     try:
         with open_commit(checkout.top, checkout.head()) as (tree, _):
             tree = tree.with_files({}, MountPacker(DigestOnlyStore()))
@@ -101,7 +100,7 @@ def _launch(session: Session, base: Repository, report: dict[str, object]) -> No
     if session.options.dry_run:
         click.echo("\nNothing was changed.")
         return
-    forget_typed(session, ANSWERS_FILE)
+    session.typed.forget(ANSWERS_FILE)
     try:
         _follow(session, draft, source)
     except StackdError as error:
