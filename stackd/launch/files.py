@@ -71,11 +71,12 @@ def amended_overlay(text: str, path: str, findings: Sequence[Finding], env_files
     return amended.replace(f"services:  # {_NO_SERVICES}", "services:")
 
 
-def _edits_of(findings: Iterable[Finding], env_files: Collection[str]) -> list[Edit]:
+def _edits_of(findings: Collection[Finding], env_files: Collection[str]) -> list[Edit]:
     comment = "each environment has its own, encrypted as FILE.enc"
-    edits = [Edit(("x-stackd", "env_overrides", path), own_version(path, _ENVIRONMENT), comment) for path in env_files]
+    paths = [*(path for finding in findings for path, _ in finding.variables), *env_files]
+    edits = [Edit(("x-stackd", "env_overrides", path), own_version(path, _ENVIRONMENT), comment) for path in paths]
     edits += [edit for finding in findings for edit in finding.edits]
-    if not env_files and any(edit.path[-1] == "env_file" for edit in edits):
+    if not paths and any(edit.path[-1] == "env_file" for edit in edits):
         edits.append(Edit(("x-stackd", "env_overrides"), {}, "`environment` beats the env files here, as in Compose"))
     return edits
 

@@ -207,7 +207,6 @@ def _decide(session: Session, draft: Draft, outline: Application) -> None:
     if errors := application.loaded.problems.errors():
         raise SpecErrors(errors)
     findings = session.interview.settle(partial(analyze, application))
-    values = _with_new_files(values, findings)
     draft.files[files.overlay_path(outline.file)] = files.overlay_text(findings, values).encode()
     draft.is_new = True
     _add_secrets(session, draft, outline, findings, values)
@@ -223,7 +222,6 @@ def _decide_new(session: Session, draft: Draft, baseline: Baseline) -> None:
     if errors := application.loaded.problems.errors():
         raise SpecErrors(errors)
     findings = settle_new_points(session, application, baseline)
-    values = _with_new_files(values, findings)
     overlay = files.overlay_path(draft.file)
     text = files.amended_overlay(draft.base.text(overlay), overlay, findings, values)
     if text != draft.base.text(overlay):
@@ -231,11 +229,6 @@ def _decide_new(session: Session, draft: Draft, baseline: Baseline) -> None:
     _add_secrets(session, draft, outline, findings, values)
     if draft.secrets:
         _add_ignore_rules(session, draft, outline, list(draft.secrets))
-
-
-def _with_new_files(values: dict[str, bytes | None], findings: Sequence[Finding]) -> dict[str, bytes | None]:
-    """Add the env files that only an answer has values for."""
-    return {path: b"" for finding in findings for path, _ in finding.variables} | values
 
 
 def _add_secrets(
@@ -250,7 +243,7 @@ def _add_secrets(
     for finding in findings:
         for (path, name), value in finding.variables.items():
             encrypted = _encrypted_path(session, outline.file, path)
-            texts[encrypted] = env_files.with_value(texts[encrypted], name, value)
+            texts[encrypted] = env_files.with_value(texts.get(encrypted, ""), name, value)
     for encrypted, text in texts.items():
         data = draft.secrets[encrypted] = text.encode()
         is_interpolated = encrypted == _encrypted_path(session, outline.file, VARIABLES_FILE)
