@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from stackd.base.numbers import whole_number
 from stackd.gitops.layout.discovery import StackFile, is_conventional
 from stackd.gitops.layout.not_stacks import services_in
-from stackd.launch import env_files, written_files
+from stackd.launch import written_files
 from stackd.launch.application import Application, Service, load_application, words
 from stackd.launch.findings import NONE, Edit, Finding, Findings, bad_answer, service_edit
 from stackd.launch.mounts import check_owner
@@ -26,8 +26,6 @@ OUTLINE = "services: {web: {build: .}}"
 
 _SERVICE = "web"
 _DOCKERFILE = re.compile(r"(?!.*\.dockerignore$)(.+\.)?(docker|container)file([.-].+)?", re.IGNORECASE)
-_READS_VARIABLE = re.compile(r"""(?i:env(?:iron)?)!?(?:\.get|\.fetch|::var)?(?:[(\[] ?["']|\.)([A-Z][A-Z0-9_]{2,60})\b""")
-_MAX_FILES = 500
 _MAX_NAMES = 20
 
 
@@ -59,7 +57,10 @@ def review_dockerfile(repository: Repository, answers: Mapping[str, str]) -> lis
     choose_stage(application, service, Findings(answers))  # the later analysis proposes it
     _ask_for_port(service, findings)
     _ask_what_is_kept(application, service, findings)
-    _propose_variables(application, service, findings)
+    edit = service_edit(_SERVICE, "env_file", VARIABLES_FILE, "keep it out of git; production has its own, encrypted")
+    findings.propose(f"{_SERVICE}.variables", "give the program variables, which you are asked for next", edit)
+    text = f"nothing else will run; if the program needs a database server, give it the address, or add one to {COMPOSE_FILE}"
+    findings.note(f"{_SERVICE}.needs", text)
     return findings.items
 
 
@@ -125,23 +126,6 @@ def _ask_what_is_kept(application: Application, service: Service, findings: Find
         question.edits.append(service_edit(_SERVICE, "volumes", [f"{name}:{_literal(folder)}"], "kept through each release"))
         question.edits.append(Edit(("volumes", name), {}, "another name would start empty"))
         check_owner(application, service, folder, in_repository(folder), findings)
-
-
-def _propose_variables(application: Application, service: Service, findings: Findings) -> None:
-    repository = application.repository
-    edit = service_edit(_SERVICE, "env_file", VARIABLES_FILE, "keep it out of git; production has its own, encrypted")
-    findings.propose(f"{_SERVICE}.variables", "give the program variables, which you are asked for next", edit)
-    known = set(service.image.variables)
-    for path in env_files.examples_of(repository, VARIABLES_FILE):
-        known.update(env_files.values_in(repository.read(path) or b""))
-    code = [path for path in written_files.without_tests(application, "") if written_files.is_code(path)]
-    code.sort(key=lambda path: path.count("/"))
-    read = {name for path in code[:_MAX_FILES] for name in _READS_VARIABLE.findall(repository.text(path))}
-    text = f"nothing else will run; if the program needs a database server, give it the address, or add one to {COMPOSE_FILE}"
-    if names := sorted(read - known):
-        more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
-        text += f". Its code reads {', '.join(names[:_MAX_NAMES])}{more}"
-    findings.note(f"{_SERVICE}.needs", text)
 
 
 def _literal(text: str) -> str:

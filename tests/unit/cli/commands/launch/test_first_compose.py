@@ -17,14 +17,14 @@ ANSWERS = (*GIVEN, "--answer", "web.port=3000", "--answer", "web.keep=/data")
 @pytest.fixture(autouse=True)
 def only_dockerfile(shop):
     shop.git("rm", "compose.yaml", "compose.override.yaml")
-    shop.commit({"Dockerfile": DOCKERFILE, "src/main.js": "process.env.MAIL_URL"})
+    shop.commit({"Dockerfile": DOCKERFILE, "src/main.js": "serve()"})
 
 
 def test_port_and_data_are_asked_with_the_dockerfile_as_evidence(launch):
     done = launch(*GIVEN)
     assert "web.port=3000" in done.err
     assert "web.keep=/app/www/uploads,/data" in done.err
-    assert "MAIL_URL" in done.out
+    assert "nothing else will run" in done.out
 
 
 def test_commit_has_the_compose_file_with_a_route_a_volume_and_variables(launch):
