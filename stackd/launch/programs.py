@@ -105,9 +105,6 @@ def _choose_command(application: Application, service: Service, findings: Findin
     elif _has_command_for_another_image(service) and variants.has_own_production_command(application, service):
         cause = f"The command of {name} was written for its development image"
         likely = IMAGE
-    elif script := variants.development_script(service.command):
-        cause = f"{name} starts with {script}, which is named for development"
-        likely = KEEP
     elif findings.is_answered(key):
         cause = f"{name} may need another command"
         likely = KEEP

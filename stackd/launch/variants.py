@@ -100,12 +100,6 @@ def development_server(application: Application, service: Service, command: str)
     return found[0] if found else None
 
 
-def development_script(command: str) -> str | None:
-    """Return the shell script in a command whose name says development."""
-    names = (posixpath.basename(word) for word in command.split() if word.endswith(".sh"))
-    return next((name for name in names if words(name) & DEVELOPMENT), None)
-
-
 def production_command(application: Application, service: Service) -> str | None:
     """Return a command to propose in place of a development server, which may be IMAGE."""
     document = service.document
@@ -132,7 +126,7 @@ def has_own_production_command(application: Application, service: Service) -> bo
     image = service.image
     if service.build is None or not (image.command or service.is_proxy or (image.entrypoint and image.ports)):
         return False
-    if posixpath.basename(image.command) in ("bash", "sh") or development_script(image.command):
+    if posixpath.basename(image.command) in ("bash", "sh"):
         return False
     return not development_server(application, service, f"{image.entrypoint} {image.command}")
 

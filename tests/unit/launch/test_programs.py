@@ -70,7 +70,6 @@ def test_only_the_same_programs_dockerfile_is_offered(own, other, is_asked):
         ({"command": "npm start"}, SERVER, {"start": "nodemon app"}, "image"),
         ({}, DOCKERFILE + "CMD npm run dev", {"start": "node app"}, "npm run start"),
         ({}, DOCKERFILE + "CMD npm run dev", {"start": "node dist", "build": "tsc"}, "keep"),
-        ({}, DOCKERFILE + "CMD ./start.dev.sh", {}, "keep"),
         ({"command": "manage.py runserver"}, DOCKERFILE, {}, "keep"),
     ],
 )
