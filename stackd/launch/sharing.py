@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from stackd.gitops.settings.file import load_settings
 from stackd.launch import written_files
 from stackd.launch.application import Application, Service, words
-from stackd.launch.findings import NO, Edit, Finding, Findings, service_edit
+from stackd.launch.findings import Edit, Findings, service_edit
 from stackd.launch.repository import contains, joined
 from stackd.spec.document import MountDocument
 from stackd.spec.extension.defaults import PROPOSED_DEFAULTS, includes_defaults
 from stackd.spec.extension.structured import shared_paths
-from stackd.spec.stack import MountType, StackSpec, UpdateOrder
+from stackd.spec.stack import MountType
 from stackd.spec.volumes.mount_kinds import HOST_PATHS, VOLUMES, mount_kind, writes_to
 from stackd.spec.volumes.mount_targets import holds_database
 from stackd.spec.volumes.shared_mounts import outline_container
@@ -38,21 +38,6 @@ def propose_defaults(application: Application, findings: Findings) -> None:
     effect = "a new version starts beside the old one where that is safe, and a failed release returns"
     text = f"use the defaults of {PROPOSED_DEFAULTS}, which may restart each service once: {effect}"
     findings.propose("defaults", text, Edit(("x-stackd", "defaults"), PROPOSED_DEFAULTS, effect))
-
-
-def review_overlap(stack: StackSpec, decided: Sequence[Finding], answers: Mapping[str, str]) -> list[Finding]:
-    """Name the services that may run twice by the user's answers, and still stop first in the resulting stack."""
-    findings = Findings(answers)
-    declined = {finding.key.partition(":")[0] for finding in decided if finding.answer == NO}
-    keys = {finding.key.partition(":")[0] for finding in decided}
-    for service in stack.services:
-        name = service.name
-        may_overlap = f"{name}.single" in declined and "defaults" not in declined and f"{name}.protected" not in keys
-        if not may_overlap or service.settings.update.order is UpdateOrder.START_FIRST:
-            continue
-        cause = "two versions can't share a port on the host, a fixed address, a device or a `network_mode`"
-        findings.note(f"{name}.pause", f"{name} still stops for each release, so a broken one costs requests: {cause}")
-    return findings.items
 
 
 def settle_overlap(application: Application, service: Service, findings: Findings) -> bool:

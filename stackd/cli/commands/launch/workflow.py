@@ -42,7 +42,6 @@ from stackd.launch.findings import NO
 from stackd.launch.mounts import read_only_code
 from stackd.launch.ports import PUBLIC_PORTS
 from stackd.launch.repository import Repository
-from stackd.launch.sharing import review_overlap
 
 _SHOWN_FILES = 10
 
@@ -88,7 +87,6 @@ def _launch(session: Session, base: Repository, report: dict[str, object]) -> No
     report |= {"stack": release.name, "files": [*draft.secrets, *draft.files], "steps": [], "urls": [], "site_warnings": []}
     _check_domain(session, draft, release)
     check_webhook_option(session, release)
-    session.interview.settle(partial(review_overlap, release.stack.spec, session.interview.findings))
     if not has_cluster:
         _show_commit(session, draft)
         click.echo("\nNo cluster was asked, so the server, DNS and the remote are unchecked. Nothing was changed.")

@@ -141,15 +141,6 @@ def test_dry_run_needs_no_value_for_a_required_variable(launch, shop):
     assert '"SITE" must be set' in launch("--yes", *ANSWERS).err
 
 
-def test_service_that_cannot_run_twice_after_all_is_named(launch, shop):
-    assert "still stops" not in launch("--dry-run", *ANSWERS).out
-    shop.commit({"compose.yaml": COMPOSE.replace(':8000"]', ':8000", {target: 22, published: 2222, mode: host}]')})
-    assert (
-        "web still stops for each release"
-        in launch("--dry-run", *ANSWERS, "--answer=web.port=8000", "--answer=web.close:22=no").out
-    )
-
-
 def test_variables_of_a_build_stay_readable_with_those_that_they_use(launch, shop, tmp_path):
     shop.commit({"Dockerfile": FILES["Dockerfile"] + "RUN npm run build\n"})
     write(tmp_path, {"live.env": PRODUCTION + 'SITE=shop.test\nVITE_TITLE="At ${SITE}"\n'})
