@@ -65,10 +65,9 @@ def _serve_plain_http(application: Application, service: Service, findings: Find
     unsettled = []
     for path, text in configuration.items():
         if "Caddyfile" in path:
-            is_settled = _turn_off_caddy_tls(service, text, findings)
-        else:
-            is_settled = not _TLS.search(text)
-        if not is_settled:
+            if not _turn_off_caddy_tls(service, text, findings):
+                unsettled.append(path)
+        elif _TLS.search(text):
             unsettled.append(path)
     if unsettled or (not configuration and 443 in service.published_ports):
         text = (

@@ -25,7 +25,8 @@ def possible_sites(application: Application) -> list[Service]:
         for service in application.services.values()
         if not (service.routed_ports or service.is_store or service.is_worker or is_meant_to_finish(service))
     ]
-    return sorted(services, key=lambda service: _rank(application, service))
+    services.sort(key=lambda service: _line_of(application, service))
+    return sorted(services, key=lambda service: _signs_of_site(application, service), reverse=True)
 
 
 def is_entrance(service: Service) -> bool:
@@ -66,19 +67,27 @@ def _upstreams(application: Application, proxy: Service) -> set[str]:
 
 def port_choices(service: Service) -> list[int]:
     """Return the ports on which a service may serve HTTP, the likeliest first."""
+    at_port_80 = {port.value.target for port in service.written_ports if port.value.published == 80}
+    published = set(service.published_ports or service.override_ports) - {443}
+    if published & at_port_80:
+        published &= at_port_80
     in_command = set(map(int, _COMMAND_PORT.findall(service.command)))
     declared = set(service.exposed_ports) - {443}
     if service.is_proxy and not declared and (service.laptop_build or not service.published_ports):
-        declared = {80}
-    ports = set(service.published_ports or service.override_ports) - {443}
-    ports = ports & {port.value.target for port in service.written_ports if port.value.published == 80} or ports
+        declared = {80}  # the default of a web server's image
     settings = " ".join(filter(None, (service.command, *service.document.environment.values())))
-    if ports & declared or words(settings) & set(map(str, ports)):
-        ports = ports & in_command or ports
-    else:
-        ports |= declared | in_command
-    usual = [port for port in _USUAL_PORTS if port in ports]
-    return sorted(usual + sorted(ports.difference(usual)), key=lambda port: port not in (in_command or declared))
+    if published & in_command:
+        ports = published & in_command
+    elif published & declared or words(settings) & set(map(str, published)):
+        ports = published
+    else:  # nothing confirms the published ports, which may be those of a development server
+        ports = published | in_command | declared
+    stated = in_command or declared
+    return _usual_first(ports & stated) + _usual_first(ports - stated)
+
+
+def _usual_first(ports: set[int]) -> list[int]:
+    return [port for port in _USUAL_PORTS if port in ports] + sorted(ports.difference(_USUAL_PORTS))
 
 
 def _is_rival(application: Application, service: Service, entrances: list[Service]) -> bool:
@@ -117,15 +126,18 @@ def _is_front(service: Service) -> bool:
     return service.is_proxy or any(port.value.published in PROXY_PORTS for port in service.written_ports)
 
 
-def _rank(application: Application, service: Service) -> tuple[int, ...]:
-    position = application.loaded.sources.position(service.document.path)
-    is_own = _builds_program(application, service)
+def _signs_of_site(application: Application, service: Service) -> tuple[bool, ...]:
+    """Return the signs that a service is the site. Each outweighs all later ones."""
+    is_own = _builds_program(application, service)  # ready-made images beside a program are mostly tools
     return (
-        not (is_entrance(service) and (is_own or _is_front(service))),
-        not (_is_published(service) and _is_front(service)),
-        not words(service.name) & _FRONT_NAMES,
-        service.is_proxy and not _is_published(service),
-        not (is_own and service.image.inputs),
-        set(port_choices(service)).isdisjoint(_USUAL_PORTS),
-        position.line if position else 0,
+        _is_published(service) and _is_front(service),  # the laptop's browser reaches it first too
+        _is_published(service) and is_own,
+        bool(words(service.name) & _FRONT_NAMES),
+        is_own,
+        any(port in _USUAL_PORTS for port in port_choices(service)),
     )
+
+
+def _line_of(application: Application, service: Service) -> int:
+    position = application.loaded.sources.position(service.document.path)
+    return position.line if position else 0
