@@ -192,13 +192,13 @@ def merge_layers(texts: Sequence[str]) -> str:
     lines: list[str] = []
     places: dict[str, int] = {}
     for name, line in dotenv.statements("\n".join(texts)):
-        used = set(_REFERENCE.findall(line))
-        is_repeated = bool(name) and name in places and name not in used
-        if is_repeated and all(places.get(other, -1) < places[name] for other in used - {""}):
-            lines[places[name]] = line  # the lines between may use it
-            continue
-        if is_repeated:
-            lines[places[name]] = ""
+        used = set(_REFERENCE.findall(line)) - {""}
+        if name and name in places and name not in used:  # `A=$A:b` needs the earlier line
+            set_later = {other for other, place in places.items() if place > places[name]}
+            if used.isdisjoint(set_later):
+                lines[places[name]] = line  # it takes the earlier place, since the lines between may use it
+                continue
+            lines[places[name]] = ""  # it must follow the variables that it uses
         places[name] = len(lines)
         lines.append(line)
     return "\n".join(lines)
