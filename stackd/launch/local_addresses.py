@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import posixpath
 import re
 
 from stackd.launch import env_files
-from stackd.launch.application import Application, Service, words
+from stackd.launch.application import Application, Service
 from stackd.launch.build_variables import FOR_BROWSERS
 from stackd.launch.findings import Findings, service_edit
 from stackd.launch.programs import KEEP
-from stackd.launch.repository import contains
 from stackd.launch.routes import routes_of
-from stackd.launch.variants import DEVELOPMENT
-from stackd.launch.written_files import without_tests
 from stackd.spec.env.dotenv import VARIABLES_FILE
 
 _LOCAL_ADDRESS = re.compile(
@@ -21,10 +17,6 @@ _LOCAL_ADDRESS = re.compile(
 )
 _PLAIN_PATH = re.compile(r"(/[a-z0-9_-]{0,16}){0,4}")
 """A path that can be shown, because it has no token in it."""
-
-_SETTINGS = re.compile(r"(^|/)(\w*settings|config|constants|environment)(\.\w+)?\.(json|[jt]s)$")
-_FIXED_URL = re.compile(r"""[:=] *["']https?://(?:localhost|127\.0\.0\.1):([0-9]{1,5})""")
-_MAX_FILES = 50
 
 
 def replace_local_addresses(application: Application, findings: Findings) -> None:
@@ -36,7 +28,6 @@ def replace_local_addresses(application: Application, findings: Findings) -> Non
             address = _LOCAL_ADDRESS.fullmatch(value)
             if address and (address["scheme"] or address["port"] or name.startswith(FOR_BROWSERS)):
                 _settle_argument(application, service, name, address, findings)
-    _review_settings(application, findings)
 
 
 def _arguments(application: Application, service: Service) -> dict[str, str]:
@@ -100,23 +91,3 @@ def _public_address(owner: Service, port: int, address: re.Match[str], findings:
         if "*" not in host and path.lstrip("/").startswith(prefix):
             return f"{address['scheme']}s://{host}{path}"
     return None
-
-
-def _review_settings(application: Application, findings: Findings) -> None:
-    """Name the settings in which one program has the local port of another. The site's first page may not load them."""
-    folders: dict[int | None, str] = {}
-    for service in application.services.values():
-        if service.build and service.image.inputs:
-            published = [port.value.published for port in service.laptop_ports]
-            folders |= dict.fromkeys(published, posixpath.dirname(service.build.dockerfile))
-    if len(set(folders.values())) < 2:
-        return
-    paths = [path for path in without_tests(application, "") if _SETTINGS.search(path) and not words(path) & DEVELOPMENT]
-    found = []
-    for path in paths[:_MAX_FILES]:
-        ports = folders.keys() & set(map(int, _FIXED_URL.findall(application.repository.text(path))))
-        if any(not contains(folders[port], path) for port in ports):
-            found.append(path)
-    if found:
-        remedy = "if production reads that, give the service a host name, and put it there"
-        findings.note("localhost", f"{', '.join(found)}: another service is addressed as localhost; {remedy}")

@@ -94,6 +94,8 @@ def _assume_route(service: Service, question: Finding) -> None:
 def _ask_for_route(service: Service, findings: Findings, *, is_required: bool, is_stranded: bool = False) -> None:
     name = service.name
     text = f"Host name for {name}, such as shop.example.org, or {NONE}"
+    if not is_required and (local := [port.value.published for port in service.laptop_ports if port.value.published]):
+        text = f"If your pages call {name} as localhost:{local[0]}, they need its host name instead. {text}"
     if is_stranded:
         text = f"The laptop's proxy led to {name}. Its host name, also with a path as in shop.example.org/media, or {NONE}"
     question = findings.ask(f"{name}.host", text, "" if is_required else NONE, is_required=is_required)

@@ -96,13 +96,10 @@ def test_variables_of_the_override_file_are_copied_only_if_they_are_chosen():
     assert "A_KEY" in launch.findings["web.dropped"].text
 
 
-@pytest.mark.parametrize(
-    ("path", "is_named"), [("ui/config.json", True), ("api/config.json", False), ("ui/config.dev.json", False)]
-)
-def test_local_port_of_another_program_in_the_settings_is_named(path, is_named):
-    services = {"web": WEB | {"build": "ui"}, "api": {"build": "api", "ports": ["4000:3000"]}}
-    more = {"ui/Dockerfile": DOCKERFILE, "api/Dockerfile": DOCKERFILE, path: '{"api": "http://localhost:4000"}'}
-    assert ("localhost" in Launch(services, more).findings) == is_named
+def test_question_for_a_second_host_name_says_which_local_address_it_replaces():
+    findings = Launch({"web": WEB, "api": {"build": ".", "ports": ["4000:3000"]}}, answers={"site": "web"}).findings
+    assert "localhost:4000" in findings["api.host"].text
+    assert "localhost" not in findings["web.host"].text
 
 
 def test_name_of_a_database_driver_is_no_file():
