@@ -5,8 +5,6 @@ Only what is listed here is routine, so the finding of a new rule is shown.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from stackd.launch.findings import NO, NONE, YES, Finding, Kind
 
 _ANY = ""
@@ -32,21 +30,11 @@ _PROPOSALS = {
 """The usual proposal for each topic, and its word in the folded line."""
 
 
-def is_routine(finding: Finding) -> bool:
-    """Return True for a usual proposal, and for a question that the user has already answered."""
-    if finding.kind is Kind.QUESTION:
-        return finding.answer is not None
-    if finding.kind is not Kind.PROPOSAL or finding.is_risky or finding.topic not in _PROPOSALS:
-        return False
-    return _PROPOSALS[finding.topic][0] in (_ANY, finding.proposal)
-
-
-def subjects_of(routine: Iterable[Finding]) -> list[str]:
-    """Say in a few words what routine findings are about."""
-    return sorted(set(map(_subject, routine)))
-
-
-def _subject(finding: Finding) -> str:
-    if finding.kind is Kind.QUESTION:
+def routine_subject(finding: Finding) -> str:
+    """Return the word under which a usual proposal or an answered question folds, or "" for any other finding."""
+    if finding.kind is Kind.QUESTION and finding.answer is not None:
         return "your answers"
-    return _PROPOSALS[finding.topic][1]
+    if finding.kind is not Kind.PROPOSAL or finding.is_risky or finding.topic not in _PROPOSALS:
+        return ""
+    usual, subject = _PROPOSALS[finding.topic]
+    return subject if usual in (_ANY, finding.proposal) else ""

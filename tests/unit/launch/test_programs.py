@@ -6,7 +6,7 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.launch.mounts import read_only_code
-from stackd.launch.routine import is_routine
+from stackd.launch.routine import routine_subject
 from stackd.launch.site_signs import kept_development_servers
 from tests.support.builders.launch import DOCKERFILE, MOUNTED, WEB, Launch, mounts
 
@@ -163,7 +163,7 @@ def test_read_only_code_is_not_routine_and_names_the_way_out():
     web = WEB | {"volumes": ["./src:/code", "./conf:/conf"]}
     launch = Launch({"web": web}, more, {"web.keep:/code": "none", "web.keep:/conf": "none"})
     assert "`COPY src /code`" in launch.findings["web.read-only:/code"].text
-    assert [is_routine(launch.findings[f"web.read-only:{target}"]) for target in ("/code", "/conf")] == [False, True]
+    assert [routine_subject(launch.findings[f"web.read-only:{target}"]) for target in ("/code", "/conf")] == ["", "mounts"]
     (hint,) = read_only_code(launch.launched())
     assert hint.startswith("./src:/code is read-only: if web writes there, add `COPY src /code`")
 

@@ -16,7 +16,7 @@ from stackd.cli.commands.launch.options import LaunchOptions
 from stackd.cli.commands.launch.typed_input import TypedInput
 from stackd.cli.core.width import wrap
 from stackd.launch.findings import IGNORE, NO, YES, Finding, Kind
-from stackd.launch.routine import is_routine, subjects_of
+from stackd.launch.routine import routine_subject
 from stackd.spec.nodes import nearest
 
 Analysis = Callable[[Mapping[str, str]], list[Finding]]
@@ -125,7 +125,7 @@ class Interview:
     def _print_findings(self, findings: Sequence[Finding]) -> list[Finding]:
         """Print what needs reading, and one line for the rest. Return the findings that have got a number."""
         choices = [finding for finding in findings if finding.kind is not Kind.NOTE]
-        folded = [finding for finding in choices if is_routine(finding) and finding.key not in self._recalled]
+        folded = [finding for finding in choices if routine_subject(finding) and finding.key not in self._recalled]
         listed = [finding for finding in choices if finding not in folded] + folded
         if self._shows_all or len(folded) == 1:
             folded = []
@@ -139,7 +139,8 @@ class Interview:
             click.echo(wrap(f"{number:3}. [{answer}] {finding.text} ({finding.key})"))
         if folded:
             way = f'type "{_OPEN_FOLD}"' if self.is_attended else "pass --show-all"
-            click.echo(wrap(f"   + {len(folded)} routine choices: {', '.join(subjects_of(folded))} ({way} to see them)"))
+            subjects = sorted(set(map(routine_subject, folded)))
+            click.echo(wrap(f"   + {len(folded)} routine choices: {', '.join(subjects)} ({way} to see them)"))
         for finding in findings:
             if finding.kind is Kind.NOTE:
                 click.echo(wrap(f"note: {finding.text}"))
