@@ -36,6 +36,12 @@ class Build:
     stages: list[Stage]
     image: Stage
 
+    @classmethod
+    def read(cls, repository: Repository, context: str, dockerfile: str, target: str) -> Build:
+        """Read a Dockerfile. The last stage runs if it lacks the `target`."""
+        stages = read_stages(repository.text(dockerfile)) or [Stage()]
+        return cls(context, dockerfile, stages, stage_named(stages, target) or stages[-1])
+
     def ignore_file(self, repository: Repository) -> str:
         """Return the path of the `.dockerignore` that applies, or that would."""
         own = self.dockerfile + IGNORE_FILE
@@ -205,5 +211,4 @@ def words(text: str) -> set[str]:
 def _read_build(repository: Repository, folder: str, build: BuildDocument) -> Build:
     context = joined(folder, build.context)
     dockerfile = joined(context, build.dockerfile or default_name(lambda name: repository.has_file(joined(context, name))))
-    stages = read_stages(repository.text(dockerfile)) or [Stage()]
-    return Build(context, dockerfile, stages, stage_named(stages, build.target) or stages[-1])
+    return Build.read(repository, context, dockerfile, build.target)

@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 
 from stackd.gitops.layout.candidates import find_candidates
 from stackd.gitops.layout.discovery import StackFile
-from stackd.gitops.settings.file import load_settings
 from stackd.launch import env_files
 from stackd.launch.analysis import analyze
 from stackd.launch.application import Application, load_application
@@ -53,8 +52,7 @@ class Baseline:
 def launched_files(repository: Repository, environment: str) -> dict[str, StackFile]:
     """Return the stacks whose files include the overlay of a launch, by name."""
     tree = repository.tree
-    settings, _ = load_settings(tree.files(""))
-    settings = settings.for_environment(NamedEnvironment(environment))
+    settings = repository.settings.for_environment(NamedEnvironment(environment))
     found = find_candidates(frozenset(tree.paths()), tree.links, "", settings, new_names=True)
     return {file.name: file for file in found.files if overlay_path(file) in file.overrides}
 

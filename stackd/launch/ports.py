@@ -8,7 +8,6 @@ from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
 from stackd.gitops.reader import StackReader
-from stackd.gitops.settings.file import load_settings
 from stackd.launch.application import Application, Service, load_application
 from stackd.launch.files import overlay_path
 from stackd.launch.findings import NONE, Edit, Findings, bad_answer, service_edit
@@ -144,8 +143,7 @@ def _open_elsewhere(application: Application) -> list[str]:
 def _environments_of(application: Application) -> Iterator[Application]:
     """Load the stack for each other environment."""
     repository = application.repository
-    settings, _ = load_settings(repository.tree.files(""))
-    for name in settings.environments:
+    for name in repository.settings.environments:
         if name == application.loaded.around.named_environment.name:
             continue
         found = StackReader({}, named_environment=NamedEnvironment(name)).read(repository.tree, application.file.name)

@@ -9,8 +9,9 @@ import shlex
 from msgspec.structs import replace
 
 from stackd.launch import env_files, variants
-from stackd.launch.application import Application, Service
+from stackd.launch.application import Application, Build, Service
 from stackd.launch.findings import Finding, Findings, Tag, bad_answer, service_edit
+from stackd.launch.image_contents import read_stages
 from stackd.launch.repository import joined, relative
 from stackd.launch.variants import IMAGE
 
@@ -26,9 +27,8 @@ def choose_programs(application: Application, findings: Findings) -> None:
         if service.build and service.document.build.context:
             _choose_build(application, service, findings)
     for service in services:
-        before = service.command
         _choose_command(application, service, findings)
-        if service.laptop_build or service.command != before:
+        if service.laptop_build or service.has_new_command:
             _propose_mode(application, service, findings)
 
 
@@ -64,13 +64,12 @@ def _choose_dockerfile(application: Application, service: Service, findings: Fin
     question.advice = f"{name} is built from {build.dockerfile}; the other findings assume {likely}, so set `build.dockerfile`"
     if joined(path) in (KEEP, build.dockerfile):
         return None
-    chosen = variants.with_dockerfile(application.repository, build, joined(path), service.document.build.target)
-    if chosen is None:
+    if not read_stages(application.repository.text(joined(path))):
         raise bad_answer(question, f"give the path of a committed Dockerfile, such as {likely}, or {KEEP}")
-    service.build = chosen
+    service.build = Build.read(application.repository, build.context, joined(path), service.document.build.target)
     if question.answer is None:
         return None
-    written = relative(chosen.dockerfile, build.context).replace("$", "$$")
+    written = relative(path, build.context).replace("$", "$$")
     question.edits.append(service_edit(name, "build.dockerfile", written, "not the one for development"))
     return question
 

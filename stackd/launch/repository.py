@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
+from stackd.gitops.settings.file import SourceSettings, load_settings
 from stackd.gitops.trees.git_tree import GitTree
 from stackd.spec.yaml.decoding import encoding_of
 
@@ -17,6 +18,12 @@ class Repository:
 
     tree: GitTree
     untracked: Sequence[str] = ()
+
+    @property
+    def settings(self) -> SourceSettings:
+        """Return `.stackd.yaml`, or the defaults if that is missing or invalid."""
+        settings, _ = load_settings(self.tree.files(""))
+        return settings
 
     def with_files(self, files: Mapping[str, bytes]) -> Repository:
         """Return the repository as it is once these files are committed."""

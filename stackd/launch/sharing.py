@@ -6,7 +6,6 @@ import posixpath
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from stackd.gitops.settings.file import load_settings
 from stackd.launch import written_files
 from stackd.launch.application import Application, Service, words
 from stackd.launch.findings import Edit, Findings, service_edit
@@ -25,11 +24,9 @@ _SCHEDULERS = frozenset({"beat", "cron", "crond", "supercronic", "supervisord"})
 
 def propose_defaults(application: Application, findings: Findings) -> None:
     """Propose the `defaults` line to a stack that lacks it. It is the key that lets two versions run at once."""
-    repository = application.repository
     file = application.file
-    settings, _ = load_settings(repository.tree.files(""))
     environment = application.loaded.around.named_environment
-    configured = settings.for_environment(environment).rules_for(file.name, file.path).defaults
+    configured = application.repository.settings.for_environment(environment).rules_for(file.name, file.path).defaults
     if not configured and not application.is_deployed:
         configured = PROPOSED_DEFAULTS  # the new settings will have it
     lines = {service.document.extension.defaults or configured for service in application.services.values()}

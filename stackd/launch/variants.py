@@ -9,7 +9,7 @@ import shlex
 from dataclasses import replace
 
 from stackd.launch.application import Application, Build, Service, words
-from stackd.launch.image_contents import Stage, read_stages, stage_named
+from stackd.launch.image_contents import Stage, read_stages
 from stackd.launch.repository import Repository, joined, relative
 
 DEVELOPMENT = frozenset({"debug", "dev", "development", "local"})
@@ -50,14 +50,6 @@ def _subject(path: str) -> set[str]:
     return words(path) - DEVELOPMENT - _PRODUCTION_FILES - {"docker"}
 
 
-def with_dockerfile(repository: Repository, build: Build, path: str, target: str) -> Build | None:
-    """Return a build of another Dockerfile, with its `target` if it has that. Return None if `path` is no Dockerfile."""
-    stages = read_stages(repository.text(path))
-    if not stages:
-        return None
-    return Build(build.context, path, stages, stage_named(stages, target) or stages[-1])
-
-
 def production_stage(application: Application, service: Service) -> Stage | None:
     """Return the stage for production, if a service runs another that is named for development or starts its server."""
     build = service.build
@@ -83,9 +75,8 @@ def possible_builds(application: Application, service: Service) -> list[Build]:
     if service.build is None:
         return []
     builds = [service.build]
-    path = production_dockerfile(application.repository, service.build)
-    if path and (other := with_dockerfile(application.repository, service.build, path, service.document.build.target)):
-        builds.append(other)
+    if path := production_dockerfile(application.repository, service.build):
+        builds.append(Build.read(application.repository, service.build.context, path, service.document.build.target))
     if stage := production_stage(application, replace(service, build=builds[-1])):
         builds.append(replace(builds[-1], image=stage))
     return builds

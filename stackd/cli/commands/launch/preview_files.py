@@ -26,7 +26,7 @@ from stackd.cli.local_commit import open_commit
 from stackd.cli.local_repository import git_lines, repositories_of, repository_root
 from stackd.gitops.git.remote import repository_of
 from stackd.gitops.layout.file_lists import declared_stacks
-from stackd.gitops.settings.file import SETTINGS_FILE, load_settings
+from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.launch import env_files, files, previews
 from stackd.launch.application import Application, load_application
@@ -75,7 +75,7 @@ class PreviewFiles:
         """
         tree, _ = resources.enter_context(open_commit(self.top, "HEAD"))
         repository = Repository(tree.with_files({}, MountPacker(DigestOnlyStore())))
-        present, _ = load_settings(repository.tree.files(""))
+        present = repository.settings
         for file in declared_stacks(present, repository.has_file):
             if file.name in launched_names(present):
                 self.is_launched = True

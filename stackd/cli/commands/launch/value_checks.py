@@ -8,7 +8,6 @@ from dataclasses import replace
 import click
 
 from stackd.base.errors import Problem, SpecErrors
-from stackd.gitops.settings.file import load_settings
 from stackd.launch import env_files
 from stackd.launch.application import Application
 from stackd.launch.repository import joined
@@ -50,8 +49,7 @@ def print_problems(problems: Iterable[Problem]) -> None:
 
 
 def _has_compose_syntax(application: Application, path: str) -> bool:
-    settings, _ = load_settings(application.repository.tree.files(""))
-    dialect = settings.rules_for(application.file.name, application.file.path).dialect
+    dialect = application.repository.settings.rules_for(application.file.name, application.file.path).dialect
     names = (path, application.loaded.env_overrides.get(path))
     entries = (entry for service in application.services.values() for entry in service.document.env_file)
     is_raw = {entry.format for entry in entries if joined(entry.path) in names} == {"raw"}
