@@ -143,6 +143,10 @@ class Application:
         return [service.build for service in self.services.values() if service.build]
 
     @property
+    def routed(self) -> list[Service]:
+        return [service for service in self.services.values() if service.routed_ports]
+
+    @property
     def profiles(self) -> set[str]:
         return {profile for service in self.services.values() for profile in service.document.profiles}
 

@@ -103,7 +103,7 @@ def _choices_of(service: Service, findings: Findings) -> Iterator[_PortChoice]:
 def _ask_for_own_ports(application: Application, choices: list[_PortChoice], findings: Findings) -> set[str]:
     """Ask for the public ports of a new application without a route, which nobody could reach otherwise."""
     may_get_route = any(item.blocks and item.key.rpartition(".")[2] in (SITE, "host", "port") for item in findings.items)
-    if may_get_route or _has_route(application) or application.is_deployed or _is_launched(application):
+    if may_get_route or application.routed or application.is_deployed or _is_launched(application):
         return set()
     names = [choice.name for choice in choices if not findings.is_answered(choice.key)]
     if not names:
@@ -192,14 +192,10 @@ def _propose_closing(choice: _PortChoice, findings: Findings, *, has_key: bool, 
 def _check_clash(application: Application, choice: _PortChoice, findings: Findings) -> None:
     name = choice.service.name
     for port in choice.ports:
-        if port.published in PROXY_PORTS and _has_route(application):
+        if port.published in PROXY_PORTS and application.routed:
             text = f"{name} publishes port {port.published}, which the cluster's proxy needs. Give it a route, or close it."
             findings.obstruct(f"{name}.clash:{port.target}", text, f"pass `--answer {choice.key}=yes`")
             return
-
-
-def _has_route(application: Application) -> bool:
-    return any(service.routed_ports for service in application.services.values())
 
 
 def _is_launched(application: Application) -> bool:

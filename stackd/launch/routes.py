@@ -40,7 +40,7 @@ def choose_routes(application: Application, findings: Findings) -> None:
             hosts = ", ".join(sorted(set(map(str, routes))))
             findings.note(f"{name}.labels", f"{name} is public at {hosts}, as its labels say")
     site = None
-    if not any(service.routed_ports for service in application.services.values()):
+    if not application.routed:
         site = _choose_site(application, findings)
     names = [service.name for service in sites.possible_sites(application) if sites.is_entrance(service)]
     stranded = sites.behind_omitted_proxies(application)
@@ -49,8 +49,14 @@ def choose_routes(application: Application, findings: Findings) -> None:
     names += [name for name in application.services if findings.is_answered(f"{name}.host")]
     for name in dict.fromkeys(names):
         service = application.services[name]
-        if service is not site and (name in stranded or not service.routed_ports):
-            _ask_for_route(service, findings, is_required=False, is_stranded=name in stranded)
+        if service is site or (service.routed_ports and name not in stranded):
+            continue
+        cause = ""
+        if name in stranded:
+            cause = f"The laptop's proxy led to {name}, whose host name may have a path, as in shop.example.org/media. "
+        elif application.routed and (local := [port.value.published for port in service.laptop_ports if port.value.published]):
+            cause = f"If your pages call {name} as localhost:{local[0]}, they need its host name instead. "
+        _ask_for_route(service, findings, is_required=False, cause=cause)
 
 
 def _has_labels_for_laptop(service: ServiceDocument) -> bool:
@@ -91,13 +97,9 @@ def _assume_route(service: Service, question: Finding) -> None:
         question.advice = f"to serve {service.name} over HTTPS, as the other findings assume, give it {route}"
 
 
-def _ask_for_route(service: Service, findings: Findings, *, is_required: bool, is_stranded: bool = False) -> None:
+def _ask_for_route(service: Service, findings: Findings, *, is_required: bool, cause: str = "") -> None:
     name = service.name
-    text = f"Host name for {name}, such as shop.example.org, or {NONE}"
-    if not is_required and (local := [port.value.published for port in service.laptop_ports if port.value.published]):
-        text = f"If your pages call {name} as localhost:{local[0]}, they need its host name instead. {text}"
-    if is_stranded:
-        text = f"The laptop's proxy led to {name}. Its host name, also with a path as in shop.example.org/media, or {NONE}"
+    text = f"{cause}Host name for {name}, such as shop.example.org, or {NONE}"
     question = findings.ask(f"{name}.host", text, "" if is_required else NONE, is_required=is_required)
     if question.blocks:
         _assume_route(service, question)
@@ -130,9 +132,8 @@ def _ask_for_route(service: Service, findings: Findings, *, is_required: bool, i
 def link_tiers(application: Application, findings: Findings) -> None:
     """Propose the `depends_on` by which a release knows that a service is behind the routed proxy."""
     stack = application.loaded.document
-    routed = [service for service in application.services.values() if service.routed_ports]
-    proxy = next((service.name for service in routed if service.is_proxy), None)
-    known = services_behind((service.name for service in routed), stack)
+    proxy = next((service.name for service in application.routed if service.is_proxy), None)
+    known = services_behind((service.name for service in application.routed), stack)
     for service in serving_services(application):
         name = service.name
         if proxy is None or service.routed_ports or name in known or proxy in services_behind([name], stack):
@@ -145,15 +146,14 @@ def link_tiers(application: Application, findings: Findings) -> None:
 
 def serving_services(application: Application) -> list[Service]:
     """Return the services that a visitor's request passes: the routed ones, and the application servers behind them."""
-    routed = [service for service in application.services.values() if service.routed_ports]
-    behind = services_behind((service.name for service in routed), application.loaded.document)
+    behind = services_behind((service.name for service in application.routed), application.loaded.document)
     inner = [
         service
         for service in application.services.values()
         if service.build and not (service.routed_ports or service.is_store or service.is_worker or is_meant_to_finish(service))
         if service.name in behind or _upstream_port(application, service)
     ]
-    return routed + inner
+    return application.routed + inner
 
 
 def choose_ready_path(application: Application, service: Service, findings: Findings) -> None:

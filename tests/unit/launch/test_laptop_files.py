@@ -97,7 +97,7 @@ def test_variables_of_the_override_file_are_copied_only_if_they_are_chosen():
 
 
 def test_question_for_a_second_host_name_says_which_local_address_it_replaces():
-    findings = Launch({"web": WEB, "api": {"build": ".", "ports": ["4000:3000"]}}, answers={"site": "web"}).findings
+    findings = Launch({"web": WEB, "api": {"build": ".", "ports": ["4000:3000"]}}).findings
     assert "localhost:4000" in findings["api.host"].text
     assert "localhost" not in findings["web.host"].text
 
