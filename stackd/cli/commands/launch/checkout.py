@@ -6,16 +6,31 @@ import os
 import re
 import shlex
 import subprocess
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 
 from stackd.base.errors import Refused, StackdError
-from stackd.cli.commands.launch.push_target import find_push_target
+from stackd.cli.checkout import DigestOnlyStore, untracked_paths
+from stackd.cli.commands.objects.sops_files import replace_file
+from stackd.cli.local_commit import open_commit
 from stackd.cli.local_repository import git_lines, repository_root
+from stackd.cli.ssh_remotes import repositories_at
+from stackd.gitops.trees.mount_packing import MountPacker
+from stackd.launch.repository import Repository
 from stackd.util.input_files import read_path
 
 _CLUSTER_SETTING = "stackd.launched"
 _COMMIT_MESSAGE = "Deploy with stackd"
+_PUSH_FIELDS = ("push:remotename", "push:remoteref", "push", "upstream:remotename", "upstream:remoteref", "upstream")
+_HEADS = "refs/heads/"
+
+
+@contextmanager
+def open_repository(top: Path, commit: str) -> Iterator[Repository]:
+    """Yield a commit of the checkout `top`, for the analysis. Raises NotFound."""
+    with open_commit(top, commit) as (tree, _):
+        yield Repository(tree.with_files({}, MountPacker(DigestOnlyStore())), untracked_paths(top))
 
 
 class Checkout:
@@ -32,11 +47,32 @@ class Checkout:
         if self._value("rev-parse", "--quiet", "--verify", "MERGE_HEAD"):
             raise _unusable("a merge is in progress", "finish it, or run `git merge --abort`")
         self.local_branch = local
-        self._target = find_push_target(top, local)
-        self.branch = self._target.branch
-        self.remote = self._target.remote
-        self.url = self._target.url
         self._pushed = ""
+        self._rival = ""
+        """The tracked branch of another name, if git refuses to choose between that and `branch`."""
+        self._find_push_target()
+
+    def _find_push_target(self) -> None:
+        """Ask git where `git push` sends the branch. One that was never pushed goes under its own name."""
+        own = _HEADS + self.local_branch
+        pattern = "%00".join(f"%({field})" for field in _PUSH_FIELDS)
+        line = self._value("for-each-ref", f"--format={pattern}", own)
+        self.remote, ref, tracking, upstream_remote, upstream_ref, upstream_tracking = line.split("\0")
+        if self.remote in ("", "."):
+            remotes = git_lines(self.top, "remote")
+            self.remote = remotes[0] if len(remotes) == 1 else "origin"
+        if not ref and self.remote == upstream_remote:  # git names the ref only for a configured refspec
+            if tracking and tracking == upstream_tracking:
+                ref = upstream_ref
+            elif not tracking and upstream_ref != own:
+                self._rival = upstream_ref.removeprefix(_HEADS)
+        self.branch = ref.removeprefix(_HEADS) if ref.startswith(_HEADS) else self.local_branch
+        self.url = self._value("remote", "get-url", "--", self.remote)
+        self._read_from = self.remote
+        pushed = git_lines(self.top, "remote", "get-url", "--push", "--all", "--", self.remote)
+        if pushed and self.url not in pushed and not any(repositories_at(self.url) & repositories_at(url) for url in pushed):
+            self.url = pushed[0]  # the remote fetches from another repository
+            self._read_from = self.url
 
     def head(self) -> str:
         return self._value("rev-parse", "--quiet", "--verify", "HEAD")
@@ -62,17 +98,17 @@ class Checkout:
         if not self.url:
             raise _unusable("the repository has no remote that a server could follow", "run `git remote add origin URL`")
         ref = f"refs/heads/{self.branch}"
-        if self._run("ls-remote", "--", self._target.read_from, ref):
-            self._run("fetch", "--quiet", "--no-tags", "--", self._target.read_from, ref)
+        if self._run("ls-remote", "--", self._read_from, ref):
+            self._run("fetch", "--quiet", "--no-tags", "--", self._read_from, ref)
             self._pushed = self._value("rev-parse", "FETCH_HEAD")
-        elif rival := self._target.rival:
+        elif rival := self._rival:
             cause = f"{self.local_branch} tracks {self.remote}/{rival}, and `git push` doesn't choose between the two names"
             own = shlex.join(("git", "push", "-u", self.remote, self.branch))
             raise _unusable(cause, f"to deploy {rival}, run `git config push.default upstream`; for a new branch, run `{own}`")
 
     def default_branch(self) -> str:
         """Return the branch that a source without a ref follows."""
-        found = re.match(r"ref: refs/heads/(\S+)", self._run("ls-remote", "--symref", "--", self._target.read_from, "HEAD"))
+        found = re.match(r"ref: refs/heads/(\S+)", self._run("ls-remote", "--symref", "--", self._read_from, "HEAD"))
         return found[1] if found else self.branch
 
     def remote_has(self, path: str) -> bool:
@@ -107,10 +143,13 @@ class Checkout:
     def read_committed(self, commit: str, path: str) -> bytes:
         return os.fsencode(self._run("cat-file", "blob", f"{commit}:{path}"))
 
-    def commit(self, paths: Sequence[str], message: str = _COMMIT_MESSAGE) -> None:
-        """Commit these files, and nothing else that is staged."""
-        self._run("add", "--force", "--", *paths)
-        self._run("commit", "--quiet", "--only", "--message", message, "--", *paths)
+    def commit(self, files: Mapping[str, bytes], message: str = _COMMIT_MESSAGE) -> None:
+        """Write these files in order and commit them, and nothing else that is staged."""
+        for path, data in files.items():
+            (self.top / path).parent.mkdir(parents=True, exist_ok=True)
+            replace_file(self.top / path, data)
+        self._run("add", "--force", "--", *files)
+        self._run("commit", "--quiet", "--only", "--message", message, "--", *files)
 
     def push(self) -> None:
         options = [] if self._value("config", f"branch.{self.local_branch}.merge") else ["--set-upstream"]

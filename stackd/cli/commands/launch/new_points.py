@@ -7,8 +7,8 @@ from collections.abc import Mapping
 import click
 
 from stackd.base.errors import StackdError
+from stackd.cli.commands.launch.checkout import open_repository
 from stackd.cli.commands.launch.session import Session
-from stackd.cli.local_commit import open_commit
 from stackd.gitops.layout.discovery import StackFile
 from stackd.launch.application import Application, load_application
 from stackd.launch.files import MIGRATE, overlay_path
@@ -58,8 +58,7 @@ def _offers(session: Session) -> list[str]:
 def _baseline_at(session: Session, application: Application, commit: str) -> Baseline | None:
     file = application.file
     try:
-        with open_commit(session.checkout.top, commit) as (tree, _):
-            earlier = Repository(tree, application.repository.untracked)
+        with open_repository(session.checkout.top, commit) as earlier:
             known = launched_files(earlier, session.environment).get(file.name, file)
             return Baseline.of(load_application(earlier, known, session.environment, {}))
     except StackdError as error:

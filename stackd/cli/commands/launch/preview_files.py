@@ -15,24 +15,21 @@ import click
 from stackd.api.control.previews import PreviewsView
 from stackd.api.views import SourceView
 from stackd.base.errors import Refused, SpecErrors
-from stackd.cli.checkout import DigestOnlyStore
-from stackd.cli.commands.launch.checkout import Checkout
+from stackd.cli.commands.launch.checkout import Checkout, open_repository
 from stackd.cli.commands.launch.encrypted_files import encrypt_variables
 from stackd.cli.commands.launch.value_checks import checked_text, print_problems
 from stackd.cli.commands.launch.values import given_files
-from stackd.cli.commands.objects.sops_files import replace_file, run_editor
+from stackd.cli.commands.objects.sops_files import run_editor
 from stackd.cli.core.invocation import Invocation
-from stackd.cli.local_commit import open_commit
 from stackd.cli.local_repository import git_lines, repositories_of, repository_root
 from stackd.gitops.git.remote import repository_of
 from stackd.gitops.layout.file_lists import declared_stacks
 from stackd.gitops.settings.file import SETTINGS_FILE
-from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.launch import env_files, files, previews
 from stackd.launch.application import Application, load_application
 from stackd.launch.findings import Edit
 from stackd.launch.overlay import launched_names
-from stackd.launch.repository import Repository, joined
+from stackd.launch.repository import joined
 from stackd.launch.yaml_edits import with_lines, with_value
 from stackd.security.sops.file import EncryptedFile
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX, names_in
@@ -73,8 +70,7 @@ class PreviewFiles:
 
         The commit stays open in `resources`, because `edit` reads its files.
         """
-        tree, _ = resources.enter_context(open_commit(self.top, "HEAD"))
-        repository = Repository(tree.with_files({}, MountPacker(DigestOnlyStore())))
+        repository = resources.enter_context(open_repository(self.top, "HEAD"))
         present = repository.settings
         for file in declared_stacks(present, repository.has_file):
             if file.name in launched_names(present):
@@ -141,11 +137,8 @@ class PreviewFiles:
                     print_problems(error.problems)
 
     def commit(self, invocation: Invocation, recipients: list[str]) -> None:
-        checkout = Checkout(self.top)
         contents = {path: text.encode() for path, text in self.texts.items()}
         for path, (text, readable) in self.variables.items():
             data = env_files.with_any_variable(text).encode()
             contents[path] = encrypt_variables(invocation, path, data, readable, recipients)
-        for path, data in contents.items():
-            replace_file(self.top / path, data)
-        checkout.commit(self.paths, "Add the files for previews of pull requests")
+        Checkout(self.top).commit(contents, "Add the files for previews of pull requests")

@@ -16,7 +16,6 @@ from stackd.cli.commands.launch.release import Release
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.surroundings import ACME_EMAIL
 from stackd.cli.commands.launch.target import Target
-from stackd.cli.commands.objects.sops_files import replace_file
 from stackd.cli.commands.sources.builder import put_source, with_first_builder
 from stackd.cli.servers.server import MANAGER, STOPPED, admin_name
 from stackd.engine.state.model import ENTRY_LABEL
@@ -111,11 +110,9 @@ class DeploymentSteps:
         files = self.keys.encrypt(self.draft)
         files |= {path: data for path, data in self.draft.files.items() if path not in files}
         checkout.remember_cluster(self.session.target.facts.id)
-        for path, data in files.items():
-            (checkout.top / path).parent.mkdir(parents=True, exist_ok=True)
-            replace_file(checkout.top / path, data)
+        checkout.commit(files)
+        for path in files:
             self.session.typed.forget(path)
-        checkout.commit(list(files))
 
     def _open_entry(self) -> None:
         request = UpdateNodeRequest(name=self.session.target.facts.main_node.id, labels={ENTRY_LABEL: "on"})

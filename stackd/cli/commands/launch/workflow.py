@@ -14,9 +14,8 @@ from stackd.api.transport.destination import saved_context
 from stackd.api.views.problems import CLOSED_PORTS
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import SECOND
-from stackd.cli.checkout import DigestOnlyStore, untracked_paths
 from stackd.cli.commands.launch.access import Access, find_access
-from stackd.cli.commands.launch.checkout import Checkout
+from stackd.cli.commands.launch.checkout import Checkout, open_repository
 from stackd.cli.commands.launch.draft import Draft, early_outline, prepare_draft, review_unpushed
 from stackd.cli.commands.launch.interview import ANSWERS_FILE, Interview
 from stackd.cli.commands.launch.keys import Keys
@@ -32,11 +31,9 @@ from stackd.cli.commands.launch.webhook import check_webhook_option, offer_webho
 from stackd.cli.core.confirm import will_ask
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.width import wrap
-from stackd.cli.local_commit import open_commit
 from stackd.cli.servers.preparation import prepare_first_server
 from stackd.cli.servers.server import MANAGER, Server
 from stackd.gitops.settings.file import SETTINGS_FILE
-from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.launch.files import overlay_path
 from stackd.launch.findings import NO
 from stackd.launch.mounts import read_only_code
@@ -59,9 +56,8 @@ def run_launch(invocation: Invocation, options: LaunchOptions, report: dict[str,
     target = Target(invocation, Server(options.server, LAUNCH) if options.server else None)
     session = Session(invocation, options, checkout, target, interview, typed)
     try:
-        with open_commit(checkout.top, checkout.head()) as (tree, _):
-            tree = tree.with_files({}, MountPacker(DigestOnlyStore()))
-            _launch(session, Repository(tree, untracked_paths(checkout.top)), report)
+        with open_repository(checkout.top, checkout.head()) as base:
+            _launch(session, base, report)
     finally:
         report["findings"] = [finding.as_record() for finding in interview.findings]
         if target.server:

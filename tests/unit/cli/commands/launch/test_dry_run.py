@@ -99,9 +99,9 @@ def test_existing_overlay_is_kept(launch, shop):
 
 
 def test_commit_leaves_other_staged_files_alone(shop):
-    write(shop.path, {"mine": "", ".env.production.enc": ""})
+    write(shop.path, {"mine": ""})
     shop.git("add", "mine")
-    Checkout(shop.path).commit([".env.production.enc"])
+    Checkout(shop.path).commit({".env.production.enc": b""})
     assert shop.git("show", "--name-only", "--format=") == ".env.production.enc"
 
 
