@@ -29,14 +29,7 @@ _SQLITE_FOLDER = "sqlite-data"
 def settle_mounts(application: Application, findings: Findings) -> None:
     """Review each mount of each service. The volumes that hide a build come first, since several services may share one."""
     moved = {name: _settle_moved_code(application, service, findings) for name, service in application.services.items()}
-    hiding = [
-        (service, mount)
-        for service in application.services.values()
-        for mount in service.mounts
-        if mount.type == MountType.VOLUME and _hides_build(application, service, mount)
-    ]
-    for service, mount in hiding:
-        _settle_volume(application, service, mount, hiding, findings)
+    _settle_volumes(application, findings)
     for service in application.services.values():
         for mount in list(service.mounts):
             if (source := application.source_of(mount)) is not None:
@@ -114,28 +107,23 @@ def _hides_build(application: Application, service: Service, mount: MountDocumen
     return _image_has(application, service, service.build.context, target)
 
 
-def _settle_volume(
-    application: Application,
-    service: Service,
-    mount: MountDocument,
-    hiding: list[tuple[Service, MountDocument]],
-    findings: Findings,
-) -> None:
-    readers = [
-        other.name
-        for other in application.services.values()
-        for theirs in other.mounts
-        if mount.source and theirs.source == mount.source and (other, theirs) not in hiding
-    ]
-    if not readers:
-        _remove(application, service, mount, findings)
-        return
-    text = (
-        f"The volume {mount.source} is filled only once, so it would hide what later builds of {service.name} put in "
-        f"{mount.target}. It can't just be removed, because {', '.join(readers)} gets those files from it. Build them in "
-        f"the Dockerfile of {', '.join(readers)} too and remove it, or let {service.name} refill it at each start."
-    )
-    findings.obstruct(f"{service.name}.stale:{mount.target}", text)
+def _settle_volumes(application: Application, findings: Findings) -> None:
+    """Propose to remove each volume that hides a build, unless another service gets files from it."""
+    uses = [(service, mount) for service in application.services.values() for mount in service.mounts]
+    volumes = [(service, mount) for service, mount in uses if mount.type == MountType.VOLUME]
+    hiding = [(service, mount) for service, mount in volumes if _hides_build(application, service, mount)]
+    others = [use for use in volumes if use not in hiding]
+    for service, mount in hiding:
+        readers = ", ".join(other.name for other, theirs in others if mount.source and theirs.source == mount.source)
+        if not readers:
+            _remove(application, service, mount, findings)
+            continue
+        text = (
+            f"The volume {mount.source} is filled only once, so it would hide what later builds of {service.name} put in "
+            f"{mount.target}. It can't just be removed, because {readers} gets those files from it. Build them in "
+            f"the Dockerfile of {readers} too and remove it, or let {service.name} refill it at each start."
+        )
+        findings.obstruct(f"{service.name}.stale:{mount.target}", text)
 
 
 def _settle_bind(application: Application, service: Service, mount: MountDocument, source: str, findings: Findings) -> None:
@@ -164,9 +152,7 @@ def _settle_bind(application: Application, service: Service, mount: MountDocumen
             f"{name} gets its code only from the mount {mount_label(mount)}, which would stay at the first commit. "
             f"Add `COPY . {target}` to {service.build.dockerfile}."
         )
-        if sign := variants.development_server(application, service, service.command):
-            text += f" Replace its development server ({sign}) too, with `--answer {name}.command=COMMAND`."
-        elif words(relative(service.build.dockerfile, service.build.context)) & variants.DEVELOPMENT:
+        if words(relative(service.build.dockerfile, service.build.context)) & variants.DEVELOPMENT:
             text = f"{name} has an image for development, without its code. Write a Dockerfile for production beside it."
         findings.obstruct(f"{name}.code:{target}", text)
     else:

@@ -91,9 +91,10 @@ def test_worker_is_not_offered_the_command_of_the_site():
     assert launch.findings["mailer.command"].proposal == "keep"
 
 
-def test_instruction_to_copy_the_code_names_the_development_server():
+def test_development_server_is_asked_about_beside_the_instruction_to_copy_the_code():
     launch = Launch({"web": MOUNTED | {"command": "nodemon app"}}, {"Dockerfile": "FROM node"})
-    assert "--answer web.command=" in launch.findings["web.code:/app"].text
+    assert "`COPY . /app`" in launch.findings["web.code:/app"].text
+    assert "nodemon" in launch.findings["web.command"].text
 
 
 def test_route_leads_to_the_port_of_the_last_stage():
