@@ -133,7 +133,7 @@ def _signs_of_site(application: Application, service: Service) -> tuple[bool, ..
         _is_published(service) and _is_front(service),  # the laptop's browser reaches it first too
         _is_published(service) and is_own,
         bool(words(service.name) & _FRONT_NAMES),
-        is_own,
+        is_own and bool(service.image.inputs),  # a Dockerfile that copies nothing only installs a tool
         any(port in _USUAL_PORTS for port in port_choices(service)),
     )
 

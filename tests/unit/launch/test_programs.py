@@ -133,6 +133,12 @@ def test_image_that_only_gets_a_configuration_rules_out_no_other_site():
     assert launch.findings["site"].proposal == "shop"
 
 
+def test_tool_that_a_dockerfile_only_installs_is_not_proposed_as_the_site():
+    mail = {"build": {"context": ".", "dockerfile": "mail.Dockerfile"}, "ports": ["8080:8080"]}
+    launch = Launch({"mail": mail, "api": WEB | {"ports": ["3001:3001"]}}, {"mail.Dockerfile": "FROM node\nCMD mail"})
+    assert launch.findings["site"].proposal == "api"
+
+
 def test_kept_development_server_needs_a_typed_answer_and_is_offered_the_procfile():
     more = {"Dockerfile": f"{DOCKERFILE}CMD nodemon app.js", "Procfile": "web: node app.js --port $PORT\r\n"}
     launch = Launch({"web": WEB}, more)
