@@ -25,7 +25,8 @@ from stackd.launch.findings import Finding, Findings
 
 def analyze(application: Application, answers: Mapping[str, str]) -> list[Finding]:
     """Return the findings under these `answers`, by key. Raises StackdError `launch.answer.bad`."""
-    draft = replace(application, services={name: _copy(service) for name, service in application.services.items()})
+    copies = {name: Service(old.document, old.build, list(old.mounts)) for name, old in application.services.items()}
+    draft = replace(application, services=copies)
     findings = Findings(answers)
     lifecycle.leave_out_watchers(draft, findings)
     programs.choose_programs(draft, findings)
@@ -61,7 +62,3 @@ def _note_lone_databases(application: Application, findings: Findings) -> None:
     if is_only_stores and application.services and not application.loaded.document.inactive:
         remedy = f"to run it too, add a service with a Dockerfile, such as `web: {{build: .}}`, to {application.file.path}"
         findings.note("unbuilt", f"only {', '.join(application.services)} will run, and no program of yours; {remedy}")
-
-
-def _copy(service: Service) -> Service:
-    return Service(service.document, service.build and replace(service.build), list(service.mounts))

@@ -33,11 +33,10 @@ def supply_build(application: Application, service: Service, written: str, own: 
     if not (is_required or may_read) or service.document.build == BuildDocument():
         return
     values = env_files.values_in(repository.read(own) or b"")
-    public = _public_values(application, service, path, values)
     if written == VARIABLES_FILE:
-        _propose_env_file(application, service, values, public, findings, is_required=is_required)
+        _propose_env_file(application, service, values, findings, is_required=is_required)
     else:
-        _propose_arguments(application, service, written, public, findings)
+        _propose_arguments(application, service, written, values, findings)
         if is_required:
             text = f"{build.dockerfile} copies {path}, which git doesn't have. Append `*` to that name in its COPY."
             findings.obstruct(f"{service.name}.copy:{written}", text)
@@ -60,23 +59,17 @@ def _listed_in(answer: str) -> list[str]:
     return [variable.strip() for variable in answer.split(",")]
 
 
-def _public_values(application: Application, service: Service, path: str, values: dict[str, str]) -> dict[str, str]:
+def _public_values(application: Application, service: Service, written: str, values: dict[str, str]) -> dict[str, str]:
     """Return the values that a bundler would give to browsers, and that the build doesn't get yet."""
     if not any(map(_BUNDLES.search, service.image.steps)):
         return {}
-    committed = env_files.values_in(application.repository.read(path) or b"")
+    committed = env_files.values_in(application.repository.read(joined(application.file.folder, written)) or b"")
     changed = sorted(values.items() - committed.items())
     return {key: value for key, value in changed if key.startswith(FOR_BROWSERS) and key not in service.document.build.args}
 
 
 def _propose_env_file(
-    application: Application,
-    service: Service,
-    values: dict[str, str],
-    public: dict[str, str],
-    findings: Findings,
-    *,
-    is_required: bool,
+    application: Application, service: Service, values: dict[str, str], findings: Findings, *, is_required: bool
 ) -> None:
     """Propose `build_env_file`, and the variables that stay readable for it."""
     assert service.build is not None
@@ -91,6 +84,7 @@ def _propose_env_file(
             findings.propose(key, text, edit, default=is_read and not application.is_deployed)
         return
     text = f"the variables that the build of {name} reads from {place}, which stay unencrypted"
+    public = _public_values(application, service, VARIABLES_FILE, values)
     choice = findings.propose_value(key, text, ",".join(public) or NONE)
     if choice.answer and choice.answer != NONE:
         choice.readable = _listed_in(choice.answer)
@@ -103,11 +97,12 @@ def _propose_env_file(
 
 
 def _propose_arguments(
-    application: Application, service: Service, written: str, public: dict[str, str], findings: Findings
+    application: Application, service: Service, written: str, values: dict[str, str], findings: Findings
 ) -> None:
     """Pass the values of any other env file as arguments, since `build_env_file` has only the stack's variables."""
     assert service.build is not None
     name = service.name
+    public = _public_values(application, service, written, values)
     if missing := ", ".join(f"`ARG {key}`" for key in public if key not in _declared_names(service)):
         local = env_files.local_name(application, written)
         remedy = f"Add {missing} to {service.build.dockerfile}, before it builds."

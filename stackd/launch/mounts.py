@@ -202,7 +202,7 @@ def _remove(application: Application, service: Service, mount: MountDocument, fi
     if mount.read_only or is_only_built or (place and service.is_proxy):
         return
     moved = replace(mount, target=place or mount.target)
-    question, paths = _ask_what_is_written(application, service, mount, findings, place=place)
+    question, paths = _ask_what_is_written(application, service, mount, findings, place)
     for path in paths:
         question.edits += _keep(application, service, moved, path, findings)
 
@@ -217,7 +217,7 @@ def _follow_git(application: Application, service: Service, mount: MountDocument
         return
     is_configuration = (service.is_store or service.is_proxy) and not re.search("data|/var/lib", target)
     is_data = not written_files.has_code(application, source)
-    if not is_configuration and _ask_what_is_written(application, service, mount, findings, may_stay=is_data)[1]:
+    if not is_configuration and _ask_what_is_written(application, service, mount, findings)[1]:
         if is_data:
             findings.note(f"{name}.frozen:{target}", f"{frozen}, which starts with the committed files")
             return
@@ -256,28 +256,23 @@ def _copy_advice(service: Service, source: str, target: str) -> str:
 
 
 def _ask_what_is_written(
-    application: Application,
-    service: Service,
-    mount: MountDocument,
-    findings: Findings,
-    *,
-    place: str = "",
-    may_stay: bool = False,
+    application: Application, service: Service, mount: MountDocument, findings: Findings, place: str = ""
 ) -> tuple[Finding, list[str]]:
-    """Return the question and the paths in its answer. With `may_stay`, that may be the whole mount."""
+    """Return the question and the paths in its answer. That may be the whole of a mount that stays and has no code."""
     target = place or joined(mount.target)
     source = _folder_behind(application, service, replace(mount, target=target))
+    may_stay = source is not None and mount in service.mounts and not written_files.has_code(application, source)
     likely = [] if source is None else written_files.likely_written(application, service, source, target)
     if may_stay and source is not None and (likely or written_files.has_ignored_files(application, source)):
         likely = [target]
-    text = f"{service.name} mounts {mount_label(mount)}. What does it write there that must be kept? Paths, or {NONE}"
     label = mount_label(mount)
+    text = f"{service.name} mounts {label}. What does it write there that must be kept? Paths, or {NONE}"
     users = [other.name for other in application.services.values() if label in _labels_of(other)]
     if mount.source and len(users) > 1:
         text = f"{', '.join(users)} mount {label}. What do they write there that must be kept? Paths, or {NONE}"
     subject = (mount.source or service.name, target, may_stay)
     question = findings.ask_once(subject, f"{service.name}.keep:{joined(mount.target)}", text, ",".join(likely) or NONE)
-    question.advice = f"before you change {mount_label(mount)}, give each folder that {service.name} writes there a volume"
+    question.advice = f"before you change {label}, give each folder that {service.name} writes there a volume"
     if likely:
         question.advice += f", such as for {', '.join(likely)}"
     if question.answer is None or question.answer == NONE:
