@@ -109,6 +109,11 @@ class Service:
     def known_ports(self) -> list[int]:
         return self.published_ports or self.exposed_ports
 
+    def target_of(self, published: int) -> int | None:
+        """Return the port in the container to which a port of the laptop leads."""
+        ports = self.laptop_ports or self.written_ports
+        return next((port.value.target for port in ports if published and port.value.published == published), None)
+
     @property
     def is_store(self) -> bool:
         return is_known_store(self.document) or is_known_store(ServiceDocument(name="", path="", image=self.image.base))

@@ -51,7 +51,7 @@ def _settle_argument(application: Application, service: Service, name: str, addr
     key = f"{service.name}.address:{name}"
     cause = f"The build of {service.name} gets {name} with a localhost address, which visitors can't reach"
     port = int(address["port"] or 80)
-    owners = [other for other in application.services.values() if _target_of(other, port)]
+    owners = [other for other in application.services.values() if other.target_of(port)]
     if any(other.is_store for other in owners):
         return
     public = None
@@ -73,14 +73,10 @@ def _settle_argument(application: Application, service: Service, name: str, addr
         choice.edits.append(service_edit(service.name, f"build.args.{name}", value, "visitors can't reach localhost"))
 
 
-def _target_of(service: Service, published: int) -> int | None:
-    return next((port.value.target for port in service.laptop_ports if port.value.published == published), None)
-
-
 def _public_address(owner: Service, port: int, address: re.Match[str], findings: Findings) -> str | None:
     """Return the address that leads through a route to where `address` led on the laptop."""
     path = address["path"] or ""
-    is_routed = _target_of(owner, port) in owner.routed_ports or (owner.routed_ports and len(owner.published_ports) == 1)
+    is_routed = owner.target_of(port) in owner.routed_ports or (owner.routed_ports and len(owner.published_ports) == 1)
     if not (is_routed and address["scheme"] and _PLAIN_PATH.fullmatch(path)):
         return None
     sites = [route.host + route.path for route in routes_of(owner.document)]

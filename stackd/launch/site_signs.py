@@ -136,7 +136,7 @@ def _address_warnings(application: Application, programs: list[Service], pages: 
     sources = list(_address_sources(application))
     for address in list(addresses.values())[:_MAX_ADDRESSES]:
         places = [place for found, place in sources if address.text in (found[1], _address_text(found))]
-        owner = _owner_of(application, address.port)
+        owner = next((service for service in application.services.values() if service.target_of(address.port)), None)
         if not (address.is_used or places or owner):
             continue
         message = f"{address.page.url.partition('?')[0]} refers to {address.text}, which is each visitor's own computer"
@@ -183,14 +183,6 @@ def _search_code(application: Application, pattern: re.Pattern[str]) -> Iterator
         for found in islice(pattern.finditer(text), _MAX_ADDRESSES):
             line = text.count("\n", 0, found.start()) + 1
             yield found, f"{path}:{line}"
-
-
-def _owner_of(application: Application, port: int) -> Service | None:
-    """Return the service that a port of the laptop leads to."""
-    for service in application.services.values():
-        if port and any(written.value.published == port for written in service.written_ports):
-            return service
-    return None
 
 
 def _address_remedy(application: Application, owner: Service | None) -> str:

@@ -66,10 +66,7 @@ def review_surroundings(session: Session, release: Release, answers: Mapping[str
     findings = Findings(answers)
     facts = session.target.facts
     if not session.is_deployed:
-        _check_name(session, release.name)
         _check_compose(session, release, findings)
-        if release.stack.source_builds:
-            _check_builder(session, findings)
         _note_old_volumes(session, release, findings)
         for service, access in denied_host_access(release.stack.spec, facts.allowed):
             grant = "root access" if required_entry(access.path) == HOST else "this access"
