@@ -39,19 +39,10 @@ from stackd.spec.named_environment import NamedEnvironment
 _PASSWORD_BYTES = 32
 
 
-def find_checkout(source: SourceView) -> Path | None:
-    """Return the top of the working directory's checkout, if `launch` may have made the source from it."""
-    top = repository_root(Path.cwd())
-    if top is None or source.path:
-        return None
-    return top if repository_of(source.location) in repositories_of(top) else None
-
-
 @dataclass(slots=True)
 class PreviewFiles:
     """The commit for one source. `variables` has the plain text of each env file, and the names that stay readable."""
 
-    top: Path
     source: SourceView
     settings: PreviewsView
     is_launched: bool = False
@@ -70,7 +61,10 @@ class PreviewFiles:
 
         The commit stays open in `resources`, because `edit` reads its files.
         """
-        repository = resources.enter_context(open_repository(self.top, "HEAD"))
+        top = repository_root(Path.cwd())
+        if top is None or self.source.path or repository_of(self.source.location) not in repositories_of(top):
+            return  # `launch` hasn't made the source from this checkout
+        repository = resources.enter_context(open_repository(top, "HEAD"))
         present = repository.settings
         for file in declared_stacks(present, repository.has_file):
             if file.name in launched_names(present):
@@ -79,7 +73,7 @@ class PreviewFiles:
         if self.is_launched and present.environments and self.settings.environment not in present.environments:
             edit = Edit(("environments", self.settings.environment), {}, "the previews of pull requests")
             self.texts[SETTINGS_FILE] = with_value(repository.text(SETTINGS_FILE), SETTINGS_FILE, edit)
-        if self.paths and (changed := git_lines(self.top, "status", "--porcelain", "--ignored", "--", *self.paths)):
+        if self.paths and (changed := git_lines(top, "status", "--porcelain", "--ignored", "--", *self.paths)):
             message = f"cannot prepare the previews: {changed[0].split(maxsplit=1)[1]} has changes that aren't committed"
             raise Refused("launch.git", message, hint="commit them, and run the command again")
 
@@ -141,4 +135,4 @@ class PreviewFiles:
         for path, (text, readable) in self.variables.items():
             data = env_files.with_any_variable(text).encode()
             contents[path] = encrypt_variables(invocation, path, data, readable, recipients)
-        Checkout(self.top).commit(contents, "Add the files for previews of pull requests")
+        Checkout(Path.cwd()).commit(contents, "Add the files for previews of pull requests")

@@ -94,23 +94,21 @@ def _prepare(
     invocation: Invocation, request: SetPreviewsRequest, env_files: tuple[str, ...], resources: ExitStack, *, yes: bool
 ) -> None:
     """Check the settings, create the key, and commit what a launched application lacks."""
-    from stackd.cli.commands.launch.preview_files import PreviewFiles, find_checkout  # on demand: it imports the analysis
+    from stackd.cli.commands.launch.preview_files import PreviewFiles  # on demand: it imports the analysis
 
     with invocation.daemon() as daemon:
         settings = daemon.call(SET_PREVIEWS, replace(request, dry_run=True))
         source = next(source for source in daemon.call(SOURCES, Empty()).items if source.name == settings.source)
-    files = None
-    if (top := find_checkout(source)) is not None:
-        files = PreviewFiles(top, source, settings)
-        files.draft(env_files, resources)
-    if env_files and not (files and files.variables):
+    files = PreviewFiles(source, settings)
+    files.draft(env_files, resources)
+    if env_files and not files.variables:
         raise click.UsageError("--env-file is only for the checkout of a launched stack whose previews lack their variables")
-    if files is None or not files.is_launched:
+    if not files.is_launched:
         _say(
             f"This is no checkout of a launched {source.name}, so no file is written. In the overlays for the environment "
             f"{settings.environment}, route to ${{{HOST_VARIABLE}}}. Encrypt their files with `--environment {settings.key}`."
         )
-    if files is None or not files.paths:
+    if not files.paths:
         _create_key(invocation, settings.key)
         return
     for note in files.notes:
