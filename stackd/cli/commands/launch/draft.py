@@ -19,19 +19,18 @@ from stackd.cli.commands.launch.encrypted_files import (
     settle_readable,
     settle_unpushed_launches,
 )
-from stackd.cli.commands.launch.first_compose import missing_compose_file
 from stackd.cli.commands.launch.new_points import outgrown_baseline, settle_new_points
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.values import collect_new_values, collect_values, edit_again
 from stackd.cli.core.width import wrap
 from stackd.gitops.git.remote import repository_name
-from stackd.gitops.layout.discovery import StackFile, project_name
+from stackd.gitops.layout.discovery import StackFile, is_conventional, project_name
 from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.launch import env_files, files, production
 from stackd.launch.analysis import analyze
 from stackd.launch.application import Application, load_application
-from stackd.launch.findings import Finding, Findings
-from stackd.launch.first_compose import COMPOSE_FILE, OUTLINE, lone_dockerfiles
+from stackd.launch.findings import NONE, Finding, Findings
+from stackd.launch.first_compose import COMPOSE_FILE, HEADER, OUTLINE, compose_text, lone_dockerfiles, review_dockerfile
 from stackd.launch.later_commits import Baseline
 from stackd.launch.readable_values import copied_values, is_meant_encrypted, readable_in
 from stackd.launch.repository import Repository, joined
@@ -94,7 +93,7 @@ def _encrypted_diff(path: str, data: bytes) -> Iterator[str]:
 def prepare_draft(session: Session, base: Repository) -> Draft:
     """Make the decisions, unless the checkout has those of an earlier run. Raises StackdError."""
     checkout = session.checkout
-    begun = missing_compose_file(session, base) | _uncommitted(session, base, [SETTINGS_FILE])
+    begun = _missing_compose_file(session, base) | _uncommitted(session, base, [SETTINGS_FILE])
     chosen = _choose_stack(session, base.with_files(begun))
     overlay = files.overlay_path(chosen)
     is_listed = overlay in chosen.paths
@@ -158,6 +157,23 @@ def review_unpushed(session: Session, draft: Draft) -> None:
     application = load_application(draft.repository.with_files(draft.sealed), draft.file, session.environment)
     plain = draft.base.tree.without_files(list(filter(is_meant_encrypted, draft.base.files_in(""))))
     settle_unpushed_launches(session, replace(application, repository=Repository(plain)))
+
+
+def _missing_compose_file(session: Session, base: Repository) -> dict[str, bytes]:
+    """Return the Compose file to commit, by its path, or nothing if the commit has one. Raises StackdError."""
+    if session.options.files or session.is_deployed or not lone_dockerfiles(base):
+        return {}
+    begun = session.checkout.read(COMPOSE_FILE) or b""
+    if begun.startswith(HEADER.encode()):
+        return {COMPOSE_FILE: begun}
+    if own := sorted(path.name for path in session.checkout.top.glob("*.y*ml") if is_conventional(path.name)):
+        message = f"cannot launch: the server gets only what is committed, and {own[0]} isn't"
+        raise Refused("cli.files.none", message, hint="commit it, or move it away to have a new one proposed")
+    click.echo(f"There is a Dockerfile and no Compose file, so the commit will add a small {COMPOSE_FILE}.")
+    findings = session.interview.settle(partial(review_dockerfile, base))
+    if session.interview.answers.get("web.port") == NONE:
+        session.interview.answers.setdefault("web.host", NONE)
+    return {COMPOSE_FILE: compose_text(findings).encode()}
 
 
 def _choose_stack(session: Session, repository: Repository) -> StackFile:

@@ -1,21 +1,25 @@
-"""Gets production's variables from the user. Only the editor gets them as a plain file."""
+"""Gets production's variables from the user, and applies the checks of `secret encrypt`.
+
+Only the editor gets them as a plain file, and no message shows a value.
+"""
 
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
 
 import click
 
-from stackd.base.errors import Refused, SpecErrors
+from stackd.base.errors import Problem, Refused, SpecErrors
 from stackd.cli.commands.launch.session import Session
-from stackd.cli.commands.launch.value_checks import checked_text, mistakes_in, print_problems
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.commands.objects.sops_files import run_editor
 from stackd.launch import env_files
 from stackd.launch.application import Application
 from stackd.launch.repository import joined
 from stackd.launch.secret_files import secret_files
+from stackd.security.sops.env_warnings import compose_warnings, literal_warnings
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.load_context import FileText
@@ -23,6 +27,9 @@ from stackd.spec.yaml.decoding import decoded
 
 Values = Mapping[str, bytes | None]
 """Production's text for each env file, or None if that is already encrypted."""
+
+_HARMLESS = ("spec.env_file.literal", "spec.text.lookalike")
+"""The mistakes that leave a value as it was typed."""
 
 _SAMPLE_VALUE = "sample.test"
 """The value that a dry run gives a required variable. It is valid as a host name too."""
@@ -109,7 +116,7 @@ def _ask(session: Session, application: Application, path: str, others: Values) 
         click.echo(f"This dry run takes the values for {path} from the checkout, or makes them up. --env-file sets them.")
         known = dict(others)
         for name, data in local.items():
-            print_problems(mistakes_in(application, path, FileText(data, name), known))
+            print_problems(_mistakes_in(application, path, FileText(data, name), known))
             known[name + ENCRYPTED_SUFFIX] = data
         return env_files.with_required_values(application, text, session.options.domain.partition(",")[0] or _SAMPLE_VALUE)
     if not session.interview.is_attended:
@@ -146,3 +153,39 @@ def _edit(session: Session, application: Application, path: str, values: Values)
 
 def _encoded(texts: Mapping[str, str]) -> dict[str, bytes | None]:
     return {path: env_files.with_any_variable(text).encode() for path, text in texts.items()}
+
+
+def checked_text(application: Application, path: str, file: FileText, others: Mapping[str, bytes | None]) -> str:
+    """Return the text for the env file `path`, with each variable's last value. Raises SpecErrors if a value would change."""
+    mistakes = _mistakes_in(application, path, file, others)
+    if errors := [replace(mistake, severity="error") for mistake in mistakes if mistake.code not in _HARMLESS]:
+        raise SpecErrors(errors)
+    print_problems(mistakes)
+    return env_files.merge_layers([decoded(file.text, file.file)])
+
+
+def _mistakes_in(application: Application, path: str, file: FileText, others: Mapping[str, bytes | None]) -> Iterable[Problem]:
+    """Check the text for the env file `path`, which may use the committed variables, and those of the `others`."""
+    if not _has_compose_syntax(application, path):
+        return literal_warnings(env_files.merge_layers([decoded(file.text, file.file)]).encode(), file.file)
+    texts = [application.repository.read(joined(application.file.folder, name)) for name in (VARIABLES_FILE, path)]
+    texts += (data for other, data in others.items() if other != path)
+    known = {name for data in texts for name in env_files.values_in(data or b"")}
+    if path != VARIABLES_FILE:
+        known.update(application.loaded.environment.own)
+    return compose_warnings(file.text, file.file, known)
+
+
+def print_problems(problems: Iterable[Problem]) -> None:
+    for problem in problems:
+        click.echo(f"{problem.position}: {problem.severity}: {problem.message}", err=True)
+        if problem.hint:
+            click.echo(f"  hint: {problem.hint}", err=True)
+
+
+def _has_compose_syntax(application: Application, path: str) -> bool:
+    dialect = application.repository.settings.rules_for(application.file.name, application.file.path).dialect
+    names = (path, application.loaded.env_overrides.get(path))
+    entries = (entry for service in application.services.values() for entry in service.document.env_file)
+    is_raw = {entry.format for entry in entries if joined(entry.path) in names} == {"raw"}
+    return path == VARIABLES_FILE or not (is_raw or dialect == "swarm")
