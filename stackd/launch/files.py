@@ -28,6 +28,7 @@ DOCKER_COMMENT = "# stackd reads these files, and a change of them needs no buil
 
 _HEADER = "# What differs on the server. stackd merges this over your Compose files, and Compose doesn't read it."
 _NO_SERVICES = "nothing differs yet"
+_EMPTY_OVERLAY = f"{_HEADER}\nservices: {{}}  # {_NO_SERVICES}\n"
 _ENVIRONMENT = "${STACKD_ENVIRONMENT:-local}"
 _LAPTOP_FILES = ("*.dev.y*ml", "*.local.y*ml", "*.override.y*ml", "*.test.y*ml")
 _SETTING_COMMENTS = {
@@ -44,26 +45,18 @@ def overlay_path(file: StackFile) -> str:
     return joined(file.folder, OVERLAY)
 
 
-def overlay_text(findings: Collection[Finding], env_files: Collection[str]) -> str:
-    """Write the overlay that has the findings' edits, and gives each environment its own version of the `env_files`."""
-    edits = _edits_of(findings, env_files)
-    if not any(edit.path[0] == "services" for edit in edits):
-        edits.append(Edit(("services",), {}, _NO_SERVICES))
-    return with_lines(with_edits(_HEADER, OVERLAY, edits), _declined_jobs(findings))
-
-
 def no_job_comment(key: str) -> str:
     """Return the overlay's line that keeps a later launch from asking for a migration again."""
     return escape_line(f"# No command runs before a release. Delete this line to be asked again ({key}).")
 
 
-def _declined_jobs(findings: Iterable[Finding]) -> list[str]:
-    return [no_job_comment(finding.key) for finding in findings if finding.topic == MIGRATE and finding.answer == NONE]
+def overlay_text(findings: Collection[Finding], env_files: Collection[str], text: str = _EMPTY_OVERLAY) -> str:
+    """Add the findings' edits to an overlay's `text`, and give each environment its own version of the `env_files`.
 
-
-def amended_overlay(text: str, path: str, findings: Sequence[Finding], env_files: Collection[str]) -> str:
-    """Add to an existing overlay. If all was declined, it gets a comment, since a commit of it marks what is settled."""
-    amended = with_edits(with_lines(text, _declined_jobs(findings)), path, _edits_of(findings, env_files))
+    If all was declined, it gets a comment, since a commit of it marks what is settled.
+    """
+    no_jobs = [no_job_comment(finding.key) for finding in findings if finding.topic == MIGRATE and finding.answer == NONE]
+    amended = with_edits(with_lines(text, no_jobs), OVERLAY, _edits_of(findings, env_files))
     declined = [finding.key for finding in findings if finding.kind is not Kind.NOTE]
     comment = escape_line(f"# Reviewed, and left as it is: {', '.join(declined)}")
     if amended == text and declined and comment not in text.splitlines():

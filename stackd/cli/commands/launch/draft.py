@@ -239,7 +239,7 @@ def _decide_new(session: Session, draft: Draft, baseline: Baseline) -> None:
         raise SpecErrors(errors)
     findings = settle_new_points(session, application, baseline)
     overlay = files.overlay_path(draft.file)
-    text = files.amended_overlay(draft.base.text(overlay), overlay, findings, values)
+    text = files.overlay_text(findings, values, draft.base.text(overlay))
     if text != draft.base.text(overlay):
         draft.files[overlay] = text.encode()
     _add_secrets(session, draft, outline, findings, values)
