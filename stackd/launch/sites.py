@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 from stackd.launch.application import Application, Service, words
 from stackd.launch.lifecycle import is_meant_to_finish
@@ -44,25 +45,24 @@ def site_choices(application: Application) -> list[Service]:
             services = [service for service in services if is_entrance(service) or _is_rival(application, service, entrances)]
         elif published:
             services = [service for service in services if _is_published(service) or service.build or service.is_proxy]
-    upstreams: set[str] = set()
-    for proxy in services:
-        if proxy.is_proxy:
-            upstreams |= _upstreams(application, proxy)
+    upstreams = _upstreams(application, services)
     return [service for service in services if service.name not in upstreams] or services
 
 
 def behind_omitted_proxies(application: Application) -> list[str]:
     """Return the services to which a proxy that is left out has sent requests."""
-    named: set[str] = set()
-    for proxy in application.omitted:
-        if proxy.is_proxy:
-            named |= _upstreams(application, proxy)
+    named = _upstreams(application, application.omitted)
     return [service.name for service in possible_sites(application) if service.name in named]
 
 
-def _upstreams(application: Application, proxy: Service) -> set[str]:
-    text = "\n".join(configuration_of(application, proxy).values())
-    return set(re.findall(r"[\s/]([\w.-]+):[0-9]", text)) - {proxy.name}
+def _upstreams(application: Application, services: Iterable[Service]) -> set[str]:
+    """Return the other hosts that the proxies among `services` name in their configuration."""
+    named: set[str] = set()
+    for proxy in services:
+        if proxy.is_proxy:
+            text = "\n".join(configuration_of(application, proxy).values())
+            named |= set(re.findall(r"[\s/]([\w.-]+):[0-9]", text)) - {proxy.name}
+    return named
 
 
 def port_choices(service: Service) -> list[int]:
