@@ -13,12 +13,7 @@ import click
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, SpecErrors, StackdError
 from stackd.cli.checkout import dotenv_variables, path_in_repository
-from stackd.cli.commands.launch.encrypted_files import (
-    encrypt_variables,
-    settle_kept_files,
-    settle_readable,
-    settle_unpushed_launches,
-)
+from stackd.cli.commands.launch.encrypted_files import encrypt_variables
 from stackd.cli.commands.launch.new_points import outgrown_baseline, settle_new_points
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.values import collect_new_values, collect_values, edit_again
@@ -32,7 +27,7 @@ from stackd.launch.application import Application, load_application
 from stackd.launch.findings import NONE, Finding, Findings
 from stackd.launch.first_compose import COMPOSE_FILE, HEADER, OUTLINE, compose_text, lone_dockerfiles, review_dockerfile
 from stackd.launch.later_commits import Baseline
-from stackd.launch.readable_values import copied_values, is_meant_encrypted, readable_in
+from stackd.launch.readable_values import BUILD_SECRETS, copied_values, is_meant_encrypted, readable_in, review_readable
 from stackd.launch.repository import Repository, joined
 from stackd.launch.variables import review_values
 from stackd.launch.yaml_edits import with_lines
@@ -111,7 +106,7 @@ def prepare_draft(session: Session, base: Repository) -> Draft:
     _check_committed(session, application, {_GIT_IGNORE, *ignore_files}.difference(marked), begun)
     copies = [joined(own.folder, path) for path in application.loaded.side_files if path.endswith(ENCRYPTED_SUFFIX)]
     draft.files = begun | _uncommitted(session, base, [overlay, *encrypted, *copies, *marked])
-    settle_kept_files(session, draft.files, replace(application, repository=base))
+    _settle_files(session, draft.files, replace(application, repository=base), f"{BUILD_SECRETS}, and make that file again")
     if checkout.read(overlay) is None:
         _decide(session, draft, replace(application, repository=draft.repository))
     elif baseline is not None and overlay not in draft.files:
@@ -156,7 +151,18 @@ def review_unpushed(session: Session, draft: Draft) -> None:
     """Raise Refused if the push would publish a value that an earlier run has committed, and that may be secret."""
     application = load_application(draft.repository.with_files(draft.sealed), draft.file, session.environment)
     plain = draft.base.tree.without_files(list(filter(is_meant_encrypted, draft.base.files_in(""))))
-    settle_unpushed_launches(session, replace(application, repository=Repository(plain)))
+    checkout = session.checkout
+    for commit in checkout.unpushed_launches():
+        paths = filter(is_meant_encrypted, checkout.written_by(commit))
+        written = {path: checkout.read_committed(commit, path) for path in paths}
+        remedy = f"take the commit {commit} out of {checkout.local_branch}, remove that file, and {BUILD_SECRETS}"
+        _settle_files(session, written, replace(application, repository=Repository(plain)), remedy)
+
+
+def _settle_files(session: Session, written: Mapping[str, bytes], public: Application, remedy: str) -> None:
+    """Raise Refused if an encrypted file of an earlier run, or of the user, shows a value that isn't public or accepted."""
+    shown = [item for path, data in written.items() if is_meant_encrypted(path) for item in readable_in(path, data)]
+    session.interview.settle(partial(review_readable, shown, public, remedy))
 
 
 def _missing_compose_file(session: Session, base: Repository) -> dict[str, bytes]:
@@ -270,7 +276,8 @@ def _add_secrets(
         )
     shown = [item for path, data in draft.sealed.items() for item in readable_in(path, data)]
     shown += copied_values(files.overlay_path(outline.file), findings, typed.values())
-    settle_readable(session, shown, replace(outline, repository=draft.base))
+    remedy = f"{BUILD_SECRETS}, and otherwise use it only in `environment` or `command`"
+    session.interview.settle(partial(review_readable, shown, replace(outline, repository=draft.base), remedy))
 
 
 def _wants_to_correct(session: Session, application: Application) -> bool:
