@@ -41,12 +41,11 @@ class Checkout:
         if top is None:
             raise _unusable(f"{folder} is not in a git repository", "run the command in a checkout of your application")
         self.top = top
-        local = self._value("symbolic-ref", "--quiet", "HEAD").removeprefix("refs/heads/")
-        if not local or not self.head():
+        self.local_branch = self._value("symbolic-ref", "--quiet", "HEAD").removeprefix(_HEADS)
+        if not self.local_branch or not self.head():
             raise _unusable("the checkout is on no branch with a commit", "commit your files, or run `git switch BRANCH`")
         if self._value("rev-parse", "--quiet", "--verify", "MERGE_HEAD"):
             raise _unusable("a merge is in progress", "finish it, or run `git merge --abort`")
-        self.local_branch = local
         self._pushed = ""
         self._rival = ""
         """The tracked branch of another name, if git refuses to choose between that and `branch`."""
@@ -135,13 +134,11 @@ class Checkout:
         own = self._value(*newest, f"--grep={_COMMIT_MESSAGE}", "--", overlay)
         return own or self._value(*newest, "--diff-filter=A", "--", overlay) or self.head()
 
-    def written_by(self, commit: str) -> list[str]:
-        """Return the files that a commit has added or changed."""
+    def written_by(self, commit: str, suffix: str) -> dict[str, bytes]:
+        """Return the files with a `suffix` that a commit has added or changed, by path."""
         listed = self._run("diff-tree", "-r", "-z", "--root", "--no-commit-id", "--name-only", "--diff-filter=d", commit, "--")
-        return list(filter(None, listed.split("\0")))
-
-    def read_committed(self, commit: str, path: str) -> bytes:
-        return os.fsencode(self._run("cat-file", "blob", f"{commit}:{path}"))
+        paths = [path for path in listed.split("\0") if path.endswith(suffix)]
+        return {path: os.fsencode(self._run("cat-file", "blob", f"{commit}:{path}")) for path in paths}
 
     def commit(self, files: Mapping[str, bytes], message: str = _COMMIT_MESSAGE) -> None:
         """Write these files in order and commit them, and nothing else that is staged."""

@@ -151,11 +151,9 @@ def review_unpushed(session: Session, draft: Draft) -> None:
     """Raise Refused if the push would publish a value that an earlier run has committed, and that may be secret."""
     application = load_application(draft.repository.with_files(draft.sealed), draft.file, session.environment)
     plain = draft.base.tree.without_files(list(filter(is_meant_encrypted, draft.base.files_in(""))))
-    checkout = session.checkout
-    for commit in checkout.unpushed_launches():
-        paths = filter(is_meant_encrypted, checkout.written_by(commit))
-        written = {path: checkout.read_committed(commit, path) for path in paths}
-        remedy = f"take the commit {commit} out of {checkout.local_branch}, remove that file, and {BUILD_SECRETS}"
+    for commit in session.checkout.unpushed_launches():
+        written = session.checkout.written_by(commit, ENCRYPTED_SUFFIX)
+        remedy = f"take the commit {commit} out of {session.checkout.local_branch}, remove that file, and {BUILD_SECRETS}"
         _settle_files(session, written, replace(application, repository=Repository(plain)), remedy)
 
 
