@@ -13,10 +13,9 @@ import click
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, SpecErrors, StackdError
 from stackd.cli.checkout import dotenv_variables, path_in_repository
-from stackd.cli.commands.launch.encrypted_files import encrypt_variables
 from stackd.cli.commands.launch.new_points import outgrown_baseline, settle_new_points
 from stackd.cli.commands.launch.session import Session
-from stackd.cli.commands.launch.values import collect_new_values, collect_values, edit_again
+from stackd.cli.commands.launch.values import collect_new_values, collect_values, edit_again, encrypt_variables
 from stackd.cli.core.width import wrap
 from stackd.gitops.git.remote import repository_name
 from stackd.gitops.layout.discovery import StackFile, is_conventional, project_name

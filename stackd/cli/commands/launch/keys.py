@@ -9,12 +9,13 @@ from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
 from stackd.api.transport.destination import selection_file
 from stackd.base.errors import Refused
 from stackd.cli.commands.launch.draft import Draft
-from stackd.cli.commands.launch.encrypted_files import check_as_reviewed, encrypt_variables
 from stackd.cli.commands.launch.release import Release
 from stackd.cli.commands.launch.session import Session
+from stackd.cli.commands.launch.values import encrypt_variables
 from stackd.cli.commands.objects.recovery_key import read_recovery_key, store_recovery_key
 from stackd.cli.commands.objects.sops_files import encryption_policy, sops_timestamp
 from stackd.engine.state.model.cluster_file import RECOVERY
+from stackd.launch.readable_values import readable_in
 from stackd.security import age
 from stackd.security.sops.file import EncryptedFile
 
@@ -69,7 +70,7 @@ class Keys:
             recipients = tuple(dict.fromkeys((*file.metadata.recipients, *own)))
             now = sops_timestamp(session.invocation)
             encrypted[path] = file.reencrypt_for(self._data_keys[path], recipients, now, file.metadata.rules)
-        check_as_reviewed(encrypted, self._kept | draft.sealed)
+        _check_as_reviewed(encrypted, self._kept | draft.sealed)
         return encrypted
 
     def advice(self, release: Release) -> str:
@@ -99,3 +100,12 @@ class Keys:
                 return key
         message = f"cannot use {path}: it is encrypted for another cluster, and no recovery key on this computer opens it"
         raise Refused("launch.key", message, hint="pass that cluster's key with `--recovery-key FILE`")
+
+
+def _check_as_reviewed(files: Mapping[str, bytes], reviewed: Mapping[str, bytes]) -> None:
+    """Raise Refused if a file that is about to be written shows more than its `reviewed` version."""
+    for path, data in files.items():
+        added = set(readable_in(path, data)).difference(readable_in(path, reviewed[path]))
+        if names := ", ".join(sorted({item.name for item in added})):
+            message = f"cannot commit {path}: it would leave {names} readable, which you haven't accepted"
+            raise Refused("launch.unsettled", message, hint="encrypt it with `stackd secret encrypt`, and launch again")

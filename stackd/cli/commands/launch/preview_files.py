@@ -16,8 +16,7 @@ from stackd.api.control.previews import PreviewsView
 from stackd.api.views import SourceView
 from stackd.base.errors import Refused, SpecErrors
 from stackd.cli.commands.launch.checkout import Checkout, open_repository
-from stackd.cli.commands.launch.encrypted_files import encrypt_variables
-from stackd.cli.commands.launch.values import checked_text, given_files, print_problems
+from stackd.cli.commands.launch.values import checked_text, encrypt_variables, given_files, print_problems
 from stackd.cli.commands.objects.sops_files import run_editor
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.local_repository import git_lines, repositories_of, repository_root

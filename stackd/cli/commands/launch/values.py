@@ -1,4 +1,4 @@
-"""Gets production's variables from the user, and applies the checks of `secret encrypt`.
+"""Gets production's variables from the user, and checks and encrypts them as `secret encrypt` does.
 
 Only the editor gets them as a plain file, and no message shows a value.
 """
@@ -6,7 +6,7 @@ Only the editor gets them as a plain file, and no message shows a value.
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
 import click
@@ -14,12 +14,16 @@ import click
 from stackd.base.errors import Problem, Refused, SpecErrors
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
-from stackd.cli.commands.objects.sops_files import run_editor
+from stackd.cli.commands.objects.sops_files import run_editor, sops_timestamp
+from stackd.cli.core.invocation import Invocation
 from stackd.launch import env_files
 from stackd.launch.application import Application
 from stackd.launch.repository import joined
 from stackd.launch.secret_files import secret_files
 from stackd.security.sops.env_warnings import compose_warnings, literal_warnings
+from stackd.security.sops.file import encrypt
+from stackd.security.sops.plain_names import rules_with_plain
+from stackd.security.sops.single_lines import with_comments_apart
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.load_context import FileText
@@ -174,6 +178,15 @@ def _mistakes_in(application: Application, path: str, file: FileText, others: Ma
     if path != VARIABLES_FILE:
         known.update(application.loaded.environment.own)
     return compose_warnings(file.text, file.file, known)
+
+
+def encrypt_variables(
+    invocation: Invocation, path: str, data: bytes, plain: Collection[str], recipients: Sequence[str]
+) -> bytes:
+    """Encrypt all of an env file but the values of `plain`. No rule of `.sops.yaml` applies, as it could leave more."""
+    text = with_comments_apart(data.decode(), plain)
+    now = sops_timestamp(invocation)
+    return encrypt(text.encode(), path, recipients, now, rules_with_plain(plain), as_variables=True)
 
 
 def print_problems(problems: Iterable[Problem]) -> None:
