@@ -25,6 +25,14 @@ _BACKUP_NAME = re.compile(
     re.IGNORECASE | re.VERBOSE,
 )
 
+_BACKUP_SUFFIX = re.compile(r"[_-]*(bak|bkp|old|orig|copy|backup|save)[\d_-]*")
+"""What such a path adds to a stack's name, which has no dots, spaces or parentheses."""
+
+
+def is_backup_of(copy: str, stack: str) -> bool:
+    """Return True if the stack name `copy` is that of a backup of `stack`."""
+    return copy.startswith(stack) and _BACKUP_SUFFIX.fullmatch(copy, pos=len(stack)) is not None
+
 
 def without_backup_copies(snapshot: SourceSnapshot, deployed: Container[str]) -> SourceSnapshot:
     """Return a snapshot with a warning in place of each such stack, unless it is `deployed` or the settings ask for it."""

@@ -14,7 +14,7 @@ from stackd.engine.state.values import SourceKind, WaitReason
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.gitops.sources.backup_copies import without_backup_copies
+from stackd.gitops.sources.backup_copies import is_backup_of, without_backup_copies
 from stackd.gitops.sources.broken_stacks import without_stacks
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.deploy.removals import Removals, choose_removals, hidden_stacks, move_warning, with_refused_stacks
@@ -117,7 +117,7 @@ def _with_removals(view: View, commit: SourceCommit, facts: Facts, options: Sync
 
 def _hold_originals(removals: Removals, copies: Set[str]) -> Removals:
     """Hold back the removal of a stack whose files are left only as a backup. After `mv shop shop.bak`, neither would run."""
-    originals = {old for old in removals.prune if any(copy.startswith(old) for copy in copies)} - removals.approved
+    originals = {old for old in removals.prune if any(is_backup_of(copy, old) for copy in copies)} - removals.approved
     if not originals:
         return removals
     return replace(

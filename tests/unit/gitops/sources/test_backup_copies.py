@@ -65,6 +65,18 @@ def test_a_stack_that_is_renamed_to_a_backup_keeps_running_until_its_removal_is_
     play(story)
 
 
+@pytest.mark.parametrize("copy", ["shopping.bak", "shop-db-old"])
+def test_backup_of_another_stack_holds_no_removal(copy):
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        await become_directory(manager)
+        await source.push({"shop/compose.yaml": app(), "blog.yaml": app(), f"{copy}/compose.yaml": app()})
+        await source.push({"shop/compose.yaml": None})
+        assert source.images().keys() == {"blog"}
+
+    play(story)
+
+
 def test_only_a_directory_leaves_out_a_copy_and_only_a_new_one():
     async def story(manager):
         source = await PlannedSource(manager).add()
