@@ -26,7 +26,7 @@ _BACKUP_NAME = re.compile(
 )
 
 _BACKUP_SUFFIX = re.compile(r"[_-]*(bak|bkp|old|orig|copy|backup|save)[\d_-]*")
-"""What such a path adds to a stack's name, which has no dots, spaces or parentheses."""
+"""The ending that such a path adds to a stack's name. A name has no dots, spaces or parentheses."""
 
 
 def is_backup_of(copy: str, stack: str) -> bool:
