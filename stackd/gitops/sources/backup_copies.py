@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Container
+from collections.abc import Collection
 from dataclasses import replace
 
 from stackd.base.errors import Position, Problem
@@ -34,12 +34,16 @@ def is_backup_of(copy: str, stack: str) -> bool:
     return copy.startswith(stack) and _BACKUP_SUFFIX.fullmatch(copy, pos=len(stack)) is not None
 
 
-def without_backup_copies(snapshot: SourceSnapshot, deployed: Container[str]) -> SourceSnapshot:
+def without_backup_copies(snapshot: SourceSnapshot, deployed: Collection[str]) -> SourceSnapshot:
     """Return a snapshot with a warning in place of each such stack, unless it is `deployed` or the settings ask for it."""
     copies = {}
+    known = {*deployed, *snapshot.stack_names()}
     for stack in snapshot.stacks:
         name = _backup_name(stack.file)
-        if name and stack.spec.name not in deployed and not _is_asked_for(stack.file, name, snapshot.settings):
+        if not name or stack.spec.name in deployed or _is_asked_for(stack.file, name, snapshot.settings):
+            continue
+        may_be_meant = name == stack.spec.name  # such as `s3-copy`, while no stack could be called `shop.bak`
+        if not may_be_meant or any(is_backup_of(name, original) for original in known):
             copies[stack.file] = name
     if not copies:
         return snapshot

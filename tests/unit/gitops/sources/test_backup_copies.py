@@ -16,7 +16,7 @@ COPY = "shop.bak/compose.yaml"
 def is_deployed(path, settings="{}"):
     snapshot = StackReader({}).read(text_tree({path: app(), ".stackd.yaml": settings}), "ops").snapshot("one")
     assert len(snapshot.stacks) == 1
-    return bool(without_backup_copies(snapshot, ()).stacks)
+    return bool(without_backup_copies(snapshot, ("shop",)).stacks)
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ def test_a_folder_named_like_a_backup_is_left_out(folder):
     assert not is_deployed(f"{folder}/compose.yaml")
 
 
-@pytest.mark.parametrize("name", ["backup", "db-backup", "gold", "old", "copyparty", "shop-2", "old-shop", "kodbak"])
+@pytest.mark.parametrize("name", ["backup", "db-backup", "gold", "old", "copyparty", "shop-2", "old-shop", "kodbak", "s3-copy"])
 def test_other_names_are_deployed(name):
     assert is_deployed(f"{name}/compose.yaml")
     assert is_deployed(f"{name}.yaml")
