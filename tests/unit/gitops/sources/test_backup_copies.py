@@ -13,20 +13,24 @@ from tests.support.builders.planned_source import PlannedSource, app, text_tree
 COPY = "shop.bak/compose.yaml"
 
 
-def is_deployed(path, settings="{}"):
+def is_deployed(path, settings="{}", deployed=()):
     snapshot = StackReader({}).read(text_tree({path: app(), ".stackd.yaml": settings}), "ops").snapshot("one")
     assert len(snapshot.stacks) == 1
-    return bool(without_backup_copies(snapshot, ("shop",)).stacks)
+    return bool(without_backup_copies(snapshot, deployed).stacks)
 
 
-@pytest.mark.parametrize(
-    "folder", ["shop.bak", "shop_old", "shop.BAK2", "shop copy 2", "shop (copy)", "shop~", "a.orig/b", "shop-backup-2030-01-31"]
-)
+@pytest.mark.parametrize("folder", ["shop.bak", "shop.BAK2", "shop copy 2", "shop (copy)", "shop~", "a.orig/b"])
 def test_a_folder_named_like_a_backup_is_left_out(folder):
     assert not is_deployed(f"{folder}/compose.yaml")
 
 
-@pytest.mark.parametrize("name", ["backup", "db-backup", "gold", "old", "copyparty", "shop-2", "old-shop", "kodbak", "s3-copy"])
+@pytest.mark.parametrize("name", ["shop-copy", "shop_old", "shop-backup-2030-01-31"])
+def test_a_valid_stack_name_is_a_backup_only_beside_its_original(name):
+    assert is_deployed(f"{name}/compose.yaml")
+    assert not is_deployed(f"{name}/compose.yaml", deployed=["shop"])
+
+
+@pytest.mark.parametrize("name", ["backup", "db-backup", "gold", "old", "copyparty", "shop-2", "old-shop", "kodbak"])
 def test_other_names_are_deployed(name):
     assert is_deployed(f"{name}/compose.yaml")
     assert is_deployed(f"{name}.yaml")
@@ -44,7 +48,7 @@ def test_other_names_are_deployed(name):
     ],
 )
 def test_settings_deploy_a_backup_only_if_they_name_it(path, settings, expected):
-    assert is_deployed(path, settings) == expected
+    assert is_deployed(path, settings, ["shop"]) == expected
 
 
 async def become_directory(manager):
@@ -65,7 +69,7 @@ def test_a_stack_that_is_renamed_to_a_backup_keeps_running_until_its_removal_is_
     play(story)
 
 
-@pytest.mark.parametrize("copy", ["shopping.bak", "shop-db-old"])
+@pytest.mark.parametrize("copy", ["shopping.bak", "shop-db.old"])
 def test_backup_of_another_stack_holds_no_removal(copy):
     async def story(manager):
         source = await PlannedSource(manager).add()
