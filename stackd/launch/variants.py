@@ -93,15 +93,23 @@ def development_server(application: Application, service: Service, command: str)
 
 def production_command(application: Application, service: Service) -> str | None:
     """Return a command to propose in place of a development server, which may be IMAGE."""
-    command = service.document.command
-    entrypoint = " ".join(service.document.entrypoint) or service.image.entrypoint
-    without_reload = _RELOAD.sub("", shlex.join(command))
-    is_literal = "$" not in without_reload and SHELL_OPERATORS.isdisjoint(command)
-    if command and is_literal and not development_server(application, service, f"{entrypoint} {without_reload}"):
+    document = service.document
+    own = shlex.join(document.command) or service.image.command
+    entrypoint = " ".join(document.entrypoint) or service.image.entrypoint
+    is_literal = "$" not in own and not development_server(application, service, entrypoint)
+    without_reload = _RELOAD.sub("", own)
+    is_one_command = bool(document.command) and SHELL_OPERATORS.isdisjoint(document.command)
+    if is_literal and is_one_command and not development_server(application, service, without_reload):
         return without_reload
-    if is_main_program(application, service) and has_own_production_command(application, service):
+    if not is_main_program(application, service):
+        return None
+    if has_own_production_command(application, service):
         return IMAGE
-    return None
+    if not is_literal or any(operator in own for operator in "&;|"):
+        return None
+    if " -c " not in own and not development_server(application, service, without_reload):
+        return without_reload
+    return _production_script(application, service, own)
 
 
 def has_own_production_command(application: Application, service: Service) -> bool:
@@ -132,6 +140,19 @@ def is_main_program(application: Application, service: Service) -> bool:
         other for other in application.services.values() if other.build and other.build.dockerfile == service.build.dockerfile
     ]
     return len(users) == 1 or (bool(service.written_ports) and not service.is_worker)
+
+
+def _production_script(application: Application, service: Service, command: str) -> str | None:
+    called = _PACKAGE_SCRIPT.match(command)
+    scripts = _package_scripts(application, service)
+    is_built = any("build" in name for step in service.image.steps for _, name in _PACKAGE_SCRIPT.findall(step))
+    if called is None or ("build" in scripts and not is_built):
+        return None
+    for name in ("start:prod", "start"):
+        candidate = f"{called[1]} run {name}"
+        if scripts.get(name) not in (None, scripts.get(called[2])) and not development_server(application, service, candidate):
+            return candidate
+    return None
 
 
 def _plain_script(application: Application, service: Service, command: str) -> str:

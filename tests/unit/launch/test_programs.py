@@ -68,7 +68,8 @@ def test_only_the_same_programs_dockerfile_is_offered(own, other, is_asked):
         ({"command": "migrate && serve --reload"}, SERVER, {}, "image"),
         ({}, DOCKERFILE + "CMD serve --reload | tee log", {}, "keep"),
         ({"command": "npm start"}, SERVER, {"start": "nodemon app"}, "image"),
-        ({}, DOCKERFILE + "CMD npm run dev", {"start": "node app"}, "keep"),
+        ({}, DOCKERFILE + "CMD npm run dev", {"start": "node app"}, "npm run start"),
+        ({}, DOCKERFILE + "CMD npm run dev", {"start": "node dist", "build": "tsc"}, "keep"),
         ({"command": "manage.py runserver"}, DOCKERFILE, {}, "keep"),
     ],
 )
