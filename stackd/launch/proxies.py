@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 
 from stackd.launch import env_files
-from stackd.launch.application import Application, Service
+from stackd.launch.application import Application, Service, words
 from stackd.launch.findings import Findings, service_edit
 from stackd.launch.lifecycle import propose_removal
 from stackd.launch.repository import joined
 
 _CONFIGURATION = re.compile(r"Caddyfile|\.(conf|cfg|template|toml|ya?ml)$|nginx")
 _TLS = re.compile(r"ssl_certificate\b|SSLEngine on|\bssl crt\b|certificatesResolvers|return 30\d https://\$", re.IGNORECASE)
+_PLAIN_LISTENER = re.compile(r"\blisten\s+80\b")
 _CADDY_SITE = re.compile(r"^([^\s{}(].*?|\{\$.*\})[ \t]+\{[ \t]*$", re.MULTILINE)
 _CADDY_VARIABLE = re.compile(r"\{\$(\w+)(:[^}]*)?\}")
 _CERTIFICATE_CLIENTS = re.compile(r"\b(acme\.sh|acme-companion|certbot|letsencrypt)\b")
@@ -67,7 +69,7 @@ def _serve_plain_http(application: Application, service: Service, findings: Find
         if "Caddyfile" in path:
             if not _turn_off_caddy_tls(service, text, findings):
                 unsettled.append(path)
-        elif _TLS.search(text):
+        elif _TLS.search(text) and not _mount_plain_variant(application, service, path, findings):
             unsettled.append(path)
     if unsettled or (not configuration and 443 in service.published_ports):
         text = (
@@ -100,6 +102,23 @@ def _turn_off_caddy_tls(service: Service, caddyfile: str, findings: Findings) ->
     advice = "trust private addresses as proxies, in Caddy and in the application, so that its links use https"
     findings.note(f"{service.name}.scheme", f"{service.name} is now behind a proxy: {advice}")
     return findings.propose(f"{service.name}.http", f"let {service.name} serve plain HTTP, with {variable[1]}=:80", edit)
+
+
+def _mount_plain_variant(application: Application, service: Service, path: str, findings: Findings) -> bool:
+    """Propose the one file beside a mounted configuration that serves the site without TLS. Return True if it is taken."""
+    mount = next((mount for mount in service.mounts if application.source_of(mount) == path), None)
+    variants = []
+    for other in application.repository.files_in(posixpath.dirname(path)):
+        if posixpath.splitext(other)[1] != posixpath.splitext(path)[1] or not words(other) & {"http", "plain", "proxy"}:
+            continue
+        text = _without_comments(application.repository.text(other))
+        if _PLAIN_LISTENER.search(text) and not _TLS.search(text):
+            variants.append(other)
+    if mount is None or len(variants) != 1:
+        return False
+    entry = f"{application.as_written(variants[0])}:{mount.target}:ro"
+    edit = service_edit(service.name, "volumes", [entry], "the route provides HTTPS")
+    return findings.propose(f"{service.name}.http", f"let {service.name} serve plain HTTP, with {variants[0]}", edit)
 
 
 def _without_comments(text: str) -> str:

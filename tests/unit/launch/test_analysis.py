@@ -181,8 +181,8 @@ def test_proxy_with_its_own_certificates_needs_a_plain_configuration():
     services = {"web": proxy, "bot": {"image": "certbot/certbot"}}
     more = {"nginx/tls.conf": "server { listen 443 ssl; ssl_certificate /a; }"}
     assert Launch(services, more).blocking == ["web.tls"]
-    (web,) = Launch(services, {"nginx/tls.conf": "server { listen 80; }"}).deploy().values()
-    assert (mounts(web), ports(web)) == ({"/site.conf": "./nginx/tls.conf"}, [])
+    (web,) = Launch(services, more | {"nginx/http.conf": "server { listen 80; }"}).deploy().values()
+    assert (mounts(web), ports(web)) == ({"/site.conf": "./nginx/http.conf"}, [])
 
 
 def test_caddy_serves_plain_http_if_a_variable_names_its_site():

@@ -76,8 +76,7 @@ class Interview:
         """Raise StackdError for an `--answer` that no finding has taken."""
         keys = [finding.key for finding in self.findings if finding.kind is not Kind.NOTE]
         for key in self._given:
-            is_retired = key.endswith(".http")  # 1.5 also proposed this for nginx, whose obstacle now says what to change
-            if key not in keys and self.answers.get(key) != IGNORE and not is_retired:
+            if key not in keys and self.answers.get(key) != IGNORE:
                 near = nearest(key, keys)
                 hint = f'did you mean "{near}"?' if near else "run `stackd launch --dry-run --show-all` to list the keys"
                 raise StackdError("launch.answer.bad", f"--answer {key} matches no finding", hint=hint)

@@ -62,10 +62,6 @@ def test_docker_without_buildx_stops_only_a_launch_that_builds(launch, shop, mon
     assert "docker-buildx" not in done.out
 
 
-def test_answer_to_a_proposal_of_an_earlier_release_is_accepted(launch):
-    assert launch("--dry-run", *ANSWERS, "--answer", "proxy.http=no").code == 0
-
-
 def test_taken_web_port_stops_the_launch(launch, monkeypatch):
     monkeypatch.setattr(surroundings, "_is_open", lambda _, port: port == 443)
     assert "settled: port:443" in launch("--yes", *ANSWERS).err
