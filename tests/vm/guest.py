@@ -151,6 +151,11 @@ class Guest:
         self._connect()
         return output_of(*self._ssh(), f"set -e\n{script}" if check else script, stdin=stdin, check=check)
 
+    def command(self, script: str) -> tuple[str, ...]:
+        """Return the command that runs a shell script as root in the guest, and stops at its first failure."""
+        self._connect()
+        return (*self._ssh(), f"set -e\n{script}")
+
     def stackd(self, *arguments: str | Path) -> str:
         """Run this checkout's command line against the guest's daemon, which is much faster than running it in the guest."""
         self._connect()

@@ -20,8 +20,9 @@ OLD_INSTALLATION = "/srv/old-installation"
 SUBNET = "10.88.0"
 GATEWAY = f"{SUBNET}.254"
 
+_BOOT_PACKAGES = ("linux-image-cloud-amd64", "initramfs-tools")
 _PACKAGES = """
-    linux-image-cloud-amd64 initramfs-tools systemd-sysv systemd-resolved dbus openssh-server apparmor ufw firewalld iptables
+    systemd-sysv systemd-resolved dbus openssh-server apparmor ufw firewalld iptables
     docker.io docker-cli docker-buildx python3-venv ca-certificates bash-completion curl iproute2 procps sudo wireguard-tools
 """
 
@@ -43,31 +44,51 @@ class Image:
     """The files from which guests boot. One image serves all guests: the MAC address selects the IP address."""
 
     def __init__(self, directory: Path) -> None:
-        self._tree = DebianTree(directory / "root")
+        self.tree = DebianTree(directory / "root")
         self.disk = directory / "disk.raw"
         self.key = directory / "key"
-        self.kernel = self._tree.root / "vmlinuz"
-        self.initrd = self._tree.root / "initrd.img"
+        self.kernel = self.tree.root / "vmlinuz"
+        self.initrd = self.tree.root / "initrd.img"
 
     def build(self, package: Path) -> None:
         """Build the disk. It has the package's dependencies, since guests reach no mirror, but the package isn't installed."""
-        self._tree.bootstrap("trixie")
-        self._tree.satisfy([*_PACKAGES.split(), *package_relations(package, "Depends")])
+        self.tree.bootstrap("trixie")
+        self.tree.satisfy([*_BOOT_PACKAGES, *_PACKAGES.split(), *package_relations(package, "Depends")])
         self._install_old_release()
         self._add_package(package)
         self._configure()
+        self.tree.run(
+            """
+            systemctl enable systemd-resolved
+            systemctl disable firewalld
+            echo '127.0.0.1 localhost' >/etc/hosts
+            ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
+            """
+        )
+        self.write_disk()
+
+    def copy_from(self, tree: DebianTree) -> None:
+        """Take a server's files, and add only what a guest needs to boot. `write_disk` completes the image."""
+        if not self.tree.root.exists():
+            self.tree.root.parent.mkdir(parents=True, exist_ok=True)
+            subprocess.run(["cp", "--archive", tree.root, self.tree.root], check=True)
+        self.tree.satisfy(_BOOT_PACKAGES)
+        self._configure()
+
+    def write_disk(self) -> None:
+        (self.tree.root / "usr/sbin/policy-rc.d").unlink()
         self.disk.unlink(missing_ok=True)
-        subprocess.run(["mke2fs", "-q", "-t", "ext4", "-d", self._tree.root, self.disk, "8G"], check=True)
+        subprocess.run(["mke2fs", "-q", "-t", "ext4", "-d", self.tree.root, self.disk, "8G"], check=True)
 
     def _install_old_release(self) -> None:
-        root = self._tree.root
+        root = self.tree.root
         if (root / OLD_INSTALLATION[1:]).exists():
             return
         archive = subprocess.run(["git", "archive", OLD_RELEASE], cwd=CHECKOUT, check=True, capture_output=True).stdout
         (root / "tmp/old.tar").write_bytes(archive)
         shutil.copy(os.environ.get("PIP_CERT", "/etc/ssl/certs/ca-certificates.crt"), root / "tmp/pip.pem")
         index = {name: os.environ[name] for name in ("PIP_INDEX_URL",) if name in os.environ}
-        self._tree.run(
+        self.tree.run(
             f"""
             cd "$(mktemp -d)" && tar -xf /tmp/old.tar
             python3 -m venv --clear /opt/stackd
@@ -82,30 +103,27 @@ class Image:
         )
 
     def _add_package(self, package: Path) -> None:
-        for old in (self._tree.root / "root").glob("*.deb"):
+        for old in (self.tree.root / "root").glob("*.deb"):
             old.unlink()
-        shutil.copy(package, self._tree.root / "root")
-        self._tree.precompile(f"/root/{package.name}")
+        shutil.copy(package, self.tree.root / "root")
+        self.tree.precompile(f"/root/{package.name}")
 
     def _configure(self) -> None:
-        root = self._tree.root
+        root = self.tree.root
         if not self.key.exists():
             subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.key], check=True)
         (root / "root/.ssh").mkdir(mode=0o700, exist_ok=True)
         shutil.copy(self.key.with_suffix(".pub"), root / "root/.ssh/authorized_keys")
-        for number in (1, 2):
+        for number in (1, 2, 3):
             text = _NETWORK.format(mac=mac_address(number), subnet=SUBNET, number=number, gateway=GATEWAY)
             (root / f"etc/systemd/network/10-node{number}.network").write_text(text)
-        self._tree.run(
+        self.tree.run(
             """
-            systemctl enable systemd-networkd systemd-resolved
-            systemctl disable firewalld
+            systemctl enable systemd-networkd
             systemctl mask apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer e2scrub_all.timer fstrim.timer
             systemctl mask e2scrub_reap.service
-            rm -rf /etc/hostname /usr/sbin/policy-rc.d /var/lib/apt/lists/*
+            rm -rf /etc/hostname /var/lib/apt/lists/*
             : >/etc/machine-id
             echo '/dev/vda / ext4 defaults 0 0' >/etc/fstab
-            echo '127.0.0.1 localhost' >/etc/hosts
-            ln -sf ../run/systemd/resolve/stub-resolv.conf /etc/resolv.conf
             """
         )

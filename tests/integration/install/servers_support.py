@@ -1,5 +1,6 @@
 """A laptop whose user has no root, a private Gitea beside it, and servers that it reaches with ssh."""
 
+import os
 import shlex
 import shutil
 import subprocess
@@ -13,6 +14,12 @@ from tests.support.builders.sources import write
 from tests.support.hosts.booted_debian import CACHE, booted_debian, server_tree
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.servers.gitea import gitea_server
+from tests.vm.servers import guest_network, guest_servers
+
+ON_GUESTS = bool(os.environ.get("STACKD_VM"))
+"""Whether the servers are virtual machines, as with `make test-vm`, rather than namespaces."""
+SLOWDOWN = 10 if ON_GUESTS else 1
+"""The factor for the tests' own time limits."""
 
 README = Page("../README.md")
 SITE = {
@@ -41,11 +48,11 @@ def current_package():
 
 
 class Laptop:
-    def __init__(self, system, gitea, servers):
+    def __init__(self, system, root, gitea, servers):
         self.system = system
         self.gitea = gitea
         self.servers = servers
-        self.home = system.root / "home/ann"
+        self.home = root / "home/ann"
         self.url = f"{gitea.address}/example/shop.git"
         self.git_options = "--token-file ~/token --ca ~/gitea.pem"
 
@@ -71,7 +78,7 @@ class Laptop:
     def reworded(self, command):
         """Put these servers and this repository in place of the manual's examples."""
         for number, server in enumerate(self.servers, 7):
-            command = command.replace(f"203.0.113.{number}", server.host.address)
+            command = command.replace(f"203.0.113.{number}", server.address)
         return command.replace("https://git.example.org/ops.git", f"{self.url} {self.git_options}")
 
     def push(self, files):
@@ -86,19 +93,26 @@ class Laptop:
 
 
 @contextmanager
-def laptop_and_servers(folder, repository, trees):
-    """Boot a server from each tree, and a laptop whose user has installed stackd from a git URL."""
+def laptop_and_servers(folder, repository, tree, count):
+    """Boot `count` servers from a tree, and a laptop whose user has installed stackd from a git URL."""
     with ExitStack() as exits:
-        *hosts, own = exits.enter_context(network_of_hosts(len(trees) + 1)).hosts
-        tree = server_tree("trixie", "laptop", "pipx", "git", "curl", "ca-certificates")
-        system = exits.enter_context(booted_debian(tree, folder / "laptop", own, ""))
+        if ON_GUESTS:
+            own = exits.enter_context(guest_network())
+        else:
+            *hosts, own = exits.enter_context(network_of_hosts(count + 1)).hosts
+        laptop_tree = server_tree("trixie", "laptop", "pipx", "git", "curl", "ca-certificates")
+        system = exits.enter_context(booted_debian(laptop_tree, folder / "laptop", own, ""))
         system.run("useradd -m -s /bin/bash ann; runuser -u ann -- ssh-keygen -q -t ed25519 -N '' -f ~ann/.ssh/id_ed25519")
         key = system.run("cat ~ann/.ssh/id_ed25519.pub")
-        servers = []
-        for number, (tree, host) in enumerate(zip(trees, hosts, strict=True), 1):
-            host.run("ip", "route", "replace", "default", "via", own.address)
-            servers.append(exits.enter_context(booted_debian(tree, folder / f"node{number}", host, key)))
-        laptop = Laptop(system, exits.enter_context(gitea_server(own.enter, f"https://{own.address}:3000")), servers)
+        if ON_GUESTS:
+            servers = exits.enter_context(guest_servers(tree, count, folder, key))
+        else:
+            servers = []
+            for number, host in enumerate(hosts, 1):
+                host.run("ip", "route", "replace", "default", "via", own.address)
+                servers.append(exits.enter_context(booted_debian(tree, folder / f"node{number}", host, key)))
+        gitea = exits.enter_context(gitea_server(own.enter, f"https://{own.address}:3000"))
+        laptop = Laptop(system, folder / "laptop", gitea, servers)
         _set_up_home(laptop, repository)
         laptop.run(f"git init -qb main && git remote add origin {laptop.url}")
         _install_stackd(laptop)

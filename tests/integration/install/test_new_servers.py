@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from stackd import __version__
-from tests.integration.install.servers_support import README, SITE, current_package, laptop_and_servers
+from tests.integration.install.servers_support import README, SITE, SLOWDOWN, current_package, laptop_and_servers
 from tests.manual.pages import Page
 from tests.support.hosts.booted_debian import server_tree
 
@@ -18,7 +18,7 @@ pytestmark = [
 ]
 
 HOLD_APT_LOCK = "apt-get update -o 'APT::Update::Pre-Invoke::=touch /run/held; until [ -e /run/go ]; do sleep 0.2; done'"
-AWAIT_UNPACKING = "timeout 300 sh -c 'until grep -qs \"^Unpacking %s\" /var/cache/stackd-install/output; do sleep 0.05; done'"
+AWAIT_UNPACKING = f"grep -q '^Unpacking %s' <(timeout {300 * SLOWDOWN} tail -F -n +1 /var/cache/stackd-install/output)"
 
 STACK = """
 name: shop
@@ -34,7 +34,7 @@ services:
 
 
 def test_launch_prepares_a_bare_server_despite_a_held_lock_and_a_dropped_connection(tmp_path, repository):
-    with laptop_and_servers(tmp_path, repository, [server_tree("trixie")]) as laptop:
+    with laptop_and_servers(tmp_path, repository, server_tree("trixie"), 1) as laptop:
         (server,) = laptop.servers
         laptop.push(SITE | {"compose.yaml": "services: {web: {build: ., ports: ['80:8000']}}"})
         launch = f"stackd launch --server {server.login} {laptop.git_options} --domain shop.test --yes"
@@ -45,7 +45,8 @@ def test_launch_prepares_a_bare_server_despite_a_held_lock_and_a_dropped_connect
         assert server.run("dpkg --get-selections; ls /var/cache/stackd* 2>/dev/null || true") == packages
 
         def drop_connection():
-            server.run(f"{AWAIT_UNPACKING % 'haproxy'}; kill -KILL $(pidof sshd-session)")
+            # On a guest, this command loses its own connection too.
+            subprocess.run(server.command(f"{AWAIT_UNPACKING % 'haproxy'}; kill -KILL $(pidof sshd-session)"), check=False)
 
         with subprocess.Popen(server.command(HOLD_APT_LOCK), stdout=subprocess.DEVNULL):
             server.run("timeout 60 sh -c 'until [ -e /run/held ]; do sleep 0.1; done'")
@@ -55,7 +56,7 @@ def test_launch_prepares_a_bare_server_despite_a_held_lock_and_a_dropped_connect
         said = laptop.run(f"{launch} --install")
         assert "apt will install" not in said, "the first run has gone on without its connection"
         assert "https://shop.test answers with status 200" in said
-        assert laptop.run(f"curl -sSfk --resolve shop.test:443:{server.host.address} https://shop.test") == "one"
+        assert laptop.run(f"curl -sSfk --resolve shop.test:443:{server.address} https://shop.test") == "one"
         assert server.run("stackd version") == laptop.run("stackd version")
         assert server.run("dpkg --audit; dpkg --verify stackd haproxy nftables; ls /var/cache | grep stackd || true") == ""
         server.run("docker buildx version")
@@ -63,7 +64,7 @@ def test_launch_prepares_a_bare_server_despite_a_held_lock_and_a_dropped_connect
 
 
 def test_three_nodes_are_formed_from_bare_servers_and_deploy_a_push(tmp_path, repository):
-    with laptop_and_servers(tmp_path, repository, [server_tree("trixie")] * 3) as laptop:
+    with laptop_and_servers(tmp_path, repository, server_tree("trixie"), 3) as laptop:
         first, _, third = laptop.servers
         install = f"--install --package {laptop.copy(current_package())}"
         laptop.push({"README": "no stack yet"})
@@ -74,7 +75,7 @@ def test_three_nodes_are_formed_from_bare_servers_and_deploy_a_push(tmp_path, re
         add_second = laptop.reworded(commands.command(1))
         laptop.run(f"{init} {install}")
         assert "apt will install" not in laptop.run(init)
-        assert laptop.run("stackd context ls -o name").split() == [first.host.address]
+        assert laptop.run("stackd context ls -o name").split() == [first.address]
 
         assert "with --install" in laptop.run(add_second, code=3)
         assert "not stackd's Debian package" in laptop.run(f"{add_second} --package ~/token", code=3)
@@ -97,4 +98,4 @@ def test_three_nodes_are_formed_from_bare_servers_and_deploy_a_push(tmp_path, re
             laptop.push({"shop.yaml": STACK.replace("VERSION", version)})
             laptop.run("stackd sync --wait")
             for server in laptop.servers:
-                assert laptop.run(f"curl -sSf -m 20 {server.host.address}:8080").startswith(version)
+                assert laptop.run(f"curl -sSf -m 20 {server.address}:8080").startswith(version)

@@ -10,7 +10,7 @@ import pytest
 
 from stackd import __version__
 from tests.integration.install.conftest import package_in
-from tests.integration.install.servers_support import current_package, laptop_and_servers
+from tests.integration.install.servers_support import SLOWDOWN, current_package, laptop_and_servers
 from tests.manual.pages import Page
 from tests.released.releases import Release
 from tests.support.hosts.booted_debian import CACHE, server_tree
@@ -75,16 +75,16 @@ def containers(laptop):
 
 
 def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_replaced_task(tmp_path, repository):
-    with laptop_and_servers(tmp_path, repository, [released_tree()] * 3) as laptop:
+    with laptop_and_servers(tmp_path, repository, released_tree(), 3) as laptop:
         first = laptop.servers[0]
         form_cluster(laptop)
         upgrade_all = laptop.reworded(Page("operations/upgrade.md").blocks[0].command())
         assert "shop_lock.1" in laptop.run(f"{upgrade_all} --dry-run")
         assert versions(laptop) == {"1.5.0"}
 
-        urls = " ".join(f"{server.host.address}:{port}" for server in laptop.servers for port in (80, 8080))
-        request = f"curl -sS -m 10 -H 'Host: shop.test' {urls}"
-        laptop.run(f'timeout 60 sh -c "until {request} --fail --fail-early >/dev/null 2>&1; do sleep 1; done"')
+        urls = " ".join(f"{server.address}:{port}" for server in laptop.servers for port in (80, 8080))
+        request = f"curl -sS -m {10 * SLOWDOWN} -H 'Host: shop.test' {urls}"
+        laptop.run(f'timeout {60 * SLOWDOWN} sh -c "until {request} --fail --fail-early >/dev/null 2>&1; do sleep 1; done"')
         before = containers(laptop)
         with ThreadPoolExecutor() as pool:
             traffic = pool.submit(laptop.run, f"until [ -e ~/end ]; do {request}; sleep 0.3; done >~/visits 2>&1")

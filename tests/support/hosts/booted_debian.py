@@ -12,7 +12,7 @@ import socket
 import socketserver
 import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -26,9 +26,9 @@ MEMORY_BYTES = 1 << 30
 
 _MIRRORS = {"deb.debian.org": 80, "pypi.org": 443, "files.pythonhosted.org": 443}
 _RELAY_PORT = 3128
-_TO_RELAYS = f"""
+_TO_RELAYS = """
 table ip mirrors {{
-  chain output {{ type nat hook output priority -100; ip daddr 127.0.9.0/24 meta l4proto tcp dnat to :{_RELAY_PORT}; }}
+  chain {hook} {{ type nat hook {hook} priority -100; ip daddr {subnet}.0/24 meta l4proto tcp dnat to :{port}; }}
 }}
 """
 """Leaves the ports 80 and 443 free for the proxy."""
@@ -98,13 +98,16 @@ def _copy(source: socket.socket, target: socket.socket) -> None:
 
 
 @contextlib.contextmanager
-def package_mirrors(host: Host, root: Path) -> Iterator[None]:
-    """Let the apt and pip of the tree in `root` reach their mirrors from a test host, with this machine's CAs."""
+def package_mirrors(host: Host, root: Path, subnet: str = "127.0.9", hook: str = "output") -> Iterator[None]:
+    """Let the apt and pip of the tree in `root` reach their mirrors from a test host, with this machine's CAs.
+
+    The relays listen in `subnet`. `hook` is where the host's packet filter sees the connections to them.
+    """
     lines = ["127.0.0.1 localhost"]
-    host.run("nft", _TO_RELAYS)
+    host.run("nft", _TO_RELAYS.format(hook=hook, subnet=subnet, port=_RELAY_PORT))
     with contextlib.ExitStack() as exits:
         for number, mirror in enumerate(_MIRRORS.items(), 1):
-            address = f"127.0.9.{number}"
+            address = f"{subnet}.{number}"
             relay = exits.enter_context(host.call(lambda address=address, mirror=mirror: _Relay(address, mirror)))
             threading.Thread(target=relay.serve_forever, daemon=True).start()
             exits.callback(relay.shutdown)
@@ -118,18 +121,13 @@ def package_mirrors(host: Host, root: Path) -> Iterator[None]:
 
 @dataclass(frozen=True)
 class BootedDebian:
-    root: Path
-    host: Host
-    init: int
-    """The process ID of its systemd."""
+    address: str
+    command: Callable[[str], Sequence[str]]
+    """Returns the command that runs a shell script there as root."""
 
     @property
     def login(self) -> str:
-        return f"root@{self.host.address}"
-
-    def command(self, script: str) -> list[str]:
-        enter = ("nsenter", f"--target={self.init}", "--mount", "--uts", "--ipc", "--net", "--pid")
-        return [*enter, "env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "HOME=/root", "bash", "-ec", script]
+        return f"root@{self.address}"
 
     def run(self, script: str) -> str:
         """Run a shell script as root that must succeed, and return its output."""
@@ -169,9 +167,15 @@ def booted_debian(tree: DebianTree, root: Path, host: Host, public_key: str) -> 
         with subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True) as process:
             try:
                 wait_until(lambda: process.poll() is not None or ":22 " in host.run("ss", "-ltn"), 120, "sshd didn't start")
-                yield BootedDebian(root, host, int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text()))
+                systemd = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
+                yield BootedDebian(host.address, lambda script: _command_beside(systemd, script))
             finally:
                 process.kill()
+
+
+def _command_beside(pid: int, script: str) -> list[str]:
+    enter = ("nsenter", f"--target={pid}", "--mount", "--uts", "--ipc", "--net", "--pid")
+    return [*enter, "env", "-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "HOME=/root", "bash", "-ec", script]
 
 
 @contextlib.contextmanager
