@@ -47,6 +47,20 @@ def current_package():
     return package_in(cached("package", build))
 
 
+def login_with_sudo(server):
+    """Move the laptop's key from root to a user who may use sudo, and return that user's login."""
+    server.run(
+        """
+        useradd --create-home admin
+        cp -r /root/.ssh ~admin
+        sed -i '/ ann@/d' /root/.ssh/authorized_keys
+        chown -R admin: ~admin/.ssh
+        echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
+        """
+    )
+    return f"admin@{server.address}"
+
+
 class Laptop:
     def __init__(self, system, root, gitea, servers):
         self.system = system

@@ -7,7 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from stackd import __version__
-from tests.integration.install.servers_support import README, SITE, SLOWDOWN, current_package, laptop_and_servers
+from tests.integration.install.servers_support import (
+    README,
+    SITE,
+    SLOWDOWN,
+    current_package,
+    laptop_and_servers,
+    login_with_sudo,
+)
 from tests.manual.pages import Page
 from tests.support.hosts.booted_debian import server_tree
 
@@ -61,6 +68,19 @@ def test_launch_prepares_a_bare_server_despite_a_held_lock_and_a_dropped_connect
         assert server.run("dpkg --audit; dpkg --verify stackd haproxy nftables; ls /var/cache | grep stackd || true") == ""
         server.run("docker buildx version")
         assert "apt will install" not in laptop.run(launch)
+
+
+def test_a_user_with_sudo_launches_on_debian_12_and_adds_a_worker(tmp_path, repository):
+    with laptop_and_servers(tmp_path, repository, server_tree("bookworm", "sudo", "sudo"), 2) as laptop:
+        first, second = map(login_with_sudo, laptop.servers)
+        laptop.push(SITE | {"compose.yaml": "services: {web: {build: ., ports: ['80:8000']}}"})
+
+        said = laptop.run(f"stackd launch --server {first} {laptop.git_options} --domain shop.test --yes --install")
+        assert "https://shop.test answers with status 200" in said
+
+        laptop.run(f"stackd node add {second} --install --package {laptop.copy(current_package())}")
+        nodes = json.loads(laptop.run("stackd node ls -o json"))["items"]
+        assert [(node["state"], "docker" in node["executors"]) for node in nodes] == [("ready", True)] * 2
 
 
 def test_three_nodes_are_formed_from_bare_servers_and_deploy_a_push(tmp_path, repository):

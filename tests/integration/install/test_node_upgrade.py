@@ -1,16 +1,17 @@
-"""`stackd node upgrade` takes three managers with autolock from the package of 1.5.0, as operations/upgrade.md says."""
+"""`stackd node upgrade` takes clusters with autolock from the package of 1.5.0, as operations/upgrade.md says."""
 
 import json
 import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import pytest
 
 from stackd import __version__
 from tests.integration.install.conftest import package_in
-from tests.integration.install.servers_support import SLOWDOWN, current_package, laptop_and_servers
+from tests.integration.install.servers_support import SLOWDOWN, current_package, laptop_and_servers, login_with_sudo
 from tests.manual.pages import Page
 from tests.released.releases import Release
 from tests.support.hosts.booted_debian import CACHE, server_tree
@@ -32,6 +33,8 @@ services:
     ports: ["8080:8000"]
     x-stackd: {route: [{host: shop.test, port: 8000, tls: "off"}]}
     deploy: {replicas: 3, update_config: {monitor: 1s}}
+"""
+FENCED_SERVICE = """
   lock:
     image: site:1
     command: [sleep, "100000"]
@@ -46,23 +49,24 @@ def released_tree():
     if not list(folder.glob("*.deb")):
         subprocess.run([sys.executable, Release(RELEASE).source / "packaging/deb/build.py", "--out", folder], check=True)
     package = package_in(folder)
-    tree = server_tree("trixie", RELEASE, "docker.io", "docker-cli", *package_relations(package, "Depends"))
+    tree = server_tree("trixie", RELEASE, "docker.io", "docker-cli", "sudo", *package_relations(package, "Depends"))
     if not (tree.root / "usr/bin/stackd").exists():
         shutil.copy(package, tree.root / "tmp")
         tree.run(f"dpkg --install /tmp/{package.name}; rm /tmp/{package.name}")
     return tree
 
 
-def form_cluster(laptop):
-    """Form three managers that all serve the route. The servers keep their version."""
+def form_cluster(laptop, stack, managers):
+    """Form a cluster whose nodes all serve the route. The servers keep their version."""
     first, *others = laptop.servers
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda server: server.import_busybox("site:1"), laptop.servers))
-    laptop.push({"shop.yaml": STACK})
+    laptop.push({"shop.yaml": stack})
     laptop.run(f"stackd cluster init --server {first.login} --git {laptop.url} {laptop.git_options}")
     laptop.run("stackd node update --entry on node1")
-    for server in others:
-        laptop.run(f"stackd node add {server.login} --manager --entry --no-port-check")
+    for number, server in enumerate(others, 2):
+        role = "--manager" if number <= managers else ""
+        laptop.run(f"stackd node add {server.login} {role} --entry --no-port-check")
     laptop.run("stackd cluster update --autolock >/dev/null 2>&1 && stackd sync --wait")
 
 
@@ -74,36 +78,60 @@ def containers(laptop):
     return [server.run("docker ps --all --quiet --no-trunc | sort") for server in laptop.servers]
 
 
+@contextmanager
+def undisturbed(laptop):
+    """Request each node's route and port during the block. Check that all requests succeed, and that no task is replaced."""
+    urls = " ".join(f"{server.address}:{port}" for server in laptop.servers for port in (80, 8080))
+    request = f"curl -sS -m {10 * SLOWDOWN} -H 'Host: shop.test' {urls}"
+    laptop.run(f'timeout {60 * SLOWDOWN} sh -c "until {request} --fail --fail-early >/dev/null 2>&1; do sleep 1; done"')
+    before = containers(laptop)
+    with ThreadPoolExecutor() as pool:
+        traffic = pool.submit(laptop.run, f"until [ -e ~/end ]; do {request}; sleep 0.3; done >~/visits 2>&1")
+        try:
+            yield
+        finally:
+            (laptop.home / "end").touch()
+        traffic.result()
+    visits = (laptop.home / "visits").read_text().splitlines()
+    print(f"{len(visits)} requests")
+    assert set(visits) == {"hello"}
+    assert containers(laptop) == before
+
+
 def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_replaced_task(tmp_path, repository):
     with laptop_and_servers(tmp_path, repository, released_tree(), 3) as laptop:
         first = laptop.servers[0]
-        form_cluster(laptop)
+        form_cluster(laptop, STACK + FENCED_SERVICE, managers=3)
         upgrade_all = laptop.reworded(Page("operations/upgrade.md").blocks[0].command())
         assert "shop_lock.1" in laptop.run(f"{upgrade_all} --dry-run")
         assert versions(laptop) == {"1.5.0"}
 
-        urls = " ".join(f"{server.address}:{port}" for server in laptop.servers for port in (80, 8080))
-        request = f"curl -sS -m {10 * SLOWDOWN} -H 'Host: shop.test' {urls}"
-        laptop.run(f'timeout {60 * SLOWDOWN} sh -c "until {request} --fail --fail-early >/dev/null 2>&1; do sleep 1; done"')
-        before = containers(laptop)
-        with ThreadPoolExecutor() as pool:
-            traffic = pool.submit(laptop.run, f"until [ -e ~/end ]; do {request}; sleep 0.3; done >~/visits 2>&1")
-            try:
-                laptop.run(f"stackd node upgrade {laptop.servers[2].login}")
-                assert versions(laptop) == {"1.5.0", __version__}
-                said = laptop.run(f"{upgrade_all} --package {laptop.copy(current_package())}")
-            finally:
-                (laptop.home / "end").touch()
-            traffic.result()
+        with undisturbed(laptop):
+            laptop.run(f"stackd node upgrade {laptop.servers[2].login}")
+            assert versions(laptop) == {"1.5.0", __version__}
+            said = laptop.run(f"{upgrade_all} --package {laptop.copy(current_package())}")
 
         assert "node3 already has" in said
         assert said.count("unlock the manager") == 2
         assert versions(laptop) == {__version__}
-        visits = (laptop.home / "visits").read_text().splitlines()
-        print(f"{len(visits)} requests")
-        assert set(visits) == {"hello"}
-        assert containers(laptop) == before
         assert laptop.servers[2].run("stat --format=%a /var/backups/stackd/*") == "600\n"
 
         old_package = laptop.copy(package_in(CACHE / f"package-{RELEASE}"))
         assert "newer than 1.5.0" in laptop.run(f"stackd node upgrade {first.login} --package {old_package}", code=3)
+
+
+@pytest.mark.parametrize("managers", [1, 2])
+def test_a_user_with_sudo_upgrades_two_nodes_that_lose_their_quorum_meanwhile(tmp_path, repository, managers):
+    with laptop_and_servers(tmp_path, repository, released_tree(), 2) as laptop:
+        form_cluster(laptop, STACK, managers)
+        logins = " ".join(map(login_with_sudo, laptop.servers))
+
+        with undisturbed(laptop):
+            said = laptop.run(f"stackd node upgrade {logins} --package {laptop.copy(current_package())}")
+
+        assert "nothing is deployed or moved while one restarts" in said
+        assert said.count("unlock the manager") == managers
+        assert versions(laptop) == {__version__}
+        laptop.push({"shop.yaml": STACK.replace("hello", "again")})
+        laptop.run("stackd sync --wait")
+        assert laptop.run(f"curl -sSf {laptop.servers[0].address}:8080") == "again\n"
