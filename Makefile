@@ -119,8 +119,8 @@ test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/docker
 	  STACKD_REQUIRE=sops,restic,root,docker $(CURRENT)/venv/bin/pytest -q -p no:cacheprovider \
 	  $(or $(TESTS),$(if $(SAMPLE),$(CURRENT_SAMPLE),$(CURRENT_TESTS))) $(ARGS)
 
-test-vm: $(STAMP) deb  ## test the package on two Debian 13 virtual machines (ARGS='-k apparmor'); needs root and QEMU
-	PATH="$$PATH:/usr/sbin:/sbin" STACKD_VM=1 $(BIN)/pytest -v --timeout=0 --durations=10 tests/vm $(ARGS)
+test-vm: $(STAMP) deb  ## test the package on Debian 13 virtual machines (ARGS='-k apparmor', TESTS=PATHS); needs root and QEMU
+	PATH="$$PATH:/usr/sbin:/sbin" STACKD_VM=1 STACKD_LONG=1 $(BIN)/pytest -v --timeout=0 --durations=10 $(or $(TESTS),tests/vm) $(ARGS)
 
 test-untidy: $(STAMP)  ## compare stacks and applications with earlier releases (ARGS=--help); applications need root
 	PATH="$$PATH:/usr/sbin:/sbin" $(BIN)/python -m tests.released.untidy $(ARGS)

@@ -11,7 +11,7 @@ import pytest
 
 from stackd import __version__
 from tests.integration.install.conftest import package_in
-from tests.integration.install.servers_support import SLOWDOWN, current_package, laptop_and_servers, login_with_sudo
+from tests.integration.install.servers_support import ON_GUESTS, SLOWDOWN, current_package, laptop_and_servers, login_with_sudo
 from tests.manual.pages import Page
 from tests.released.releases import Release
 from tests.support.hosts.booted_debian import CACHE, server_tree
@@ -67,7 +67,8 @@ def form_cluster(laptop, stack, managers):
     for number, server in enumerate(others, 2):
         role = "--manager" if number <= managers else ""
         laptop.run(f"stackd node add {server.login} {role} --entry --no-port-check")
-    laptop.run("stackd cluster update --autolock >/dev/null 2>&1 && stackd sync --wait")
+    laptop.run("stackd cluster update --autolock >/dev/null 2>&1")
+    laptop.run("stackd sync --wait || stackd sync --wait")  # an election, which is likely on guests, ends a sync
 
 
 def versions(laptop):
@@ -75,7 +76,7 @@ def versions(laptop):
 
 
 def containers(laptop):
-    return [server.run("docker ps --all --quiet --no-trunc | sort") for server in laptop.servers]
+    return [server.run("docker ps --all --no-trunc --format '{{.Names}} {{.ID}}' | sort") for server in laptop.servers]
 
 
 @contextmanager
@@ -106,18 +107,20 @@ def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_re
         assert "shop_lock.1" in laptop.run(f"{upgrade_all} --dry-run")
         assert versions(laptop) == {"1.5.0"}
 
+        package = f"--package {laptop.copy(current_package())}"
+        first_options = package if ON_GUESTS else ""  # the test of `launch` covers a build on a guest, which is slow
         with undisturbed(laptop):
-            laptop.run(f"stackd node upgrade {laptop.servers[2].login}")
+            laptop.run(f"stackd node upgrade {laptop.servers[2].login} {first_options}")
             assert versions(laptop) == {"1.5.0", __version__}
-            said = laptop.run(f"{upgrade_all} --package {laptop.copy(current_package())}")
+            said = laptop.run(f"{upgrade_all} {package}")
 
-        assert "node3 already has" in said
-        assert said.count("unlock the manager") == 2
-        assert versions(laptop) == {__version__}
-        assert laptop.servers[2].run("stat --format=%a /var/backups/stackd/*") == "600\n"
+            assert "node3 already has" in said
+            assert said.count("unlock the manager") == 2
+            assert versions(laptop) == {__version__}
+            assert laptop.servers[2].run("stat --format=%a /var/backups/stackd/*") == "600\n"
 
-        old_package = laptop.copy(package_in(CACHE / f"package-{RELEASE}"))
-        assert "newer than 1.5.0" in laptop.run(f"stackd node upgrade {first.login} --package {old_package}", code=3)
+            old_package = laptop.copy(package_in(CACHE / f"package-{RELEASE}"))
+            assert "newer than 1.5.0" in laptop.run(f"stackd node upgrade {first.login} --package {old_package}", code=3)
 
 
 @pytest.mark.parametrize("managers", [1, 2])
