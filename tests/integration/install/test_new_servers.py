@@ -1,6 +1,7 @@
 """A new user goes from servers with only sshd to a running cluster, as README.md says."""
 
 import json
+import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -8,6 +9,7 @@ import pytest
 
 from stackd import __version__
 from tests.integration.install.servers_support import (
+    ON_GUESTS,
     README,
     SITE,
     SLOWDOWN,
@@ -17,6 +19,7 @@ from tests.integration.install.servers_support import (
 )
 from tests.manual.pages import Page
 from tests.support.hosts.booted_debian import server_tree
+from tests.support.hosts.debian_tree import package_relations
 
 pytestmark = [
     pytest.mark.long,
@@ -38,6 +41,18 @@ services:
     init: true
     deploy: {mode: global, update_config: {monitor: 1s}}
 """
+
+
+def tree_without_stackd():
+    """Return a bare server's tree. For guests, add Docker, the dependencies and the bytecode, which take long to install."""
+    if not ON_GUESTS:
+        return server_tree("trixie")
+    package = current_package()
+    tree = server_tree("trixie", "prepared", "docker.io", "docker-cli", "docker-buildx", *package_relations(package, "Depends"))
+    if not (tree.root / "usr/lib/stackd").exists():
+        shutil.copy(package, tree.root / "tmp")
+        tree.precompile(f"/tmp/{package.name}")
+    return tree
 
 
 def test_launch_prepares_a_bare_server_despite_a_held_lock_and_a_dropped_connection(tmp_path, repository):
@@ -84,7 +99,7 @@ def test_a_user_with_sudo_launches_on_debian_12_and_adds_a_worker(tmp_path, repo
 
 
 def test_three_nodes_are_formed_from_bare_servers_and_deploy_a_push(tmp_path, repository):
-    with laptop_and_servers(tmp_path, repository, server_tree("trixie"), 3) as laptop:
+    with laptop_and_servers(tmp_path, repository, tree_without_stackd(), 3) as laptop:
         first, _, third = laptop.servers
         install = f"--install --package {laptop.copy(current_package())}"
         laptop.push({"README": "no stack yet"})
