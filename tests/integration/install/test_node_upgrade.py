@@ -57,17 +57,18 @@ def released_tree():
 
 
 def form_cluster(laptop, stack, managers):
-    """Form a cluster whose nodes all serve the route. The servers keep their version."""
+    """Form a cluster whose nodes all serve the route and run tasks. The servers keep their version."""
     first, *others = laptop.servers
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda server: server.import_busybox("site:1"), laptop.servers))
-    laptop.push({"shop.yaml": stack})
+    laptop.push({"README": "no stack yet"})
     laptop.run(f"stackd cluster init --server {first.login} --git {laptop.url} {laptop.git_options}")
     laptop.run("stackd node update --entry on node1")
     for number, server in enumerate(others, 2):
         role = "--manager" if number <= managers else ""
         laptop.run(f"stackd node add {server.login} {role} --entry --no-port-check")
     laptop.run("stackd cluster update --autolock >/dev/null 2>&1")
+    laptop.push({"shop.yaml": stack})
     laptop.run("stackd sync --wait || stackd sync --wait")  # an election, which is likely on guests, ends a sync
 
 
@@ -86,6 +87,7 @@ def undisturbed(laptop):
     request = f"curl -sS -m {10 * SLOWDOWN} -H 'Host: shop.test' {urls}"
     laptop.run(f'timeout {60 * SLOWDOWN} sh -c "until {request} --fail --fail-early >/dev/null 2>&1; do sleep 1; done"')
     before = containers(laptop)
+    assert all(before), "each node must have a task to lose"
     with ThreadPoolExecutor() as pool:
         traffic = pool.submit(laptop.run, f"until [ -e ~/end ]; do {request}; sleep 0.3; done >~/visits 2>&1")
         try:
