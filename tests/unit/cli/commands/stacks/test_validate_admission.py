@@ -63,7 +63,7 @@ def test_object_that_a_command_may_have_created_gets_only_a_warning(validate):
 
 
 def test_stacks_conflict_with_the_cluster_file_only_in_a_git_source(validate):
-    files = {CLUSTER_FILE: "networks: {edge: {}}", "a.yaml": app() + "networks: {default: {name: edge}}"}
+    files = {CLUSTER_FILE: "networks: {edge: {}}", "a.yaml": app() + "networks: {default: {name: edge, internal: true}}"}
     assert (validate(files), validate({}, "--git")) == ([], [("deploy.object.owned", 0)])
 
 
