@@ -62,7 +62,7 @@ class Selection:
     def holding(self, problems: Mapping[str, Problem]) -> Selection:
         """Skip the stacks that wait for a decision about data, whether the commit changes or removes them."""
         prune = tuple(stack for stack in self.removals.prune if stack not in problems)
-        snapshot = without_stacks(self.snapshot, problems, self.owned)
+        snapshot = self.without(problems).snapshot
         held_first = sorted(snapshot.broken, key=lambda stack: stack.name not in problems)  # the source's error quotes one
         commit = replace(self.commit, snapshot=replace(snapshot, broken=tuple(held_first)))
         return replace(self, commit=commit, removals=replace(self.removals, prune=prune))
