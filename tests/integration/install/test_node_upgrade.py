@@ -101,12 +101,15 @@ def undisturbed(laptop):
     assert containers(laptop) == before
 
 
-def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_replaced_task(tmp_path, repository):
+@pytest.mark.parametrize("is_fenced", [False, True], ids=["ordinary", "fenced"])
+def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_replaced_task(tmp_path, repository, is_fenced):
+    if is_fenced and ON_GUESTS:
+        pytest.skip("an emulated daemon starts more slowly than the lease lasts, so the task restarts, as the command warns")
     with laptop_and_servers(tmp_path, repository, released_tree(), 3) as laptop:
         first = laptop.servers[0]
-        form_cluster(laptop, STACK + FENCED_SERVICE, managers=3)
+        form_cluster(laptop, STACK + FENCED_SERVICE if is_fenced else STACK, managers=3)
         upgrade_all = laptop.reworded(Page("operations/upgrade.md").blocks[0].command())
-        assert "shop_lock.1" in laptop.run(f"{upgrade_all} --dry-run")
+        assert ("shop_lock.1" in laptop.run(f"{upgrade_all} --dry-run")) is is_fenced
         assert versions(laptop) == {"1.5.0"}
 
         package = f"--package {laptop.copy(current_package())}"
