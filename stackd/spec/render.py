@@ -42,7 +42,7 @@ _SIZES = frozenset({"memory", "mem_limit", "mem_reservation", "memswap_limit"})
 _TRISTATE = frozenset(key.name for key in PLAIN_KEYS if key.kind.keeps_false)
 """Boolean service fields for which an explicit `false` differs from unset."""
 
-_NOT_PRINTED = frozenset({"other_keys", "inherited", "relabel"})
+_NOT_PRINTED = frozenset({"other_keys", "inherited", "relabel", "zeros"})
 """Fields that `docker stack config` doesn't print."""
 
 _NOT_PRINTED_IN_BUILD = _NOT_PRINTED | {"pull", "no_cache", "platforms", "additional_contexts", "secrets"}
