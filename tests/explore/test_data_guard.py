@@ -230,6 +230,49 @@ def test_a_new_replica_joins_the_old_version_that_still_serves_the_same_files():
         assert run.violations == {}
 
 
+def with_uploads(shop, image, **keys):
+    return shop.db(image, **keys) | {"volumes": [shop.mount.replace(PATH, "/app/uploads")]}
+
+
+@pytest.mark.parametrize(
+    ("kind", "nodes", "deploy"),
+    [
+        ("volume", 1, {"replicas": 2}),
+        ("host folder", 1, {"replicas": 2}),
+        ("host folder", 3, {"replicas": 2}),
+        ("file server", 3, {"replicas": 2}),
+        ("file server", 2, {"mode": "global"}),
+    ],
+)
+def test_a_stop_and_a_start_bring_back_the_replica_that_a_paused_update_has_not_reached(kind, nodes, deploy):
+    async def story(shop):
+        await shop.apply(web=with_uploads(shop, "app:1", deploy=deploy))
+        assert (await shop.apply(web=with_uploads(shop, "app:2-crashes", deploy=deploy))).exit_code == FAILED
+        for _ in range(2):
+            assert shop.images().count("app:1") == 1
+            assert (await shop.run("stop", "shop")).exit_code == 0
+            assert shop.images() == []
+            await shop.run("start", "shop", "--detach")
+            await asyncio.sleep(40)
+        assert shop.images().count("app:1") == 1
+
+    play(story, kind, "", nodes)
+
+
+@pytest.mark.parametrize("kind", ["volume", "host folder", "file server"])
+def test_the_old_version_stays_away_from_shared_files_that_a_release_has_opened_after_the_stop(kind):
+    async def story(shop):
+        for image in ("app:1", "app:2-crashes"):
+            await shop.apply(web=with_uploads(shop, image, deploy={"replicas": 2}))
+        assert (await shop.run("stop", "shop")).exit_code == 0
+        await shop.apply("--detach", web=with_uploads(shop, "app:3-crashes", deploy={"replicas": 2}))
+        await shop.run("start", "shop", "--detach")
+        await asyncio.sleep(60)
+        assert "app:1" not in shop.starts_since("app:3-crashes")
+
+    play(story, kind, "")
+
+
 # Rollbacks by hand
 
 

@@ -251,6 +251,8 @@ class Rollout(Record, tag="rollout"):
     """The replicas that return to their old version if the update fails now."""
     may_recover: Annotated[bool, since(9)] = False
     """A failure has paused it (`update.recovery`). Not set for older pauses, so that an upgrade starts no dependent update."""
+    unreached_at_stop: Annotated[tuple[tuple[int, NodeId], ...], since(12)] = ()
+    """The slots, with their nodes, that still ran the previous version when `stackd stop` came during the pause."""
 
     @property
     def key(self) -> str:

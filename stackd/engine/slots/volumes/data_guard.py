@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.time import Instant
+from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.started_tasks import has_run, may_have_run
 from stackd.engine.slots.volumes.data_at_stop import data_before_release
@@ -92,6 +93,8 @@ def may_replica_return(view: View, service: Service, old: TaskSpec, key: SlotKey
     if not names:
         return True
     writes = [write for write in later_writes(view, service, old) if write.copy.name in names]
+    if any(slot == number and node_id in ("", node) for slot, node in _unreached_at_stop(view, service)):
+        writes = [write for write in writes if write.service != service.name]  # it has already run beside those writers
     if node_id:  # the replica of a global service
         return not any(write.copy.node_id in ("", node_id) for write in writes)
     if any(write.service == service.name and write.copy.slot == number for write in writes):
@@ -102,7 +105,8 @@ def may_replica_return(view: View, service: Service, old: TaskSpec, key: SlotKey
 def nodes_with_later_data(view: View, service: Service, old: TaskSpec) -> set[NodeId]:
     """Return the nodes on which a new replica of an earlier version would be the first to use what a later one has written."""
     opened = {write.copy.node_id for write in later_writes(view, service, old) if write.copy.node_id}
-    return opened - _nodes_running(view, service, old, except_slot=0)
+    ran_on = {node_id for _, node_id in _unreached_at_stop(view, service)}
+    return opened - ran_on - _nodes_running(view, service, old, except_slot=0)
 
 
 def returning_service(view: View, stack: str, old: ServiceManifest) -> Service:
@@ -220,6 +224,11 @@ def _would_newly_reach(view: View, service: Service, old: TaskSpec, slot: int, o
         return opened.node_id in homes
     # A new replica can have another copy, because the scheduler keeps it off `nodes_with_later_data`.
     return all(copy.node_id == opened.node_id for copy in copies)
+
+
+def _unreached_at_stop(view: View, service: Service) -> tuple[tuple[int, NodeId], ...]:
+    rollout = current_rollout(view, service)
+    return rollout.unreached_at_stop if rollout is not None else ()
 
 
 def _nodes_running(view: View, service: Service, spec: TaskSpec, *, except_slot: int) -> set[NodeId]:

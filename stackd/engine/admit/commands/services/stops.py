@@ -15,10 +15,13 @@ from stackd.engine.orchestrate.served_ports import served_by_service
 from stackd.engine.slots.jobs.attempts import is_protected, migrations_using, running_attempts
 from stackd.engine.slots.ordering.start_order import dependencies_of
 from stackd.engine.slots.rollout_state import current_rollout
+from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.started_tasks import has_run
 from stackd.engine.slots.volumes.data_at_stop import read_data_at_stop
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service
+from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import ACTIVE, Principal, RolloutState
 from stackd.engine.state.values.stops import Stop
 from stackd.engine.state.view import View
@@ -65,11 +68,24 @@ def _stop(draft: Draft, dirty: Dirty, service: Service, stop: Stop, principal: P
     if rollout is not None and rollout.state is RolloutState.UPDATING and not service.removing:
         pause_service(draft, dirty, PauseService(name=service.name, principal=principal))
         stop = replace(stop, paused_rollout=rollout.generation)
+    elif rollout is not None and rollout.state is RolloutState.PAUSED:
+        _record_unreached_replicas(draft, service, rollout)
     data = read_data_at_stop(draft, service, has_worked=worked)
     service = replace(service, data_at_stop=data, served_at_stop=served_by_service(draft, service))
     service = replace(service, stop=stop, has_worked=worked, frozen="", version=draft.next_version)
     draft.put(service)
     end_run(draft, dirty, service, f"stopped by {stop.by}")
+
+
+def _record_unreached_replicas(draft: Draft, service: Service, rollout: Rollout) -> None:
+    """Store where the previous version still runs, so that `data_guard` lets a start bring those replicas back."""
+    if service.previous is None:
+        return
+    if service.name not in draft.data_writers:
+        return  # it has no data, or a manager is too old for the record
+    old_tasks = (task for task in draft.each_task_of_service(service.id) if task.spec == service.previous.spec)
+    running = {(task.slot, task.node_id) for task in old_tasks if is_live(task) and has_run(draft.status_of(task.id))}
+    put_rollout(draft, rollout, unreached_at_stop=tuple(sorted({*rollout.unreached_at_stop, *running})))
 
 
 def _check_may_stop(draft: Draft, service: Service) -> None:
