@@ -13,6 +13,7 @@ from functools import cached_property
 from msgspec import structs
 
 from stackd.base.errors import Problem
+from stackd.base.levels import field_level
 from stackd.base.waiting import LOSS_APPROVAL
 from stackd.engine.admit.commands.sources.lifecycle import UNAPPROVED, WAITING, deferral_code
 from stackd.engine.admit.commands.sources.promotion import is_tracked
@@ -23,7 +24,7 @@ from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.sources.stack_groups import RevertGroups, divide_groups
 from stackd.engine.state.sources.stack_promotion import linked_groups, stack_offer
 from stackd.engine.state.store import Tables
-from stackd.engine.state.values import Wait, WaitReason
+from stackd.engine.state.values import SkippedFile, Wait, WaitReason
 from stackd.engine.state.values.pending_changes import WHOLE_COMMIT, Consent
 from stackd.manager.deploy.data_paths.replicas import ReplicaChange, changed_replicas
 from stackd.manager.deploy.orphaned_volumes import (
@@ -254,6 +255,8 @@ class _DraftedCommit:
         """Return the stacks that `_check_data` objects to and those that go with them, unless the whole commit has to wait."""
         if not self._snapshot.settings.skips_errors:
             return {}
+        if not self._view.supports(field_level(SkippedFile, "is_held")):
+            return {}  # the reports couldn't tell the held stacks from a refused commit
         # The stack that has the data must keep it, or else a later poll would no longer find the loss.
         passing = ((orphan.old.stack, cause_of(orphan)) for orphan in self._orphans if orphan.replacement is not None)
         division = RevertGroups(chosen=self._selection.revert_groups(), moves=(*self._moves(), *passing))

@@ -46,13 +46,16 @@ def test_a_hold_covers_its_group_and_no_later_commit(settings, waiting, fix):
     with_source(story, settings=settings)
 
 
-def test_without_skip_stack_the_whole_source_waits():
+@pytest.mark.parametrize(
+    "options", [{"settings": "revert_group: alone"}, {"settings": SKIPS, "level": 11}], ids=["no skip-stack", "older manager"]
+)
+def test_the_whole_source_waits(options):
     async def story(source):
         await source.change(db=database("files", "v2"))
         await source.change(blog=app("v2"))
         assert (updated(source), source.status.error_code) == ([], "volume.orphaned")
 
-    with_source(story, settings="revert_group: alone")
+    with_source(story, **options)
 
 
 def test_a_push_that_changes_a_held_stack_joins_its_group():
