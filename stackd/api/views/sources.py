@@ -143,3 +143,5 @@ class SourceView(View, frozen=True, kw_only=True):
     """The release tag of the commit `label`, if the source has found it by one."""
     held_prune_reason: str = ""
     """Names the skipped new stacks that removals in `held_prune` wait for, if any."""
+    progress: str = ""
+    """While `state` is rolling, the revision's state in the history, which may also be paused or failed. Otherwise ""."""

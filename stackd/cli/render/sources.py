@@ -51,6 +51,8 @@ def location(source: SourceView) -> str:
 
 def _state_label(source: SourceView) -> str:
     state = source.standing or source.state
+    if state == "rolling" and source.progress:
+        state = source.progress
     if state in _WAITING_STATES:
         return _WAITING_STATES[state].state
     builds = {wait.build_state for wait in source.waits}

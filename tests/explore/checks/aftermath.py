@@ -4,7 +4,6 @@ import re
 from collections import defaultdict
 
 from tests.explore.checks.check import Check
-from tests.explore.journal import RECOVERED
 from tests.explore.shapes import STAGING
 
 _UNFINISHED = re.compile(r"(?:may yet change|still being updated|returning to the previous version): ([^;]*)")
@@ -39,10 +38,7 @@ class Aftermath(Check):
             self._serving = self._serving_at(command.ended_at)
 
     def _reports_failure(self, command):
-        is_interrupted = self.exempt(
-            self.run.has_done("pause", "stop", "stop-worker", until=RECOVERED), "the command stops waiting and exits with 5"
-        )
-        return command.revision and command.exit_code in (5, 6) and not (is_interrupted or self.has_met_outage(command))
+        return command.revision and command.exit_code in (5, 6) and not self.has_met_outage(command)
 
     async def settled(self):
         if self._command is not None:

@@ -52,9 +52,7 @@ class Results(Check):
     def _check_exit_code(self, command, ours, later):
         is_reverted = any(_reverts(one, ours) for one in later)
         expected = EXIT_CODES.get("rolled_back" if is_reverted else ours.result)
-        if ours.result == "rolling" and self.exempt(
-            self.run.has_done("pause", "stop", "stop-worker", until=RECOVERED), "the command stops waiting and exits with 5"
-        ):
+        if ours.ending.state == "paused":
             expected = EXIT_CODES["failed"]
         if self.exempt(
             ours.rolled_back_by and command.exit_code == 6, "the commit's exit code is 6", "specification/releases.md"
@@ -96,6 +94,8 @@ class Results(Check):
         for source in (await self.world.call(SOURCES, Empty())).items:
             latest = next(one for one in history if one.source == source.name)
             self.require(source.state == latest.result, "status and history disagree", source.state, latest.result)
+            if latest.result == "rolling":
+                self.require(source.progress == latest.ending.state, "status and history disagree", source.progress)
         served = {one.build for one in self.world.processes() if one.role == "web" and one.healthy_at <= self.world.now()}
         # The rollback of a stack leaves its source at the same commit. The stack's own history says what it has restored.
         releases = (

@@ -29,6 +29,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.core.status_summary import worst_health
 from stackd.manager.images.builder_choice import choose_builder, named_builder, source_builder
 from stackd.manager.views.releases.drift import has_left_definition, rollback_cause
+from stackd.manager.views.releases.ending import ending_of_revision
 from stackd.manager.views.releases.restores import rehearsal_view
 from stackd.manager.views.releases.results import deployment_result
 from stackd.manager.views.releases.revisions import revision_label
@@ -127,6 +128,9 @@ def source_view(
         revision = latest
     stacks, promotion = list(stacks), promotion_view(view, source, now or view.now)
     result = deployment_result(view, revision).state.value if revision is not None else ""
+    progress = ""
+    if revision is not None and result == RevisionState.ROLLING:
+        progress = ending_of_revision(view, revision).state
     standing = _source_state(view, source, status, result, [stack.health for stack in stacks])
     builder, builder_id = _builder_of(view, source)
     return SourceView(
@@ -139,6 +143,7 @@ def source_view(
         label=revision.label if revision else "",
         tag=tag_of(view, source.name, revision.label) if revision else "",
         state=result,
+        progress=progress,
         seen=status.seen if status else "",
         seen_at=rfc3339(looked_at or (status.at if status else Instant(0))),
         error=status.error if status else "",
