@@ -31,7 +31,7 @@ class Pages(Check):
             if switches and first.slot == second.slot and first.build != second.build:
                 may_share = self.exempt(
                     any(task.is_canary or task.is_failing or self._record(task).failures for task in pair),
-                    "Both tasks get traffic if the new task is a canary, is unhealthy, was started after a crash",
+                    "Both tasks get traffic if the new task is a canary (on trial), is unhealthy, was started after a crash",
                     "specification/routes.md",
                 )
                 self.require(may_share, "a replica serves pages of two versions", first, second)
