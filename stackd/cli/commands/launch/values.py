@@ -24,6 +24,7 @@ from stackd.security.sops.env_warnings import compose_warnings, literal_warnings
 from stackd.security.sops.file import encrypt
 from stackd.security.sops.plain_names import rules_with_plain
 from stackd.security.sops.single_lines import with_comments_apart
+from stackd.spec.compose.dialect import PROJECT_NAME
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.load_context import FileText
@@ -172,11 +173,14 @@ def _mistakes_in(application: Application, path: str, file: FileText, others: Ma
     """Check the text for the env file `path`, which may use the committed variables, and those of the `others`."""
     if not _has_compose_syntax(application, path):
         return literal_warnings(env_files.merge_layers([decoded(file.text, file.file)]).encode(), file.file)
-    texts = [application.repository.read(joined(application.file.folder, name)) for name in (VARIABLES_FILE, path)]
+    paths = [VARIABLES_FILE, path]
+    known: set[str] = set()
+    if path != VARIABLES_FILE:  # that file is read first, without these
+        paths += (entry.path for service in application.services.values() for entry in service.document.env_file)
+        known = {PROJECT_NAME, *application.loaded.environment.own}
+    texts = [application.repository.read(joined(application.file.folder, name)) for name in paths]
     texts += (data for other, data in others.items() if other != path)
-    known = {name for data in texts for name in env_files.values_in(data or b"")}
-    if path != VARIABLES_FILE:
-        known.update(application.loaded.environment.own)
+    known.update(name for data in texts for name in env_files.values_in(data or b""))
     return compose_warnings(file.text, file.file, known)
 
 

@@ -55,6 +55,18 @@ def test_dollar_is_fine_where_it_is_literal_or_names_a_variable(launch, shop, tm
     assert done.code == 0, done.err
 
 
+@pytest.mark.parametrize("variable", ["MAIL_HOST", "COMPOSE_PROJECT_NAME"])
+def test_only_a_services_env_file_may_use_a_committed_one_and_the_projects_name(launch, shop, tmp_path, variable):
+    compose = COMPOSE.replace("image: store:1", "image: store:1\n    env_file: [common.env, mail.env]")
+    shop.commit({"compose.yaml": compose, "common.env": "MAIL_HOST=mail\n"})
+    line = f"URL=smtp://${{{variable}}}\n"
+    write(tmp_path, {"mail.env": line})
+    arguments = ("--dry-run", *ANSWERS, "--env-file", "mail.env=../mail.env")
+    assert launch(*arguments).code == 0
+    write(tmp_path, {"live.env": PRODUCTION + line})
+    assert "live.env:4:1: error" in launch(*arguments).err
+
+
 def test_repeated_variable_keeps_its_last_value(launch, tmp_path, drafts):
     write(tmp_path, {"live.env": f"{PRODUCTION}API_KEY=later\n"})
     launch("--dry-run", *ANSWERS)
