@@ -7,12 +7,16 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from stackd.gitops.settings.file import NO_SETTINGS, SETTINGS_FILE, SourceSettings
+from stackd.gitops.settings.file import NO_SETTINGS, SETTINGS_FILE, DeployRules, SourceSettings
 from stackd.gitops.settings.partial import load_valid_settings
 from stackd.gitops.trees.directory import DirectoryFiles
+from stackd.spec.defaults import ALONE
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.named_environment import NamedEnvironment
+
+_STARTER_SETTINGS = SourceSettings(top=DeployRules(revert_group=ALONE))
+"""The settings that `stackd new` writes. They must not hide those of a repository that is later made around them."""
 
 
 def enclosing_source(folder: Path) -> tuple[Path, SourceSettings]:
@@ -20,12 +24,16 @@ def enclosing_source(folder: Path) -> tuple[Path, SourceSettings]:
     that file's valid settings. If there is none, return `folder` and the default settings.
     """
     folder = Path(os.path.abspath(folder))
+    found = folder, NO_SETTINGS
     for root in (folder, *folder.parents):
         if os.path.isfile(root / SETTINGS_FILE):
-            return root, load_valid_settings(DirectoryFiles(root))[0]
+            settings = load_valid_settings(DirectoryFiles(root))[0]
+            found = root, settings
+            if settings != _STARTER_SETTINGS:
+                break
         if os.path.exists(root / ".git"):
             break
-    return folder, NO_SETTINGS
+    return found
 
 
 def encrypted_variables_file(folder: Path) -> str:

@@ -101,6 +101,13 @@ def test_a_new_project_lets_its_stacks_fail_alone(stackd: CliRunner, folder: Pat
     assert read_settings((folder / "shop/.stackd.yaml").read_bytes()).top.revert_group == "alone"
 
 
+def test_the_new_settings_do_not_hide_those_that_are_later_written_around_them(stackd: CliRunner, folder: Path) -> None:
+    stackd("new", "shop")
+    (folder / ".stackd.yaml").write_text("stacks: {shop: {files: [shop/stack.yaml, shop/live.yaml]}}")
+    (folder / "shop/live.yaml").write_text("services: {web: {environment: {MODE: live}}}")
+    assert "MODE: live" in stackd("config", "-f", "shop").out
+
+
 @pytest.mark.parametrize("existing", [".git", ".stackd.yaml", "shop/blog.yaml"])
 def test_new_only_names_the_setting_in_an_existing_project(stackd: CliRunner, folder: Path, existing: str) -> None:
     (folder / "shop").mkdir()
