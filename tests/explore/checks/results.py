@@ -79,7 +79,11 @@ class Results(Check):
         if self.awaits_member():
             return True
         lacks_member = self.shape.members and len(self.run.serving()) < self.shape.replicas
-        if self.exempt(lacks_member and self.run.has_done("move-member", until=RECOVERED), "A move gives up after 15 minutes"):
+        if self.exempt(
+            lacks_member and self.run.has_done("move-member", until=RECOVERED),
+            "A move gives up after 15 minutes",
+            "operations/high-availability.md",
+        ):
             return True
         return self.exempt(self.run.is_paused or self.run.awaits_data(), "A deployment can wait without limit for a person")
 
