@@ -99,7 +99,7 @@ class Availability(Check):
         if (process.stack, process.role) == (STACK, "web") and process.healthy_at <= self.world.now():
             is_taken = process.exit_code == KILLED or process in self._evicted
             is_copied = self.exempt(self.run.has_done("back-up-members", until=SETTLED), "is stopped for a backup")
-            if is_copied or self.is_stopped() or self.exempt(is_taken, "is missing in addition, until it is replaced"):
+            if is_copied or self.is_stopped() or self.exempt(is_taken, "Until it is replaced, such a replica is missing"):
                 self._taken += 1
             else:
                 needed = self._replicas - self._allowance(self._is_chosen(process)) - self._taken

@@ -77,7 +77,7 @@ class Check:
         return not build.is_good and self.seems_to_work(build)
 
     def awaits_data(self):
-        return self.exempt(self.run.awaits_data(), "A service never starts on empty or older data in place of its own")
+        return self.exempt(self.run.awaits_data(), "a service never starts on empty or older data in place of its own")
 
     def has_members(self, release):
         """Return True if the replicas are members. The `defaults` line then gives their tasks `unhealthy: keep`."""
@@ -93,7 +93,9 @@ class Check:
 
     def meets_blocked_path(self):
         """Return True if a firewall is between the entry node and the service, or a node that its new tasks may need."""
-        return self.exempt(self.shape.has_probes and self.world.blocked, "a routed service or its new tasks, and isn't undone")
+        return self.exempt(
+            self.shape.has_probes and self.world.blocked, "a routed service or its new tasks, the deployment fails"
+        )
 
     def has_never_worked(self):
         """Return True if the first deployment on a rebuilt cluster didn't get the time to work."""

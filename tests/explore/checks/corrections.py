@@ -72,7 +72,7 @@ class Corrections(Check):
 
     async def settled(self):
         self._older_processes = len(self.world.processes())
-        if self.exempt(not self.run.placeable(self.run.release.replicas), "an update of which no replica has a node"):
+        if self.exempt(not self.run.placeable(self.run.release.replicas), "none of its replicas has a node"):
             if self.awaits_data() and self._due and self._due.replicas <= self.shape.replicas:
                 return  # the release stays due
             self._due = None

@@ -1,4 +1,4 @@
-"""Guarantee 7: no start on empty or older data without being told to, and no history expires another's backups."""
+"""Guarantee 7: no start on empty or older data Unless you tell it to, and no history expires another's backups."""
 
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
@@ -59,7 +59,7 @@ class Data(Check):
             self.run.has_done("rebuild-from-git", "rebuild-failing-over", until=RECOVERED), "A rebuilt cluster knows of earlier"
         )
         until = () if is_rebuilt else RECOVERED
-        return self.exempt(self.run.journal.names(until) - _NEED_NO_PERSON, "without being told to")
+        return self.exempt(self.run.journal.names(until) - _NEED_NO_PERSON, "Unless you tell it to")
 
 
 _NEED_NO_PERSON = {

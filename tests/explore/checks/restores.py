@@ -66,13 +66,13 @@ class Restores(Check):
 
     async def command_ended(self, command):
         self.require(command.exit_code or "bad" not in command.arguments, "a bad migration passes its rehearsal")
-        is_overtaken = self.exempt(self.run.steps[-1].delay, "is rolled back or is superseded")
+        is_overtaken = self.exempt(self.run.steps[-1].delay, "is rolled back, or is superseded")
         if "--with-data" in command.arguments and not is_overtaken and not self.awaits_data():
             self.require(command.exit_code == 0, "an undisturbed rollback fails", command.output)
 
     async def settled(self):
         if self.exempt(
-            self.run.has_done("release", "restore", "restore-elsewhere", "choose", until=SETTLED), "without being told to"
+            self.run.has_done("release", "restore", "restore-elsewhere", "choose", until=SETTLED), "Unless you tell it to"
         ):
             self._unmigrated |= self._builds
         self.require({one.snapshot.volume for one in self._snapshots()} <= {VOLUME}, "a rehearsal has written a backup")

@@ -38,7 +38,7 @@ class Reverts(Check):
     def _needs_new_web(self):
         """Return True if visitors would lose their site if web returned with the broken worker."""
         is_tied = self.exempt(self.run.is_doing("new-password"), "only the failed services return")
-        is_broken = self.exempt(self.run.is_doing("one-way", "old-errors"), "the working one keeps serving or starts again")
+        is_broken = self.exempt(self.run.is_doing("one-way", "old-errors"), "it then keeps serving or starts again")
         return is_tied or is_broken
 
     async def settled(self):

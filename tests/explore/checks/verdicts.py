@@ -23,7 +23,7 @@ class Verdicts(Check):
         """The time until which each program that was lost with its node counts as running, by slot, build and node."""
 
     def node_left(self, node):
-        if self.exempt(self.run.is_doing("lose-node"), "count as running until it has missed three heartbeats"):
+        if self.exempt(self.run.is_doing("lose-node"), "count as running until the node has missed three heartbeats"):
             for process in self.world.processes():
                 if process.node == node and process.exit_code is None:
                     self._unnoticed_until[process.slot, process.build, node] = self.world.now() + NOTICE_SECONDS
