@@ -38,11 +38,6 @@ class Keys:
         self._stored = [self.path] if given else sorted(folder.glob(f"*{_SUFFIX}"))
         self._data_keys = {path: self._open(path, file) for path, file in self.foreign.items()}
 
-    @property
-    def exist(self) -> bool:
-        keys = self._session.target.facts.keys
-        return bool(keys.get("") and keys.get(RECOVERY))
-
     def create(self) -> None:
         """Give the cluster the keys that it lacks. Neither its recovery key nor an existing file is replaced."""
         target = self._session.target

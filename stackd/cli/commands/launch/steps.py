@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -19,43 +20,39 @@ from stackd.cli.commands.launch.target import Target
 from stackd.cli.commands.sources.builder import put_source, with_first_builder
 from stackd.cli.servers.server import MANAGER, STOPPED, admin_name
 from stackd.engine.state.model import ENTRY_LABEL
+from stackd.engine.state.model.cluster_file import RECOVERY
 from stackd.gitops.onboarding.stack_needs import allowlist_entries, denied_host_access
+
+Steps = dict[str, Callable[[], None]]
+"""The steps that are left to do, by title."""
 
 _SHOWN_COMMITS = 20
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
-    title: str
-    is_done: bool
-    run: Callable[[], None]
-
-
-def server_steps(target: Target) -> list[Step]:
+def server_steps(target: Target) -> Steps:
     """Return the steps that make the host of `--server` a cluster which this computer can reach."""
     server = target.server
     if server is None:
-        return []
+        return {}
     where = f"on {server.destination}"
-    return [
-        Step(f"start the daemon {where} (`stackd service-unit install`)", target.state != STOPPED, server.start_daemon),
-        Step(f"create a cluster {where} (`stackd cluster init`)", target.state == MANAGER, server.create_cluster),
-        Step(f"add the admin {admin_name()} {where}, and store a context here", target.is_connected, target.add_context),
-    ]
+    steps: Steps = {}
+    if target.state == STOPPED:
+        steps[f"start the daemon {where} (`stackd service-unit install`)"] = server.start_daemon
+    if target.state != MANAGER:
+        steps[f"create a cluster {where} (`stackd cluster init`)"] = server.create_cluster
+    if not target.is_connected:
+        steps[f"add the admin {admin_name()} {where}, and store a context here"] = target.add_context
+    return steps
 
 
-def access_step(session: Session, source: str, access: Access) -> Step:
-    """Return the step that replaces the credentials of a source which already deploys, and nothing else of it."""
-
-    def replace_credentials() -> None:
-        with session.invocation.daemon() as daemon:
-            put_source(daemon, PutSourceRequest(name=source, new=False, git=access.url, credentials=access.credentials))
-        forget_access(session)
-        session.target.run("sync", source)
-        session.target.refresh()
-        session.source = session.find_source()
-
-    return Step(f"let the source {source} read {access.url} with the new credentials", False, replace_credentials)
+def replace_credentials(session: Session, source: str, access: Access) -> None:
+    """Replace the credentials of a source which already deploys, and nothing else of it."""
+    with session.invocation.daemon() as daemon:
+        put_source(daemon, PutSourceRequest(name=source, new=False, git=access.url, credentials=access.credentials))
+    forget_access(session)
+    session.target.run("sync", source)
+    session.target.refresh()
+    session.source = session.find_source()
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,32 +75,30 @@ class DeploymentSteps:
             name += "-app"
         return name
 
-    def steps(self) -> list[Step]:
+    def steps(self) -> Steps:
         """Return the steps. The source comes last, so that nothing starts without production's values."""
         session = self.session
-        checkout = session.checkout
+        keys = self.keys
         facts = session.target.facts
-        paths = list(dict.fromkeys((*self.draft.secrets, *self.keys.foreign, *self.draft.files)))
+        paths = list(dict.fromkeys((*self.draft.secrets, *keys.foreign, *self.draft.files)))
         email = session.interview.answers.get(ACME_EMAIL, "")
-        unpushed = checkout.unpushed()
-        return [
-            Step(
-                f"create the cluster's key for encrypted files, and keep its recovery key in {self.keys.path}",
-                self.keys.exist or not (self.draft.secrets or self.keys.foreign),
-                self.keys.create,
-            ),
-            Step(f"write and commit {', '.join(paths)}", not paths, self._commit),
-            Step(
-                f"get certificates for {email}, which accepts the terms of their CA",
-                bool(facts.acme_email) or not email,
-                lambda: session.target.run("cluster", "update", "--acme-email", email),
-            ),
-            Step(
-                "serve web requests on ports 80 and 443", bool(facts.entry_nodes) or not self.release.routes, self._open_entry
-            ),
-            Step(self._push_title(unpushed), not (paths or unpushed), checkout.push),
-            Step(self._source_title(), self._has_source(), self._put_source),
-        ]
+        unpushed = session.checkout.unpushed()
+        has_keys = facts.keys.get("") and facts.keys.get(RECOVERY)
+        steps: Steps = {}
+        if (self.draft.secrets or keys.foreign) and not has_keys:
+            steps[f"create the cluster's key for encrypted files, and keep its recovery key in {keys.path}"] = keys.create
+        if paths:
+            steps[f"write and commit {', '.join(paths)}"] = self._commit
+        if email and not facts.acme_email:
+            title = f"get certificates for {email}, which accepts the terms of their CA"
+            steps[title] = partial(session.target.run, "cluster", "update", "--acme-email", email)
+        if self.release.routes and not facts.entry_nodes:
+            steps["serve web requests on ports 80 and 443"] = self._open_entry
+        if paths or unpushed:
+            steps[self._push_title(unpushed)] = session.checkout.push
+        if not self._has_source():
+            steps[self._source_title()] = self._put_source
+        return steps
 
     def _commit(self) -> None:
         checkout = self.session.checkout

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
@@ -23,7 +22,7 @@ from stackd.cli.commands.launch.options import LaunchOptions
 from stackd.cli.commands.launch.release import Release, check_plan, load_release
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.site import print_site_warnings, request_sites
-from stackd.cli.commands.launch.steps import DeploymentSteps, Step, access_step, server_steps
+from stackd.cli.commands.launch.steps import DeploymentSteps, Steps, replace_credentials, server_steps
 from stackd.cli.commands.launch.surroundings import ACME_EMAIL, check_server, oldest_version, review_server, review_surroundings
 from stackd.cli.commands.launch.target import LAUNCH, Target
 from stackd.cli.commands.launch.typed_input import TypedInput
@@ -128,9 +127,9 @@ def _connect(session: Session) -> bool:
     if target.state in (MANAGER, "alone") and not target.is_connected:
         if session.options.dry_run:
             return False
-        steps = _show_steps("To see what the server already runs, stackd will first", server_steps(target))
+        _show_steps("To see what the server already runs, stackd will first", server_steps(target))
         session.interview.confirm("Go on?")
-        _run_steps(steps)
+        _run_steps(server_steps(target))
         target.state = MANAGER
     return True
 
@@ -138,7 +137,9 @@ def _connect(session: Session) -> bool:
 def _repair_access(session: Session, access: Access | None) -> None:
     if access is None or session.source is None or not session.is_deployed:
         return
-    steps = _show_steps("First, stackd will", [access_step(session, session.source.name, access)])
+    title = f"let the source {session.source.name} read {access.url} with the new credentials"
+    steps: Steps = {title: partial(replace_credentials, session, session.source.name, access)}
+    _show_steps("First, stackd will", steps)
     if not session.options.dry_run:
         _run_steps(steps)
 
@@ -162,14 +163,13 @@ def _deploy(deployment: DeploymentSteps) -> list[str]:
         check_plan(session, deployment.release)
     _show_commit(session, deployment.draft)
     where = session.options.server or session.invocation.describe_cluster()
-    steps = [step for step in (*server_steps(target), *deployment.steps()) if not step.is_done]
+    steps = server_steps(target) | deployment.steps()
     if session.interview.is_attended or session.options.dry_run:
         _show_steps(f"For {where}, stackd will", steps)
     elif steps:
         click.echo(f"\nFor {where}:")  # nobody is asked, and each step is printed when it runs
-    titles = [step.title for step in steps]
     if session.options.dry_run or not steps:
-        return titles
+        return list(steps)
     session.interview.confirm("Go on?")
     if not target.is_connected:
         _run_steps(server_steps(target))
@@ -178,7 +178,7 @@ def _deploy(deployment: DeploymentSteps) -> list[str]:
             raise Refused("launch.conflict", message, hint="run `stackd launch` again, which takes them into account")
         check_plan(session, deployment.release)
     _run_steps(deployment.steps())
-    return titles
+    return list(steps)
 
 
 def _has_moved(deployment: DeploymentSteps) -> bool:
@@ -208,22 +208,19 @@ def _routine_files(session: Session, draft: Draft) -> list[str]:
     return [path for path in new if Path(path).name in (SETTINGS_FILE, ".dockerignore")]
 
 
-def _show_steps(heading: str, steps: Sequence[Step]) -> list[Step]:
-    left = [step for step in steps if not step.is_done]
-    if left:
-        click.echo(wrap("\n".join((f"\n{heading}:", *(f"  - {step.title}" for step in left)))))
-    return left
+def _show_steps(heading: str, steps: Steps) -> None:
+    if steps:
+        click.echo(wrap("\n".join((f"\n{heading}:", *(f"  - {title}" for title in steps)))))
 
 
-def _run_steps(steps: Sequence[Step]) -> None:
-    for step in steps:
-        if not step.is_done:
-            click.echo(wrap(f"==> {step.title}"))
-            try:
-                step.run()
-            except OSError as error:
-                hint = "correct that, and run `stackd launch` again"
-                raise StackdError("launch.step", f"cannot {step.title}: {error}", hint=hint) from error
+def _run_steps(steps: Steps) -> None:
+    for title, run in steps.items():
+        click.echo(wrap(f"==> {title}"))
+        try:
+            run()
+        except OSError as error:
+            hint = "correct that, and run `stackd launch` again"
+            raise StackdError("launch.step", f"cannot {title}: {error}", hint=hint) from error
 
 
 def _follow(session: Session, draft: Draft, source: str) -> None:
