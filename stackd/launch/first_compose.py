@@ -17,6 +17,7 @@ from stackd.launch.programs import choose_stage
 from stackd.launch.repository import Repository, contains, joined, relative
 from stackd.launch.yaml_edits import with_edits
 from stackd.spec.env.dotenv import VARIABLES_FILE
+from stackd.spec.env.interpolate import escaped
 from stackd.spec.syntax.ports import LARGEST_PORT
 
 COMPOSE_FILE = "compose.yaml"
@@ -68,7 +69,7 @@ def compose_text(findings: Iterable[Finding]) -> str:
     return with_edits(HEADER, COMPOSE_FILE, [edit for finding in findings for edit in finding.edits])
 
 
-def _build_of(repository: Repository, dockerfile: str, findings: Findings) -> str | dict[str, str]:
+def _build_of(repository: Repository, dockerfile: str, findings: Findings) -> object:
     context = "."
     if folder := posixpath.dirname(dockerfile):
         likely = folder if any(map(written_files.is_code, repository.files_in(folder))) else "."
@@ -78,8 +79,8 @@ def _build_of(repository: Repository, dockerfile: str, findings: Findings) -> st
             raise bad_answer(question, f"give a folder of the repository, such as . or {folder}")
     name = relative(dockerfile, context)
     if name == "Dockerfile":
-        return _literal(context)
-    return {"context": _literal(context), "dockerfile": _literal(name)}
+        return escaped(context)
+    return {"context": escaped(context), "dockerfile": escaped(name)}
 
 
 def _ask_for_port(service: Service, findings: Findings) -> None:
@@ -123,10 +124,6 @@ def _ask_what_is_kept(application: Application, service: Service, findings: Find
         while name in names:
             name += "-2"
         names.add(name)
-        question.edits.append(service_edit(_SERVICE, "volumes", [f"{name}:{_literal(folder)}"], "kept through each release"))
+        question.edits.append(service_edit(_SERVICE, "volumes", [f"{name}:{escaped(folder)}"], "kept through each release"))
         question.edits.append(Edit(("volumes", name), {}, "another name would start empty"))
         check_owner(application, service, folder, in_repository(folder), findings)
-
-
-def _literal(text: str) -> str:
-    return text.replace("$", "$$")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import posixpath
 import secrets
 from collections.abc import Mapping
-from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -54,15 +53,15 @@ class PreviewFiles:
     def paths(self) -> list[str]:
         return [*self.variables, *self.texts]
 
-    def draft(self, given: tuple[str, ...], resources: ExitStack) -> None:
+    def draft(self, given: tuple[str, ...]) -> None:
         """Prepare the missing files in memory. `given` has the values of `--env-file`. Raises StackdError.
 
-        The commit stays open in `resources`, because `edit` reads its files.
+        The commit stays open until the command ends, because `edit` reads its files.
         """
         top = repository_root(Path.cwd())
         if top is None or self.source.path or repository_of(self.source.location) not in repositories_of(top):
             return  # `launch` hasn't made the source from this checkout
-        repository = resources.enter_context(open_repository(top, "HEAD"))
+        repository = click.get_current_context().with_resource(open_repository(top, "HEAD"))
         present = repository.settings
         for file in declared_stacks(present, repository.has_file):
             if file.name in launched_names(present):

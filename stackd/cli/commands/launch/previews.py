@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
 from typing import Any
 
 import click
@@ -65,8 +64,7 @@ def previews(invocation: Invocation, /, name: str, env_files: tuple[str, ...], y
             raise click.UsageError("--off cannot be combined with settings")
         confirm(invocation, f"Remove all previews of {name}, with their volumes?", yes=yes)
     elif request.hosts or request.key or request.environment:
-        with ExitStack() as resources:
-            _prepare(invocation, request, env_files, resources, yes=yes)
+        _prepare(invocation, request, env_files, yes=yes)
     with invocation.daemon() as daemon:
         if request == SetPreviewsRequest(source=name):
             result = daemon.call(PREVIEWS, PreviewsRequest(source=name))
@@ -90,9 +88,7 @@ def _request(name: str, token_file: str | None, no_registries: bool, **settings:
     return request
 
 
-def _prepare(
-    invocation: Invocation, request: SetPreviewsRequest, env_files: tuple[str, ...], resources: ExitStack, *, yes: bool
-) -> None:
+def _prepare(invocation: Invocation, request: SetPreviewsRequest, env_files: tuple[str, ...], *, yes: bool) -> None:
     """Check the settings, create the key, and commit what a launched application lacks."""
     from stackd.cli.commands.launch.preview_files import PreviewFiles  # on demand: it imports the analysis
 
@@ -100,7 +96,7 @@ def _prepare(
         settings = daemon.call(SET_PREVIEWS, replace(request, dry_run=True))
         source = next(source for source in daemon.call(SOURCES, Empty()).items if source.name == settings.source)
     files = PreviewFiles(source, settings)
-    files.draft(env_files, resources)
+    files.draft(env_files)
     if env_files and not files.variables:
         raise click.UsageError("--env-file is only for the checkout of a launched stack whose previews lack their variables")
     if not files.is_launched:
