@@ -192,14 +192,16 @@ def merge_layers(texts: Sequence[str]) -> str:
     lines: list[str] = []
     places: dict[str, int] = {}
     for name, line in dotenv.statements("\n".join(texts)):
-        used = set(_REFERENCE.findall(line)) - {""}
-        if name and name in places and name not in used:  # `A=$A:b` needs the earlier line
-            set_later = {other for other, place in places.items() if place > places[name]}
-            if used.isdisjoint(set_later):
-                lines[places[name]] = line  # it takes the earlier place, since the lines between may use it
+        used = _REFERENCE.findall(line)
+        if name in places and name not in used:  # `A=$A:b` needs the earlier line
+            earlier = places[name]
+            set_later = {other for other, place in places.items() if place > earlier}
+            if set_later.isdisjoint(used):
+                lines[earlier] = line  # it takes the earlier place, since the lines between may use it
                 continue
-            lines[places[name]] = ""  # it must follow the variables that it uses
-        places[name] = len(lines)
+            lines[earlier] = ""  # it must follow the variables that it uses
+        if name:  # a comment sets nothing
+            places[name] = len(lines)
         lines.append(line)
     return "\n".join(lines)
 
