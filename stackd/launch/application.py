@@ -186,11 +186,6 @@ class Application:
                 names.add(posixpath.basename(word))
         return paths + [path for path in self.repository.files_in(build.context) if posixpath.basename(path) in names]
 
-    def as_written(self, path: str) -> str:
-        """Return a path of the repository as the source of a mount."""
-        written = relative(path, self.file.folder)
-        return written if written == "." or written.startswith("..") else f"./{written}"
-
 
 def load_application(
     repository: Repository, file: StackFile, environment: str = "", overrides: Mapping[str, str] | None = None

@@ -135,13 +135,6 @@ def with_required_values(application: Application, text: str, value: str) -> str
     return text
 
 
-def with_profiles(text: str, profiles: Sequence[str], *, replaces: bool) -> str:
-    """Set the active profiles in the text of an env file. Its own choice stays, unless `replaces`."""
-    if PROFILES in values_in(text.encode()) and not replaces:
-        return text
-    return with_value(text, PROFILES, ",".join(profiles))
-
-
 def with_value(text: str, name: str, value: str | None) -> str:
     """Set a variable in the text of an env file, at its place if it has one, since later lines may use it."""
     lines = dotenv.statements(text)
@@ -215,11 +208,6 @@ def local_name(application: Application, path: str) -> str:
 def is_in_checkout(repository: Repository, path: str) -> bool:
     """Return True if the checkout has values for an env file that git lacks."""
     return any(file in repository.untracked for file in with_layers(path))
-
-
-def production_profiles(application: Application) -> list[str]:
-    """Return the profiles that are named after production."""
-    return sorted(application.profiles & {"prod", PRODUCTION})
 
 
 def _is_known(repository: Repository, path: str) -> bool:

@@ -42,9 +42,6 @@ class Baseline:
             without_values=frozenset(_files_without_values(application)),
         )
 
-    def has(self, finding: Finding) -> bool:
-        return finding.key in self.left or (finding.key, finding.text) in self.settled
-
     def new_env_files(self, application: Application) -> list[str]:
         return [path for path in _files_without_values(application) if path not in self.without_values]
 
@@ -66,7 +63,8 @@ def new_findings(
     def is_new(finding: Finding) -> bool:
         if finding.topic == MIGRATE:
             return MIGRATE in offers
-        return not baseline.has(finding) or (is_offered and finding.topic in (PUBLIC_PORTS, "close"))
+        is_known = finding.key in baseline.left or (finding.key, finding.text) in baseline.settled
+        return not is_known or (is_offered and finding.topic in (PUBLIC_PORTS, "close"))
 
     given = dict(answers)
     for finding in analyze(application, {}):

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import StackdError
 from stackd.gitops.layout.discovery import StackFile
 from stackd.launch.application import Application, load_application
-from stackd.launch.findings import YES, Finding, Kind
+from stackd.launch.findings import YES, Kind
 from stackd.launch.later_commits import Baseline, launched_files, new_findings
 from stackd.launch.repository import Repository
 
@@ -22,17 +21,10 @@ _PROPOSED_TOPICS = frozenset({"env", "mode", "read-only", "restart", "stage", "u
 _DEVELOPMENT_TOPICS = frozenset({"command", "dockerfile"})
 
 
-class StackNeeds(NamedTuple):
-    """One stack's new points, in one message."""
-
-    file: StackFile
-    message: str
-
-
 def new_needs(
     earlier: Repository, later: Repository, environment: str, *, names_closed_ports: bool = False
-) -> list[StackNeeds]:
-    """Review the stacks that are launched in both commits, and whose files differ. A cluster names closed ports itself."""
+) -> list[tuple[StackFile, str]]:
+    """Return one message for each stack that both commits launch, if it has new points. A cluster names closed ports itself."""
     known = launched_files(earlier, environment)
     needs = []
     for name, file in launched_files(later, environment).items():
@@ -50,7 +42,7 @@ def new_needs(
         if len(points) > _MAX_POINTS:
             shown.append(f"and {len(points) - _MAX_POINTS} more")
         if shown:
-            needs.append(StackNeeds(file, f"{name} has new points to settle for a server: {'; '.join(shown)}"))
+            needs.append((file, f"{name} has new points to settle for a server: {'; '.join(shown)}"))
     return needs
 
 
@@ -60,18 +52,13 @@ def _texts(application: Application) -> list[str]:
 
 def _points(application: Application, baseline: Baseline, *, names_closed_ports: bool) -> Iterator[str]:
     for finding in new_findings(application, baseline, {}):
+        is_needed_proposal = finding.topic in _PROPOSED_TOPICS and finding.proposal == YES
         if finding.topic == "close" and finding.proposal == YES:
             if names_closed_ports and finding.advice:
                 yield finding.advice
         elif finding.topic in _DEVELOPMENT_TOPICS:
             yield finding.advice or finding.text
-        elif _is_needed(finding):
+        elif finding.kind is Kind.OBSTACLE or finding.topic in ("close", "network") or is_needed_proposal:
             yield finding.text
     for path in baseline.new_env_files(application):
         yield f"give values for {path}, which git doesn't have"
-
-
-def _is_needed(finding: Finding) -> bool:
-    if finding.kind is Kind.OBSTACLE or finding.topic in ("close", "network"):
-        return True
-    return finding.topic in _PROPOSED_TOPICS and finding.proposal == YES

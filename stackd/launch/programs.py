@@ -36,7 +36,6 @@ def _choose_build(application: Application, service: Service, findings: Findings
     """Replace the build of a service, and that of the others that run its image."""
     original = service.build
     question = _choose_dockerfile(application, service, findings)
-    assert service.build is not None
     target = service.document.build.target.lower()
     if not choose_stage(application, service, findings) and question and target not in ("", service.image.name):
         question.edits.append(service_edit(service.name, "build.target", Tag.RESET, "that Dockerfile has no such stage"))

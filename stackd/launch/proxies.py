@@ -9,7 +9,7 @@ from stackd.launch import env_files
 from stackd.launch.application import Application, Service, words
 from stackd.launch.findings import Findings, service_edit
 from stackd.launch.lifecycle import propose_removal
-from stackd.launch.repository import joined
+from stackd.launch.repository import joined, relative
 
 _CONFIGURATION = re.compile(r"Caddyfile|\.(conf|cfg|template|toml|ya?ml)$|nginx")
 _TLS = re.compile(r"ssl_certificate\b|SSLEngine on|\bssl crt\b|certificatesResolvers|return 30\d https://\$", re.IGNORECASE)
@@ -116,8 +116,10 @@ def _mount_plain_variant(application: Application, service: Service, path: str, 
             variants.append(other)
     if mount is None or len(variants) != 1:
         return False
-    entry = f"{application.as_written(variants[0])}:{mount.target}:ro"
-    edit = service_edit(service.name, "volumes", [entry], "the route provides HTTPS")
+    source = relative(variants[0], application.file.folder)
+    if not source.startswith(".."):
+        source = f"./{source}"
+    edit = service_edit(service.name, "volumes", [f"{source}:{mount.target}:ro"], "the route provides HTTPS")
     return findings.propose(f"{service.name}.http", f"let {service.name} serve plain HTTP, with {variants[0]}", edit)
 
 

@@ -17,7 +17,6 @@ from stackd.launch.findings import Finding, Findings
 from stackd.launch.laptop_override import override_paths
 from stackd.launch.value_shapes import has_harmless_shape
 from stackd.security.sops.file import EncryptedFile
-from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.env.passwords import is_password_name
 
 BUILD_SECRETS = "give it to the build through `build.secrets`"
@@ -34,10 +33,6 @@ class Readable:
     path: str
     name: str
     text: str
-
-
-def is_meant_encrypted(path: str) -> bool:
-    return path.endswith(ENCRYPTED_SUFFIX)
 
 
 def readable_in(path: str, data: bytes) -> list[Readable]:
@@ -72,7 +67,9 @@ def review_readable(items: Sequence[Readable], public: Application, remedy: str,
     doubtful: dict[str, str] = {}
     known: dict[str, str] = {}
     for item in items:
-        written = _unquoted(item.text)
+        written = item.text.strip()
+        if quoted := _QUOTED.fullmatch(written):
+            written = quoted[2]
         adds_text = bool(_expanded(written, dict.fromkeys(known, "")))  # the variables that it names have had their review
         value = _expanded(written, known)
         known[item.name] = value
@@ -111,8 +108,3 @@ def _is_shown(name: str, value: str, public: Application) -> bool:
     paths = [*public.file.paths, *override_paths(public), *public.env_like_paths[:_MAX_FILES]]
     paths += (build.dockerfile for build in public.builds)
     return any(assignment.search(public.repository.text(path)) for path in paths)
-
-
-def _unquoted(text: str) -> str:
-    quoted = _QUOTED.fullmatch(text.strip())
-    return quoted[2] if quoted else text.strip()

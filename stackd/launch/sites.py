@@ -40,7 +40,8 @@ def site_choices(application: Application) -> list[Service]:
     services = possible_sites(application)
     published = list(filter(_is_published, services))
     entrances = list(filter(is_entrance, services))
-    if not _has_lost_front(application):
+    lost_ports = {port.value.published for service in application.omitted for port in service.document.ports}
+    if lost_ports.isdisjoint(PROXY_PORTS):  # once the service on port 80 or 443 is left out, the other ports say nothing
         if entrances:
             services = [service for service in services if is_entrance(service) or _is_rival(application, service, entrances)]
         elif published:
@@ -111,11 +112,6 @@ def _builds_program(application: Application, service: Service) -> bool:
     if service.build is None:
         return False
     return bool(service.image.command or service.image.entrypoint) or has_code(application, service.build.context)
-
-
-def _has_lost_front(application: Application) -> bool:
-    """Return True if the service on port 80 or 443 is left out. The remaining ports then say nothing about the site."""
-    return any(port.value.published in PROXY_PORTS for service in application.omitted for port in service.document.ports)
 
 
 def _is_published(service: Service) -> bool:

@@ -97,7 +97,10 @@ def _edit(text: str, root: _Span | None, edit: Edit, before: object, after: obje
         return _append(text, span, wanted[len(old) :], edit.comment)
     if span.event.tag:
         return text  # what the user has reset or overridden stays so
-    return _replace(text, key, span, replace(edit, value=wanted), is_flow=parent.is_flow)
+    start = text.find(":", key.end) + 1
+    if parent.is_flow or not _has_lines(wanted):
+        return f"{text[:start]} {inline(wanted)}{text[span.end :]}"
+    return _insert_lines(text[:start] + text[span.end :], start, key.event.column + 2, _block(wanted, edit.comment))
 
 
 def _append(text: str, collection: _Span, added: object, comment: str) -> str:
@@ -111,13 +114,6 @@ def _append(text: str, collection: _Span, added: object, comment: str) -> str:
         return text[: collection.end - 1] + written + text[collection.end - 1 :]
     end = collection.children[-1].end
     return f"{text[:end]}, {written}{text[end:]}"
-
-
-def _replace(text: str, key: _Span, old: _Span, edit: Edit, *, is_flow: bool) -> str:
-    start = text.find(":", key.end) + 1
-    if is_flow or not _has_lines(edit.value):
-        return f"{text[:start]} {inline(edit.value)}{text[old.end :]}"
-    return _insert_lines(text[:start] + text[old.end :], start, key.event.column + 2, _block(edit.value, edit.comment))
 
 
 def _insert_lines(text: str, offset: int, indent: int, lines: list[str]) -> str:

@@ -26,7 +26,7 @@ from stackd.launch.application import Application, load_application
 from stackd.launch.findings import NONE, Finding, Findings
 from stackd.launch.first_compose import COMPOSE_FILE, HEADER, OUTLINE, compose_text, lone_dockerfiles, review_dockerfile
 from stackd.launch.later_commits import Baseline
-from stackd.launch.readable_values import BUILD_SECRETS, copied_values, is_meant_encrypted, readable_in, review_readable
+from stackd.launch.readable_values import BUILD_SECRETS, copied_values, readable_in, review_readable
 from stackd.launch.repository import Repository, joined
 from stackd.launch.variables import review_values
 from stackd.launch.yaml_edits import with_lines
@@ -149,7 +149,7 @@ def _is_finished(session: Session, file: StackFile) -> bool:
 def review_unpushed(session: Session, draft: Draft) -> None:
     """Raise Refused if the push would publish a value that an earlier run has committed, and that may be secret."""
     application = load_application(draft.repository.with_files(draft.sealed), draft.file, session.environment)
-    plain = draft.base.tree.without_files(list(filter(is_meant_encrypted, draft.base.files_in(""))))
+    plain = draft.base.tree.without_files([path for path in draft.base.files_in("") if path.endswith(ENCRYPTED_SUFFIX)])
     for commit in session.checkout.unpushed_launches():
         written = session.checkout.written_by(commit, ENCRYPTED_SUFFIX)
         remedy = f"take the commit {commit} out of {session.checkout.local_branch}, remove that file, and {BUILD_SECRETS}"
@@ -158,7 +158,7 @@ def review_unpushed(session: Session, draft: Draft) -> None:
 
 def _settle_files(session: Session, written: Mapping[str, bytes], public: Application, remedy: str) -> None:
     """Raise Refused if an encrypted file of an earlier run, or of the user, shows a value that isn't public or accepted."""
-    shown = [item for path, data in written.items() if is_meant_encrypted(path) for item in readable_in(path, data)]
+    shown = [item for path, data in written.items() if path.endswith(ENCRYPTED_SUFFIX) for item in readable_in(path, data)]
     session.interview.settle(partial(review_readable, shown, public, remedy))
 
 

@@ -46,7 +46,7 @@ def collect_values(session: Session, application: Application) -> dict[str, byte
     given = given_files(application, session.options.env_files, paths)
     if session.interview.is_attended and secret_files(application):  # a script may keep the committed ones
         paths.append(VARIABLES_FILE)
-    profiles = session.options.profiles or env_files.production_profiles(application)
+    profiles = session.options.profiles or sorted(application.profiles & {"prod", env_files.PRODUCTION})
     versions: dict[str, list[str]] = {}
     for path in sorted(dict.fromkeys((*paths, *given)), key=lambda path: path != VARIABLES_FILE):  # the others may use it
         versions.setdefault(env_files.own_version(path, session.environment), []).append(path)
@@ -62,8 +62,9 @@ def collect_values(session: Session, application: Application) -> dict[str, byte
         text = env_files.merge_layers([given[path] for path in originals if path in given])
         if given.keys().isdisjoint(originals) and not set(paths).isdisjoint(originals):
             text = _ask(session, application, originals[0], _encoded(given) | values)
-        if VARIABLES_FILE in originals and profiles:
-            text = env_files.with_profiles(text, profiles, replaces=bool(session.options.profiles))
+        keeps_own_profiles = env_files.PROFILES in env_files.values_in(text.encode()) and not session.options.profiles
+        if VARIABLES_FILE in originals and profiles and not keeps_own_profiles:
+            text = env_files.with_value(text, env_files.PROFILES, ",".join(profiles))
         values |= dict.fromkeys(originals, env_files.with_any_variable(text).encode())
     return values
 
