@@ -51,8 +51,11 @@ def review_server(session: Session, outline: Application | None, answers: Mappin
     if outline is not None:
         _check_name(session, outline.file.name)
         _check_projects(session, _running_containers(session) or "", outline.file.name, set(outline.services), findings)
-        if outline.builds:
-            _check_builder(session, findings)
+        server = session.target.server
+        is_only_node = len(session.target.facts.nodes) <= 1
+        if outline.builds and server and is_only_node and server.lacks_buildx():
+            remedy = "Install docker-buildx there, or docker-buildx-plugin for docker-ce."
+            findings.obstruct("buildx", f"Docker on {server.address} can't build. {remedy}")
     for port, text in _busy_web_ports(session).items():
         if session.options.domain:
             findings.obstruct(f"port:{port}", text)
@@ -141,14 +144,6 @@ def _note_old_volumes(session: Session, release: Release, findings: Findings) ->
             f"`stackd volume abandon {names[0]} && stackd volume rm {names[0]}`."
         )
         findings.note("old-data", text)
-
-
-def _check_builder(session: Session, findings: Findings) -> None:
-    server = session.target.server
-    is_only_node = len(session.target.facts.nodes) <= 1
-    if server and is_only_node and server.lacks_buildx():
-        text = f"Docker on {server.address} can't build. Install docker-buildx there, or docker-buildx-plugin for docker-ce."
-        findings.obstruct("buildx", text)
 
 
 def _check_compose(session: Session, release: Release, findings: Findings) -> None:
