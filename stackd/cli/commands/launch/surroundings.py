@@ -149,16 +149,15 @@ def _note_old_volumes(session: Session, release: Release, findings: Findings) ->
 def _check_compose(session: Session, release: Release, findings: Findings) -> None:
     """Stop if Compose runs the application there. A second database on its volume would corrupt it."""
     listing = _running_containers(session)
-    if listing is None:
-        if release.volumes:
-            text = f"Without --server, Compose's containers can't be seen. Does Compose run {release.name} there? yes or no"
-            question = findings.ask("compose-runs", text, NO)
-            if question.answer not in (None, YES, NO):
-                raise bad_answer(question, "answer yes or no")
-            if question.answer == YES:
-                raise _takeover(release.name)
-        return
-    _check_projects(session, listing, release.name, {service.name for service in release.stack.spec.services}, findings)
+    if listing is not None:
+        _check_projects(session, listing, release.name, {service.name for service in release.stack.spec.services}, findings)
+    elif release.volumes:
+        text = f"Without --server, Compose's containers can't be seen. Does Compose run {release.name} there? yes or no"
+        question = findings.ask("compose-runs", text, NO)
+        if question.answer not in (None, YES, NO):
+            raise bad_answer(question, "answer yes or no")
+        if question.answer == YES:
+            raise _takeover(release.name)
 
 
 def _check_projects(session: Session, listing: str, name: str, own: set[str], findings: Findings) -> None:
