@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-import posixpath
 from dataclasses import replace
 
 from msgspec import structs
 
 from stackd.base.errors import StackdError
+from stackd.gitops.layout.discovery import override_path
 from stackd.launch.application import Application, Service, load_application
 from stackd.launch.files import overlay_path
 from stackd.launch.findings import NONE, Edit, Findings, bad_answer
 from stackd.spec.env.passwords import passwords_in
-
-
-def override_paths(application: Application) -> tuple[str, ...]:
-    stem = posixpath.splitext(application.file.path)[0]
-    return f"{stem}.override.yml", f"{stem}.override.yaml"
 
 
 def review_override(application: Application, findings: Findings) -> None:
@@ -25,7 +20,7 @@ def review_override(application: Application, findings: Findings) -> None:
     has_counterpart = any(path != overlay_path(file) for path in file.overrides)
     for service in application.services.values():
         service.laptop_ports = service.written_ports
-    for path in override_paths(application):
+    for path in (override_path(file.path, ".yml"), override_path(file.path, ".yaml")):
         if path in file.paths or not application.repository.has_file(path):
             continue
         try:

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from stackd.base.errors import StackdError
+from stackd.gitops.layout.discovery import SUFFIXES, override_path
 from stackd.launch import env_files
 from stackd.launch.application import Application, words
 from stackd.launch.build_variables import FOR_BROWSERS, has_bundler, names_given_to_builds
 from stackd.launch.findings import Finding, Findings
-from stackd.launch.laptop_override import override_paths
 from stackd.launch.value_shapes import has_harmless_shape
 from stackd.security.sops.file import EncryptedFile
 from stackd.spec.env.passwords import is_password_name
@@ -105,6 +105,7 @@ def _is_public(name: str, value: str, application: Application) -> bool:
 def _is_shown(name: str, value: str, public: Application) -> bool:
     """Return True if a committed file gives this variable this value. The word alone wouldn't tell that it is the password."""
     assignment = re.compile(rf"""(?<!\w){re.escape(name)}["']?[ \t]*(:?-|[=:])[ \t]*["']?{re.escape(value)}(?![^\s"'}}])""")
-    paths = [*public.file.paths, *override_paths(public), *public.env_like_paths[:_MAX_FILES]]
+    paths = [*public.file.paths, *public.env_like_paths[:_MAX_FILES]]
+    paths += (override_path(public.file.path, suffix) for suffix in SUFFIXES)
     paths += (build.dockerfile for build in public.builds)
     return any(assignment.search(public.repository.text(path)) for path in paths)
