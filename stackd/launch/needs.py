@@ -52,13 +52,14 @@ def _texts(application: Application) -> list[str]:
 
 def _points(application: Application, baseline: Baseline, *, names_closed_ports: bool) -> Iterator[str]:
     for finding in new_findings(application, baseline, {}):
+        is_about_ports = finding.topic in ("close", "network")
         is_needed_proposal = finding.topic in _PROPOSED_TOPICS and finding.proposal == YES
         if finding.topic == "close" and finding.proposal == YES:
             if names_closed_ports and finding.advice:
                 yield finding.advice
         elif finding.topic in _DEVELOPMENT_TOPICS:
             yield finding.advice or finding.text
-        elif finding.kind is Kind.OBSTACLE or finding.topic in ("close", "network") or is_needed_proposal:
+        elif finding.kind is Kind.OBSTACLE or is_about_ports or is_needed_proposal:
             yield finding.text
     for path in baseline.new_env_files(application):
         yield f"give values for {path}, which git doesn't have"
