@@ -121,7 +121,7 @@ class _Decider:
         active = [key for key in keys if key not in ignored]
         self.violations += [_violation(stack, service.name, key) for key in active if key.effect is KeyEffect.UNSUPPORTED]
         task, settings = with_keys(task, manifest.settings, active)
-        task, seeds = keep_seeds(self._view, present, task) if present is not None and has_seeds else (task, [])
+        task, seeds = keep_seeds(self._view, present, task, settings) if present is not None and has_seeds else (task, [])
         stored = self._view.specs.get(present.submitted.spec) if present is not None else None
         digest = stored.digest if stored is not None and stored.spec == task else spec_digest(task)  # comparing is faster
         self.specs.setdefault(digest, SpecRow(digest=digest, spec=task))

@@ -1,7 +1,7 @@
 """Handles a commit that changes a directory that provided a volume's initial content (its seed). Does no I/O.
 
 The volume keeps its data, so such a change alone replaces no tasks. It is recorded with the stack's ignored keys, which `plan`
-and `status` report, until its tasks are replaced for another reason.
+and `status` report, until its tasks are replaced for another reason, or a commit may create the volume again.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.releases.definitions import is_same_spec
 from stackd.engine.state.values import IgnoredKey
 from stackd.engine.state.view import View
-from stackd.spec.stack import KeyEffect, Mount, TaskSpec
+from stackd.spec.stack import KeyEffect, Mount, ServiceSettings, TaskSpec
 
 
-def keep_seeds(view: View, present: Service, task: TaskSpec) -> tuple[TaskSpec, list[IgnoredKey]]:
+def keep_seeds(view: View, present: Service, task: TaskSpec, settings: ServiceSettings) -> tuple[TaskSpec, list[IgnoredKey]]:
     """Return the task spec to deploy for the existing service `present`, and a record for each changed git directory that only
     provided a volume's initial content.
     """
@@ -32,7 +32,10 @@ def keep_seeds(view: View, present: Service, task: TaskSpec) -> tuple[TaskSpec, 
         for path, volume in sorted(changed.items())
     ]
     kept = replace(task, container=replace(task.container, mounts=mounts))
-    if is_same_spec(row.spec, replace(kept, placement=row.spec.placement)):  # other constraints alone replace no task
+    # More tasks or other constraints may create the volume on a node, where it must start with this commit's files.
+    earlier = present.submitted.settings
+    adds_tasks = settings.replicas > earlier.replicas or settings.mode is not earlier.mode
+    if is_same_spec(row.spec, kept) and not adds_tasks:
         return kept, records
     return task, records
 

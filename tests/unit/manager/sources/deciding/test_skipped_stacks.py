@@ -129,9 +129,7 @@ def test_changing_the_git_directory_that_prefilled_a_volume_replaces_no_task_and
     play(story)
 
 
-@pytest.mark.parametrize(
-    "deploy", ["{labels: [team=sales]}", "{replicas: 2}", "{placement: {constraints: [node.labels.a!=b]}}"]
-)
+@pytest.mark.parametrize("deploy", ["{labels: [team=sales]}", "{replicas: 0}"])
 def test_changed_seed_waits_for_a_commit_that_replaces_the_tasks_anyway(tmp_path, deploy):
     async def story(manager):
         repository = await following(manager)
@@ -145,6 +143,30 @@ def test_changed_seed_waits_for_a_commit_that_replaces_the_tasks_anyway(tmp_path
         assert await mounts_after({"a/data/x": "2"}) == first
         assert await mounts_after({"a/compose.yaml": stack("a:1", f"{volume}, deploy: {deploy}")}) == first
         assert await mounts_after({"a/compose.yaml": stack("a:2", f"{volume}, deploy: {deploy}")}) != first
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("{replicas: 0}", "{replicas: 1}"),
+        ("{replicas: 1}", "{replicas: 2}"),
+        ("{mode: global}", "{mode: global, placement: {constraints: [node.labels.a!=b]}}"),
+    ],
+)
+def test_commit_that_may_create_the_volume_on_a_node_brings_the_changed_seed(tmp_path, before, after):
+    async def story(manager):
+        repository = await following(manager)
+
+        async def mounts_after(files):
+            await push(repository, tmp_path, "commit", files)
+            return manager.view.specs[manager.service("a_app").spec].spec.container.mounts
+
+        volume = "volumes: [./data:/data]"
+        first = await mounts_after({"a/compose.yaml": stack("a:1", f"{volume}, deploy: {before}"), "a/data/x": "1"})
+        assert await mounts_after({"a/data/x": "2"}) == first
+        assert await mounts_after({"a/compose.yaml": stack("a:1", f"{volume}, deploy: {after}")}) != first
 
     play(story)
 
