@@ -7,6 +7,7 @@ import pytest
 
 from tests.explore.search import replay
 from tests.released.untidy.cluster import Program, ProgramCluster
+from tests.support.simulator.executor import FakeController
 from tests.support.simulator.loop import run
 
 OLD = "web:works-in-100s"
@@ -36,7 +37,7 @@ def test_the_only_task_of_a_route_is_killed_after_its_own_period_if_it_still_lis
     async def story(cluster, old):
         text = stack("web:2", **ROUTED, **LONGER, **keys)
         plan = await cluster.run_on_file("plan", text)
-        assert "up to 5m0s (stop_grace_period), but only 10s if it still listens on the route's port" in plan.output
+        assert "up to 5m0s (stop_grace_period), but only 10s if it ignores its stop signal" in plan.output
         began = cluster.now()
         released = await cluster.run_on_file("apply", text)
         (new,) = cluster.processes()
@@ -55,6 +56,17 @@ def test_a_task_that_closes_the_port_of_its_route_keeps_the_longer_period(ports)
         assert old[0].container.exit_code == 0
 
     play(story, **ROUTED)
+
+
+@pytest.mark.parametrize(("has_handler", "keys"), [(True, {}), (False, {"init": True})], ids=["handler", "behind init"])
+def test_a_server_that_finishes_its_work_with_the_port_open_keeps_the_longer_period(monkeypatch, has_handler, keys):
+    monkeypatch.setattr(FakeController, "handles_stop_signal", lambda _task, _pid: has_handler)
+
+    async def story(cluster, old):
+        await cluster.run_on_file("apply", stack("web:2", **ROUTED, **LONGER, **keys))
+        assert old[0].container.exit_code == 0
+
+    play(story, **ROUTED, **keys)
 
 
 @pytest.mark.parametrize(

@@ -250,6 +250,10 @@ class Controller(Protocol):
         """Return the TCP sockets on which the running task with this first process listens, or None if they are unknown."""
         ...
 
+    def handles_stop_signal(self, pid: int) -> bool:
+        """Return True if the running task's first process has a handler for its stop signal now."""
+        ...
+
     async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
         """Wait until the task exits. An unhealthy container is killed, and its exit error says so. A task that the host or
         Docker stopped has an error too, whatever its exit code.

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Coroutine
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 from stackd.agent.executor.base import ExitStatus, StopTerms
-from stackd.agent.executor.exit_status import KILLED_CODE
+from stackd.agent.executor.exit_status import KILLED_CODE, stop_signal
 from stackd.base.time import SECOND, Duration
 from stackd.util.retry import first_of
 
@@ -17,6 +19,17 @@ REVIEW_SECONDS = 0.5
 
 CLOCK_SECONDS = 0.005
 """Time by which a timer may seem to fire early, because the event loop's clock is coarse."""
+
+
+def has_handler(pid: int, signal_name: str) -> bool:
+    """Return True if a process catches a signal, according to `SigCgt` of proc(5). One that has ended catches none."""
+    try:
+        status = Path(f"/proc/{pid}/status").read_bytes()
+    except OSError:
+        return False
+    mask = re.search(rb"\nSigCgt:\s(\w+)", status)
+    bit = 1 << (stop_signal(signal_name) - 1)
+    return mask is not None and bool(int(mask[1], 16) & bit)
 
 
 class GracePeriod:

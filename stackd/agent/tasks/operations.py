@@ -203,14 +203,18 @@ class TaskOperations:
         self._task.shut_down(ended, lines, baseline)
 
     def _prolongs_outage(self) -> bool:
-        """Return True if a stopping task still listens on a route that waits for its successor.
+        """Return True if a task has ignored its stop signal, and still listens on a route that waits for its successor.
 
-        A program that shuts down closes that port first. A handler for the signal proves nothing: Node.js has one, and still
-        ignores SIGTERM as PID 1.
+        A program may finish its work with the port open, so one that handles the signal is spared. Only a handler that is left
+        after the signal counts: Node.js always starts with one, which removes itself and has no effect on PID 1.
         """
+        if self._task.spec.container.init:  # the program isn't PID 1, so only its own choice lets it outlive the signal
+            return False
         status = self._task.status
         ports = {port or status.image_port for port in self._task.assignment.outage_ports}
-        return bool(ports and ports & reachable_ports(self._controller.listeners(status.pid)))
+        if not ports or ports.isdisjoint(reachable_ports(self._controller.listeners(status.pid))):
+            return False
+        return not self._controller.handles_stop_signal(status.pid)
 
     async def fence_off(self) -> None:
         """Stop the task because this node is cut off from the managers, and another node may soon run its replacement. The

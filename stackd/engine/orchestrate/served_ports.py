@@ -198,7 +198,7 @@ def guessed_delay(view: View, service: Service, task: Task) -> Duration:
 def outage_ports(view: View, task: Task) -> tuple[int, ...]:
     """Return the ports of the routes that nothing serves until a task with an `extended_grace` has ended.
 
-    If the task still listens there when its own period ends, it hasn't begun to shut down. Its node then kills it.
+    If the task has ignored its signal and still listens there when its own period ends, its node kills it.
     """
     service = view.services.get(task.service_id)
     if service is None or not extended_grace(view, task):

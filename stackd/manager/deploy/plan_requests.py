@@ -108,7 +108,7 @@ def describe_stops(before: View, view: View, service: Service, stopped: Sequence
     if not has_gap or not routed_targets(view, service):
         return description
     if longest > own:
-        description += f", but only {format_short_duration(own / SECOND)} if it still listens on the route's port"
+        description += f", but only {format_short_duration(own / SECOND)} if it ignores its stop signal"
     return f"{description}; no task serves the route meanwhile"
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import os
+import signal
 import socket
 import time
 import urllib.error
@@ -306,6 +308,24 @@ def test_docker_controller_stop_sends_the_configured_stop_signal(bench: DockerHa
             stopped = await task.stop()
             assert stopped is not None
             assert stopped.code == 9
+
+    run(scenario)
+
+
+def test_handler_that_removes_itself_no_longer_counts_after_the_stop_signal(bench: DockerHarness, run: Run) -> None:
+    command = shell("trap 'trap - USR1' USR1; touch /tmp/up; while :; do sleep 0.05; done")  # as Node.js does for SIGTERM
+    context = a_context(command, stop_signal="SIGUSR1", healthcheck=check("test -e /tmp/up", retries=50))
+
+    async def scenario() -> None:
+        async with bench.task(context) as task:
+            await task.prepare()
+            pid = (await task.start()).pid
+            assert task.handles_stop_signal(pid)
+            os.kill(pid, signal.SIGUSR1)
+            async with asyncio.timeout(30):
+                while task.handles_stop_signal(pid):
+                    await asyncio.sleep(0.05)
+            assert Path(f"/proc/{pid}").exists()
 
     run(scenario)
 

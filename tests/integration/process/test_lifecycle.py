@@ -143,6 +143,18 @@ def test_all_processes_of_a_task_are_killed_after_the_stop_grace_period(
     drive(tmp_path, script)
 
 
+@pytest.mark.parametrize(("trap", "is_handled"), [("trap : USR1", True), ("trap : TERM", False), ("trap '' USR1", False)])
+def test_only_a_handler_for_the_task_s_own_stop_signal_counts(tmp_path: Path, trap: str, is_handled: bool) -> None:
+    async def script(bench: ProcessHarness) -> None:
+        task = bench.controller(sh(f"{trap}; echo ready; sleep 60; true", stop_signal="SIGUSR1"))
+        await task.prepare()
+        started = await task.start()
+        await until_logged(task, "ready")
+        assert task.handles_stop_signal(started.pid) is is_handled
+
+    drive(tmp_path, script)
+
+
 def test_background_processes_are_killed_when_the_main_process_exits(tmp_path: Path) -> None:
     async def script(bench: ProcessHarness) -> None:
         ended, _ = await bench.ended(sh("setsid sleep 62.5 & exit 0"))

@@ -133,6 +133,9 @@ class FakeController:
             return None
         return self._behaviour.sockets if asyncio.get_running_loop().time() >= container.listens_at else ()
 
+    def handles_stop_signal(self, pid: int) -> bool:
+        return False
+
     async def start(
         self,
         on_oom_kills: Callable[[int], None] | None = None,
