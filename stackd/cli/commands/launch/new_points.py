@@ -11,8 +11,8 @@ from stackd.cli.commands.launch.checkout import open_repository
 from stackd.cli.commands.launch.session import Session
 from stackd.gitops.layout.discovery import StackFile
 from stackd.launch.application import Application, load_application
-from stackd.launch.files import MIGRATE, overlay_path
-from stackd.launch.findings import Finding, Kind
+from stackd.launch.files import MIGRATE, no_job_comment, overlay_path
+from stackd.launch.findings import NONE, Finding, Kind
 from stackd.launch.later_commits import Baseline, launched_files, new_findings, review_deployed_mounts
 from stackd.launch.ports import PUBLIC_PORTS
 from stackd.launch.repository import Repository
@@ -24,6 +24,10 @@ def outgrown_baseline(session: Session, base: Repository, file: StackFile) -> Ba
     is_new_to_cluster = session.source is None and (target.is_connected or target.server is not None)
     if is_new_to_cluster or file.name not in launched_files(base, session.environment) or not base.has_file(overlay_path(file)):
         return None
+    for key, answer in session.interview.answers.items():
+        if answer != NONE and no_job_comment(key) in base.text(overlay_path(file)):
+            hint = f"delete the comment about {key} in {overlay_path(file)}, commit, and launch again"
+            raise StackdError("launch.answer.bad", f"cannot use --answer {key}: an earlier launch has declined it", hint=hint)
     application = load_application(base, file, session.environment, {})
     baseline = _baseline_at(session, application, session.checkout.last_launch(overlay_path(file))) or Baseline.of(application)
     findings = new_findings(application, baseline, {}, offers=_offers(session))

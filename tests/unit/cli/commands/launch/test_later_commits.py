@@ -140,3 +140,14 @@ def test_script_adds_a_migration_which_needs_no_later_review(launch_again, shop)
     launch_again("--answer", "web.migrate=./upgrade")
     assert "based_on: web" in (shop.path / "compose.stackd.yaml").read_text()
     assert not launch_again()
+
+
+def test_command_for_a_declined_migration_is_refused_until_its_comment_is_deleted(launch_again, stackd, shop):
+    shop.commit(BUILT)
+    launch_again("--answer", "web.migrate=none")
+    assert not launch_again("--answer", "web.migrate=none")
+    refused = stackd("launch", "--yes", "--answer", "web.migrate=./upgrade")
+    assert "delete the comment about web.migrate in compose.stackd.yaml" in refused.err
+    lines = (shop.path / "compose.stackd.yaml").read_text().splitlines(keepends=True)
+    shop.commit({"compose.stackd.yaml": "".join(line for line in lines if "web.migrate" not in line)})
+    assert "web.migrate" in launch_again("--answer", "web.migrate=./upgrade")
