@@ -74,7 +74,7 @@ def compose_warnings(plaintext: bytes, name: str, known: Iterable[str] = ()) -> 
             hint = "write NAME=VALUE, with the value in single quotes"
         elif problem.code == "spec.variable.unset":
             message = "a $ in this value starts a variable that no earlier line sets"
-            hint = "if the $ is part of the value, put the value in single quotes"
+            hint = "if the $ is part of the value, put the value in single quotes; for an optional variable, write ${NAME:-}"
         position = Position(name, problem.position.line if problem.position else 0, 1)
         found.append(Problem(problem.code, message, position, hint, "warning"))
     return tuple(found)
