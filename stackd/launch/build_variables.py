@@ -103,19 +103,23 @@ def _propose_arguments(
     assert service.build is not None
     name = service.name
     public = _public_values(application, service, written, values)
-    variables_files = (VARIABLES_FILE, application.loaded.around.named_environment.variables_file)
-    encrypted = (joined(application.file.folder, file + ENCRYPTED_SUFFIX) for file in variables_files)
-    may_add_variables = application.own_files and not any(map(application.repository.has_file, encrypted))
     if missing := ", ".join(f"`ARG {key}`" for key in public if key not in _declared_names(service)):
         local = env_files.local_name(application, written)
         remedy = f"Add {missing} to {service.build.dockerfile}, before it builds."
         findings.obstruct(f"{name}.build:{written}", f"The build of {name} won't have production's {local}. {remedy}")
-    elif public and may_add_variables:  # a launch is about to write the stack's variables; it never replaces an encrypted file
+    elif public and _may_add_variables(application):
         _propose_moving(application, service, written, public, findings)
     elif public:
         edits = [_argument(service, key, value.replace("$", "$$")) for key, value in public.items()]
         text = f"pass {', '.join(public)} to the build of {name}, unencrypted. To change them later, edit `build.args`"
         findings.propose(f"{name}.arguments", text, *edits)
+
+
+def _may_add_variables(application: Application) -> bool:
+    """Return True if a launch is about to write the stack's variables. It never replaces an encrypted file."""
+    names = (VARIABLES_FILE, application.loaded.around.named_environment.variables_file)
+    encrypted = (joined(application.file.folder, name + ENCRYPTED_SUFFIX) for name in names)
+    return bool(application.own_files) and not any(map(application.repository.has_file, encrypted))
 
 
 def _propose_moving(

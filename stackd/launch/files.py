@@ -55,19 +55,23 @@ def overlay_text(findings: Collection[Finding], env_files: Collection[str], text
 
     If all was declined, it gets a comment, since a commit of it marks what is settled.
     """
-    reason = "each environment has its own, encrypted as FILE.enc"
-    paths = [*(path for finding in findings for path, _ in finding.variables), *env_files]
-    edits = [Edit(("x-stackd", "env_overrides", path), own_version(path, _ENVIRONMENT), reason) for path in paths]
-    edits += [edit for finding in findings for edit in finding.edits]
-    if not paths and any(edit.path[-1] == "env_file" for edit in edits):
-        edits.append(Edit(("x-stackd", "env_overrides"), {}, "`environment` beats the env files here, as in Compose"))
     no_jobs = [no_job_comment(finding.key) for finding in findings if finding.topic == MIGRATE and finding.answer == NONE]
-    amended = with_edits(with_lines(text, no_jobs), OVERLAY, edits)
+    amended = with_edits(with_lines(text, no_jobs), OVERLAY, _edits_of(findings, env_files))
     declined = [finding.key for finding in findings if finding.kind is not Kind.NOTE]
     comment = escape_line(f"# Reviewed, and left as it is: {', '.join(declined)}")
     if amended == text and declined and comment not in text.splitlines():
         return with_lines(text, [comment])
     return amended.replace(f"services:  # {_NO_SERVICES}", "services:")
+
+
+def _edits_of(findings: Collection[Finding], env_files: Collection[str]) -> list[Edit]:
+    comment = "each environment has its own, encrypted as FILE.enc"
+    paths = [*(path for finding in findings for path, _ in finding.variables), *env_files]
+    edits = [Edit(("x-stackd", "env_overrides", path), own_version(path, _ENVIRONMENT), comment) for path in paths]
+    edits += [edit for finding in findings for edit in finding.edits]
+    if not paths and any(edit.path[-1] == "env_file" for edit in edits):
+        edits.append(Edit(("x-stackd", "env_overrides"), {}, "`environment` beats the env files here, as in Compose"))
+    return edits
 
 
 def exclusions(repository: Repository, file: StackFile) -> list[str]:

@@ -89,12 +89,16 @@ def _apply(stage: Stage, instruction: dockerfile.Instruction, stages: list[Stage
                 declared.append(name)
                 stage.variables[name] = dockerfile.expand(value, known) or known.get(name, "")
         case "COPY" | "ADD" if words:
-            origin = "".join(re.findall(r"--from=(\S+)", rest))
-            destination = posixpath.normpath(posixpath.join(stage.workdir, words[-1]))
-            sources = [posixpath.normpath(word.lstrip("/")) for word in words[:-1]]
-            stage.copies += [Copy(source, destination, origin) for source in sources]
-            if not origin:
-                stage.inputs += sources
-            elif other := stage_named(stages, origin):
-                stage.steps = list(dict.fromkeys((*stage.steps, *other.steps)))
-                stage.inputs = list(dict.fromkeys((*stage.inputs, *other.inputs)))
+            _copy(stage, words, rest, stages)
+
+
+def _copy(stage: Stage, words: list[str], written: str, stages: list[Stage]) -> None:
+    origin = "".join(re.findall(r"--from=(\S+)", written))
+    destination = posixpath.normpath(posixpath.join(stage.workdir, words[-1]))
+    sources = [posixpath.normpath(word.lstrip("/")) for word in words[:-1]]
+    stage.copies += [Copy(source, destination, origin) for source in sources]
+    if not origin:
+        stage.inputs += sources
+    elif other := stage_named(stages, origin):
+        stage.steps = list(dict.fromkeys((*stage.steps, *other.steps)))
+        stage.inputs = list(dict.fromkeys((*stage.inputs, *other.inputs)))

@@ -20,24 +20,31 @@ _PLAIN_PATH = re.compile(r"(/[a-z0-9_-]{0,16}){0,4}")
 
 
 def replace_local_addresses(application: Application, findings: Findings) -> None:
-    """Review each build's arguments, with the Dockerfile's defaults for those that browsers get."""
-    supplied = env_files.own_values(application)
     for service in application.services.values():
-        if not (service.build and service.document.build.context):
+        if not service.document.build.context:
             continue
-        arguments = {}
-        for stage in service.build.stages:
-            for name in stage.arguments:
-                if name.startswith(FOR_BROWSERS) and name not in supplied:
-                    arguments[name] = stage.variables[name]
-        for name, value in service.document.build.args.items():
-            if value is None:
-                value = application.loaded.environment.own.get(name, arguments.get(name, ""))
-            arguments[name] = value
+        arguments = _arguments(application, service)
         for name, value in arguments.items():
             address = _LOCAL_ADDRESS.fullmatch(value)
             if address and (address["scheme"] or address["port"] or name.startswith(FOR_BROWSERS)):
                 _settle_argument(application, service, name, address, findings)
+
+
+def _arguments(application: Application, service: Service) -> dict[str, str]:
+    """Return a build's arguments, with the Dockerfile's defaults for those that browsers get."""
+    assert service.build is not None
+    supplied = env_files.own_values(application)
+    arguments = {}
+    for stage in service.build.stages:
+        for name in stage.arguments:
+            if name.startswith(FOR_BROWSERS) and name not in supplied:
+                arguments[name] = stage.variables[name]
+    for name, value in service.document.build.args.items():
+        if value is None:
+            arguments[name] = application.loaded.environment.own.get(name, arguments.get(name, ""))
+        else:
+            arguments[name] = value
+    return arguments
 
 
 def _settle_argument(application: Application, service: Service, name: str, address: re.Match[str], findings: Findings) -> None:

@@ -96,10 +96,7 @@ def review_values(application: Application, findings: Findings) -> None:
 
 def review_files(application: Application, findings: Findings) -> None:
     """Point out the typed values that have no effect, and the passwords that are empty or written in a committed file."""
-    # A value that is left from an example or a laptop wasn't typed for production.
-    left = {item for text in application.examples.values() for item in env_files.values_in(text.encode()).items()}
-    values = env_files.own_values(application).items() - left
-    typed = {name: value for name, value in values if value and not _LOCAL.search(value)}
+    typed = _typed_values(application)
     hiding = list(_hiding_literals(application, typed))
     _note_literals("hidden", "production's values have no effect, because the Compose file sets others", hiding, findings)
     committed = [literal for literal in _literal_passwords(application) if literal not in hiding]
@@ -123,6 +120,13 @@ def _values(application: Application) -> set[tuple[str, str]]:
     for path in application.own_files:
         values.update(env_files.values_in(application.repository.read(path) or b"").items())
     return {(name, value) for name, value in values if value != "null"}  # Laravel's word for an unused setting
+
+
+def _typed_values(application: Application) -> dict[str, str]:
+    """Return production's values, except for those that are left from an example or a laptop."""
+    left = {item for text in application.examples.values() for item in env_files.values_in(text.encode()).items()}
+    values = env_files.own_values(application).items() - left
+    return {name: value for name, value in values if value and not _LOCAL.search(value)}
 
 
 class _Literal(NamedTuple):

@@ -69,15 +69,19 @@ class Draft:
             if path in omitted:
                 continue
             if is_encrypted(data):
-                file = EncryptedFile(data, path)
-                yield f"+++ {path}"
-                yield from (escape_line(f"+#{comment}") for comment in file.readable_comments())
-                yield from (escape_line(f"+{name}={text}") for name, text in file.readable_values())
-                if count := list(file.entries().values()).count(None):
-                    yield f"+(encrypted values: {count})"
-            else:
-                after = data.decode("utf-8-sig", errors="replace").splitlines()
-                yield from difflib.unified_diff(self.base.text(path).splitlines(), after, path, path, n=1, lineterm="")
+                yield from _encrypted_diff(path, data)
+                continue
+            after = data.decode("utf-8-sig", errors="replace").splitlines()
+            yield from difflib.unified_diff(self.base.text(path).splitlines(), after, path, path, n=1, lineterm="")
+
+
+def _encrypted_diff(path: str, data: bytes) -> Iterator[str]:
+    file = EncryptedFile(data, path)
+    yield f"+++ {path}"
+    yield from (escape_line(f"+#{comment}") for comment in file.readable_comments())
+    yield from (escape_line(f"+{name}={text}") for name, text in file.readable_values())
+    if count := list(file.entries().values()).count(None):
+        yield f"+(encrypted values: {count})"
 
 
 def prepare_draft(session: Session, base: Repository) -> Draft:

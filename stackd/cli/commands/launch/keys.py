@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 
 from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
@@ -27,12 +28,7 @@ class Keys:
     def __init__(self, session: Session, release: Release) -> None:
         self._session = session
         self._kept = release.encrypted
-        self.foreign: dict[str, EncryptedFile] = {}
-        target = session.target
-        if not session.is_deployed and (target.is_connected or target.server):
-            held = {key.recipient for owner, keys in target.facts.keys.items() if owner != RECOVERY for key in keys}
-            files = {path: EncryptedFile(data, path) for path, data in release.encrypted.items()}
-            self.foreign = {path: file for path, file in files.items() if held.isdisjoint(file.metadata.recipients)}
+        self.foreign = self._foreign_files(release.encrypted)
         folder = selection_file(session.invocation.environment).parent
         given = session.options.recovery_key
         self.path = Path(given) if given else folder / f"{release.name}{_SUFFIX}"
@@ -69,12 +65,7 @@ class Keys:
             recipients = tuple(dict.fromkeys((*file.metadata.recipients, *own)))
             now = sops_timestamp(session.invocation)
             encrypted[path] = file.reencrypt_for(self._data_keys[path], recipients, now, file.metadata.rules)
-        reviewed = self._kept | draft.sealed
-        for path, data in encrypted.items():
-            added = set(readable_in(path, data)).difference(readable_in(path, reviewed[path]))
-            if names := ", ".join(sorted({item.name for item in added})):
-                message = f"cannot commit {path}: it would leave {names} readable, which you haven't accepted"
-                raise Refused("launch.unsettled", message, hint="encrypt it with `stackd secret encrypt`, and launch again")
+        _check_as_reviewed(encrypted, self._kept | draft.sealed)
         return encrypted
 
     def advice(self, release: Release) -> str:
@@ -89,6 +80,14 @@ class Keys:
         key = next(found, "the cluster's recovery key")
         return f"Keep a safe copy of {key}: it opens the variables if the server is lost."
 
+    def _foreign_files(self, contents: Mapping[str, bytes]) -> dict[str, EncryptedFile]:
+        target = self._session.target
+        if self._session.is_deployed or not (target.is_connected or target.server):
+            return {}
+        held = {key.recipient for owner, keys in target.facts.keys.items() if owner != RECOVERY for key in keys}
+        files = {path: EncryptedFile(data, path) for path, data in contents.items()}
+        return {path: file for path, file in files.items() if held.isdisjoint(file.metadata.recipients)}
+
     def _open(self, path: str, file: EncryptedFile) -> bytes:
         for stored in filter(Path.is_file, self._stored):
             if key := file.data_key((read_recovery_key(str(stored)),)):
@@ -96,3 +95,12 @@ class Keys:
                 return key
         message = f"cannot use {path}: it is encrypted for another cluster, and no recovery key on this computer opens it"
         raise Refused("launch.key", message, hint="pass that cluster's key with `--recovery-key FILE`")
+
+
+def _check_as_reviewed(files: Mapping[str, bytes], reviewed: Mapping[str, bytes]) -> None:
+    """Raise Refused if a file that is about to be written shows more than its `reviewed` version."""
+    for path, data in files.items():
+        added = set(readable_in(path, data)).difference(readable_in(path, reviewed[path]))
+        if names := ", ".join(sorted({item.name for item in added})):
+            message = f"cannot commit {path}: it would leave {names} readable, which you haven't accepted"
+            raise Refused("launch.unsettled", message, hint="encrypt it with `stackd secret encrypt`, and launch again")

@@ -51,11 +51,8 @@ def review_server(session: Session, outline: Application | None, answers: Mappin
     if outline is not None:
         _check_name(session, outline.file.name)
         _check_projects(session, _running_containers(session) or "", outline.file.name, set(outline.services), findings)
-        server = session.target.server
-        is_only_node = len(session.target.facts.nodes) <= 1
-        if outline.builds and server and is_only_node and server.lacks_buildx():
-            remedy = "Install docker-buildx there, or docker-buildx-plugin for docker-ce."
-            findings.obstruct("buildx", f"Docker on {server.address} can't build. {remedy}")
+        if outline.builds:
+            _check_builder(session, findings)
     for port, text in _busy_web_ports(session).items():
         if session.options.domain:
             findings.obstruct(f"port:{port}", text)
@@ -146,18 +143,27 @@ def _note_old_volumes(session: Session, release: Release, findings: Findings) ->
         findings.note("old-data", text)
 
 
+def _check_builder(session: Session, findings: Findings) -> None:
+    server = session.target.server
+    is_only_node = len(session.target.facts.nodes) <= 1
+    if server and is_only_node and server.lacks_buildx():
+        text = f"Docker on {server.address} can't build. Install docker-buildx there, or docker-buildx-plugin for docker-ce."
+        findings.obstruct("buildx", text)
+
+
 def _check_compose(session: Session, release: Release, findings: Findings) -> None:
     """Stop if Compose runs the application there. A second database on its volume would corrupt it."""
     listing = _running_containers(session)
-    if listing is not None:
-        _check_projects(session, listing, release.name, {service.name for service in release.stack.spec.services}, findings)
-    elif release.volumes:
-        text = f"Without --server, Compose's containers can't be seen. Does Compose run {release.name} there? yes or no"
-        question = findings.ask("compose-runs", text, NO)
-        if question.answer not in (None, YES, NO):
-            raise bad_answer(question, "answer yes or no")
-        if question.answer == YES:
-            raise _takeover(release.name)
+    if listing is None:
+        if release.volumes:
+            text = f"Without --server, Compose's containers can't be seen. Does Compose run {release.name} there? yes or no"
+            question = findings.ask("compose-runs", text, NO)
+            if question.answer not in (None, YES, NO):
+                raise bad_answer(question, "answer yes or no")
+            if question.answer == YES:
+                raise _takeover(release.name)
+        return
+    _check_projects(session, listing, release.name, {service.name for service in release.stack.spec.services}, findings)
 
 
 def _check_projects(session: Session, listing: str, name: str, own: set[str], findings: Findings) -> None:

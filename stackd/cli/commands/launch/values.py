@@ -172,11 +172,7 @@ def checked_text(application: Application, path: str, file: FileText, others: Ma
 
 def _mistakes_in(application: Application, path: str, file: FileText, others: Mapping[str, bytes | None]) -> Iterable[Problem]:
     """Check the text for the env file `path`, which may use the committed variables, and those of the `others`."""
-    dialect = application.repository.settings.rules_for(application.file.name, application.file.path).dialect
-    names = (path, application.loaded.env_overrides.get(path))
-    entries = (entry for service in application.services.values() for entry in service.document.env_file)
-    is_raw = {entry.format for entry in entries if joined(entry.path) in names} == {"raw"}
-    if path != VARIABLES_FILE and (is_raw or dialect == "swarm"):
+    if not _has_compose_syntax(application, path):
         return literal_warnings(env_files.merge_layers([decoded(file.text, file.file)]).encode(), file.file)
     paths = [VARIABLES_FILE, path]
     known: set[str] = set()
@@ -203,3 +199,11 @@ def print_problems(problems: Iterable[Problem]) -> None:
         click.echo(f"{problem.position}: {problem.severity}: {problem.message}", err=True)
         if problem.hint:
             click.echo(f"  hint: {problem.hint}", err=True)
+
+
+def _has_compose_syntax(application: Application, path: str) -> bool:
+    dialect = application.repository.settings.rules_for(application.file.name, application.file.path).dialect
+    names = (path, application.loaded.env_overrides.get(path))
+    entries = (entry for service in application.services.values() for entry in service.document.env_file)
+    is_raw = {entry.format for entry in entries if joined(entry.path) in names} == {"raw"}
+    return path == VARIABLES_FILE or not (is_raw or dialect == "swarm")

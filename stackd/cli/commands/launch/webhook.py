@@ -12,6 +12,8 @@ from stackd.cli.commands.sources.webhook import print_webhook
 from stackd.cli.core.width import wrap
 from stackd.spec.stack import TLS_OFF
 
+_QUESTION = "The cluster polls for pushes. Serve a webhook, so that each is deployed at once?"
+
 
 def check_webhook_option(session: Session, release: Release) -> None:
     """Raise Refused if `--webhook` can't be honored, before anything is changed."""
@@ -27,7 +29,7 @@ def offer_webhook(session: Session, release: Release, source: str) -> WebhookVie
     if not is_wanted and session.source and session.source.webhook:
         return None
     if is_wanted is None and session.interview.is_attended and _has_https_name(release):
-        is_wanted = click.confirm("The cluster polls for pushes. Serve a webhook, so that each is deployed at once?")
+        is_wanted = click.confirm(_QUESTION)
     if not is_wanted:
         advice = f"To deploy a push before the next poll, run `stackd sync {source} --wait`"
         if _has_https_name(release):

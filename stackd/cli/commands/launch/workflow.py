@@ -191,16 +191,21 @@ def _has_moved(deployment: DeploymentSteps) -> bool:
 def _show_commit(session: Session, draft: Draft) -> None:
     if draft.is_new:
         session.interview.check_all_used()
-    routine = []  # new files that are much the same for every application would push the overlay off the screen
-    if not (session.options.show_all or session.options.dry_run):
-        new = (path for path in draft.files if draft.base.read(path) is None and not (session.checkout.top / path).exists())
-        routine = [path for path in new if Path(path).name in (SETTINGS_FILE, ".dockerignore")]
+    routine = _routine_files(session, draft)
     click.echo("\n".join(("", *draft.diff(omitted=routine))))
     if routine:
         click.echo(wrap(f"Also new: {', '.join(routine)} (pass --show-all to see the contents)"))
     if others := [path for path in session.checkout.changed() if path not in draft.files]:
         shown = ", ".join(others[:_SHOWN_FILES])
         click.echo(wrap(f"note: your uncommitted changes stay here, and aren't deployed, such as {shown}"))
+
+
+def _routine_files(session: Session, draft: Draft) -> list[str]:
+    """Return the new files that are much the same for every application. They would push the overlay off the screen."""
+    if session.options.show_all or session.options.dry_run:
+        return []
+    new = (path for path in draft.files if draft.base.read(path) is None and not (session.checkout.top / path).exists())
+    return [path for path in new if Path(path).name in (SETTINGS_FILE, ".dockerignore")]
 
 
 def _show_steps(heading: str, steps: Steps) -> None:
