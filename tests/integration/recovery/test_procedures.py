@@ -92,6 +92,7 @@ def test_back_up_restore_inspect_lose_and_delete_a_volume(executor, tmp_path):
             assert user.rows() == rows
 
         user.type("stackd stack rm shop")
+        user.until(lambda: "shop_db" not in user.type("stackd service ls"), "no service uses the volume")
         user.follow("Delete a volume")
         user.until(lambda: "shop_data" not in user.type("stackd volume ls -o name").split(), "the volume is deleted")
 
