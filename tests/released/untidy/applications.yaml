@@ -51,7 +51,8 @@ frontend-and-api:
       db: *db
     volumes: *volumes
   url: http://shop.test
-  commits: [code, api-crash, revert, variable, new-service, crash, revert, major-database-tag, revert, public-image]
+  commits:
+    [code, api-crash, revert, variable, new-service, crash, revert, major-database-tag, revert, public-image, slow-stop, longer-grace]
 
 without-defaults:
   settings: {dialect: compose, build: true}

@@ -80,6 +80,16 @@ slow-start:
   append: {settings.py: 'CODE = "slow"; LOAD_SECONDS = 12'}
   shows: code slow
 
+# From now on, the program needs longer to stop than the default grace period allows.
+slow-stop:
+  compose: {services: {web: {environment: {WORK_SECONDS: "15", GREETING: busy}, deploy: {update_config: {order: stop-first}}}}}
+  shows: greeting busy
+
+# After slow-stop. The new period must already protect the work of the task that this commit replaces.
+longer-grace:
+  compose: {services: {web: {environment: {GREETING: patient}, stop_grace_period: 1m}}}
+  shows: work finished
+
 crash:
   append: {settings.py: IS_BROKEN = True; LOAD_SECONDS = 0}
   compose: {services: {web: {deploy: &watched {update_config: {monitor: 30s}}}}}

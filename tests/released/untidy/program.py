@@ -3,6 +3,7 @@
 It keeps rows in PostgreSQL, or in the service that API names, and uploads in a folder. Commits append to `settings.py`.
 """
 
+import atexit
 import functools
 import os
 import socket
@@ -14,6 +15,7 @@ import psycopg2
 import settings
 
 UPLOADS = Path("/uploads")
+FINISHED_WORK = UPLOADS / "finished-work"
 
 if "BROKEN" in os.environ:
     raise ImportError("a variable is wrong")
@@ -56,11 +58,21 @@ def describe():
     """Return the facts by which a visitor can tell that a commit is live."""
     facts = [f"code {settings.CODE}", f"greeting {os.environ.get('GREETING')}"]
     facts += [f"folder {path}" for path in Path("/").iterdir()]
+    if FINISHED_WORK.exists():
+        facts.append("work finished")
     if "CACHE" in os.environ:
         with socket.create_connection((os.environ["CACHE"], 6379), timeout=5) as cache:
             cache.sendall(b"PING\r\n")
             facts.append(f"cache {cache.recv(16).decode().strip()}")
     return "\n".join(facts)
+
+
+@atexit.register
+def finish_work():
+    """Delay the exit by WORK_SECONDS, as a background job does. Gunicorn's worker keeps its port open meanwhile."""
+    if "WORK_SECONDS" in os.environ:
+        time.sleep(int(os.environ["WORK_SECONDS"]))
+        FINISHED_WORK.touch()
 
 
 def ask_api(method, body):
