@@ -37,7 +37,7 @@ class Applications(Check):
             self.require(self.run.running(process.role) == [process], "a worker or a database runs twice", process)
 
     def exited(self, process):
-        if self.exempt(process.exit_code == KILLED, "When an inner tier crashes, new connections can fail"):
+        if self.exempt(process.exit_code == KILLED, "both new and open connections can fail"):
             self._is_covered = False
         if self._is_covered and process.exit_code == STOPPED and process.role in TIERS:
             backends, _ = self._hop(process.role)

@@ -48,12 +48,12 @@ class Availability(Check):
             self._has_started_bad_build = False
 
     def node_left(self, node):
-        if self._stops_first() or not self.exempt(self.run.is_doing("drain", "drain-each"), "is drained stop-first"):
+        if self._stops_first() or not self.exempt(self.run.is_doing("drain", "drain-each"), "is stopped by a drain"):
             self._evicted += [one for one in self.run.running("web") if one.node == node]
 
     def _stops_first(self):
         shape = self.shape
-        return shape.order == "stop-first" or self.exempt(shape.fills_node or shape.has_data, "Start-first needs room for both")
+        return shape.order == "stop-first" or self.exempt(shape.fills_node or shape.has_data, "only if the nodes have capacity")
 
     def _has_failed(self):
         if self.exempt(self.run.has_done("unlucky", until=RECOVERED), "one of its new tasks is killed"):
@@ -65,7 +65,7 @@ class Availability(Check):
         shape, batch = self.shape, self.shape.parallelism or math.inf
         if self.exempt(shape.failure_action == "continue" and self._has_failed(), "`failure_action: continue`"):
             return math.inf
-        lost = self.exempt(self._lost_to_late_crashes(), "the replicas that were replaced by then are lost")
+        lost = self.exempt(self._lost_to_late_crashes(), "already runs the crashing version is lost")
         if is_chosen:
             decided_at = self.world.now() - STOP_SECONDS
             lost = [process for process in lost if process.exit_code == CRASHED and process.ended_at >= decided_at]
@@ -99,7 +99,7 @@ class Availability(Check):
         if (process.stack, process.role) == (STACK, "web") and process.healthy_at <= self.world.now():
             is_taken = process.exit_code == KILLED or process in self._evicted
             is_copied = self.exempt(self.run.has_done("back-up-members", until=SETTLED), "is stopped for a backup")
-            if is_copied or self.is_stopped() or self.exempt(is_taken, "Until it is replaced, such a replica is missing"):
+            if is_copied or self.is_stopped() or self.exempt(is_taken, "add to those that a release takes down"):
                 self._taken += 1
             else:
                 needed = self._replicas - self._allowance(self._is_chosen(process)) - self._taken
@@ -114,7 +114,7 @@ class Availability(Check):
             return
         serving, placeable = self._serving(), self.exempt(self.run.placeable(self._replicas), "If a replica has no node")
         self._taken = min(self._taken, self._replicas - placeable)
-        is_unfinished = self._has_failed() or self.exempt(self.run.is_paused, "A pause or a rollback stops it")
+        is_unfinished = self._has_failed() or self.exempt(self.run.is_paused, "A pause or a rollback stops")
         needed = placeable - (self._allowance() if is_unfinished else 0)
         self.require(serving >= needed, "too few replicas serve in the end", serving)
         if self.shape.has_route:

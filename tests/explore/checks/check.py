@@ -46,7 +46,7 @@ class Check:
         )
 
     def is_stopped(self):
-        return self.exempt(self.run.is_stopped, "A stopped stack stores commits, but runs nothing")
+        return self.exempt(self.run.is_stopped, "runs nothing until you run `stackd start`")
 
     def is_worker_stopped(self):
         return self.exempt(self.run.is_worker_stopped, "or the service is stopped", "reference/commands.md")
@@ -57,7 +57,7 @@ class Check:
         is_unproven = self.shape.has_staging and not is_good
         return self.exempt(
             is_unproven or (self.shape.gate and self.run.admitted != self.run.newest_commit),
-            "waits for its approval or window",
+            "its approval or permitted hours",
         )
 
     def is_interrupted(self):
@@ -77,7 +77,7 @@ class Check:
         return not build.is_good and self.seems_to_work(build)
 
     def awaits_data(self):
-        return self.exempt(self.run.awaits_data(), "a service never starts on empty or older data in place of its own")
+        return self.exempt(self.run.awaits_data(), "A service never starts on empty or outdated data")
 
     def has_members(self, release):
         """Return True if the replicas are members. The `defaults` line then gives their tasks `unhealthy: keep`."""
@@ -88,7 +88,7 @@ class Check:
         release = self.run.release
         return self.exempt(
             self.has_members(release) and (self.run.awaits_data() or self.run.placeable(release.replicas) < release.replicas),
-            "database waits for a missing member",
+            "database waits for a missing replica",
         )
 
     def meets_blocked_path(self):

@@ -31,7 +31,7 @@ class Corrections(Check):
             self._recent.append(release)
 
     def step_began(self, step):
-        if self.exempt(step.name in (*ROLLBACKS, "pause"), "A pause or a rollback stops it"):
+        if self.exempt(step.name in (*ROLLBACKS, "pause"), "A pause or a rollback stops"):
             self._due = None
 
     def updating(self, build):
@@ -42,7 +42,7 @@ class Corrections(Check):
 
     def node_left(self, node):
         has_migration = any(one.node == node for one in self.run.running("migrate"))
-        if self.exempt(has_migration and not self.run.is_doing(*PLANNED_WORK), "its migration loses its node"):
+        if self.exempt(has_migration and not self.run.is_doing(*PLANNED_WORK), "runs its migration is lost"):
             self._due = None
 
     def exited(self, process):
@@ -55,7 +55,7 @@ class Corrections(Check):
 
     def committed(self, release):
         self._recent.append(release)
-        is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "waits for its approval or window")
+        is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "its approval or permitted hours")
         stacks = self.run.pushes[self.run.newest_commit].stacks
         if is_gated:
             self._due = None
@@ -67,7 +67,7 @@ class Corrections(Check):
             self._due = self.run.release
 
     def approved(self, release):
-        if not self.exempt(STACK in self.run.rejected, "A pause or a rollback stops it"):
+        if not self.exempt(STACK in self.run.rejected, "A pause or a rollback stops"):
             self._due = release
 
     async def settled(self):
@@ -89,7 +89,7 @@ class Corrections(Check):
         builds = [one.build for one in run.serving()]
         placeable = self.exempt(run.placeable(release.replicas), "every replica that has a node")
         is_added = placeable < release.replicas > min(one.replicas for one in self._recent)
-        if self.exempt(self.shape.reverts and is_added, "A release that adds such a replica fails"):
+        if self.exempt(self.shape.reverts and is_added, "adds a replica that no node can take"):
             return
         self.require(builds == [release.build] * placeable, "a good release doesn't reach every replica", *builds)
         self.require(run.running("web") == run.serving(), "a broken replica remains", *run.running("web"))

@@ -59,7 +59,7 @@ class Data(Check):
             self.run.has_done("rebuild-from-git", "rebuild-failing-over", until=RECOVERED), "A rebuilt cluster knows of earlier"
         )
         until = () if is_rebuilt else RECOVERED
-        return self.exempt(self.run.journal.names(until) - _NEED_NO_PERSON, "Unless you tell it to")
+        return self.exempt(self.run.journal.names(until) - _NEED_NO_PERSON, "unless you tell it to")
 
 
 _NEED_NO_PERSON = {

@@ -50,16 +50,16 @@ class Gates(Check):
     def redefined(self, service, before, after):
         self._admit_if_open()
         if service == WEB and not self.exempt(
-            self.run.is_doing("service-rollback"), "Rollbacks, automatic reverts and repairs"
+            self.run.is_doing("service-rollback"), "Manual and automatic rollbacks need no approval"
         ):
             allowed = [(one.build, one.replicas) for one in self._admitted]
-            if before and self.exempt(self.shape.reverts and not before.build.is_good, "Rollbacks, automatic reverts and"):
+            if before and self.exempt(self.shape.reverts and not before.build.is_good, "rollbacks need no approval"):
                 allowed += [(one.build, one.replicas) for one in self._ever_admitted]
             self.require(after and after[:2] in allowed, "a service changes ahead of its gate", service, after)
         elif service.startswith(f"{STACK}_worker"):
-            is_undone = self.exempt(self.run.is_doing("stack-rollback"), "Rollbacks, automatic reverts and repairs")
+            is_undone = self.exempt(self.run.is_doing("stack-rollback"), "automatic rollbacks need no approval")
             releases = self._admitted if is_undone else self._admitted[-1:]
-            if before and self.exempt(self.shape.line and not before.build.is_good, "Rollbacks, automatic reverts and"):
+            if before and self.exempt(self.shape.line and not before.build.is_good, "rollbacks need no approval"):
                 releases = self._ever_admitted
             allowed = [one.worker if service == f"{STACK}_{one.worker_name}" else None for one in releases]
             self.require((after and after.build) in allowed, "a service changes ahead of its gate", service)

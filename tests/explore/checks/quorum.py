@@ -42,7 +42,7 @@ class Quorum(Check):
         killed = self._killed_slots - {member.slot for member in self.run.serving()}
         builds = {member.slot: member.build for member in self.world.processes()}
         is_broken = not all(build.is_good for build in (*builds.values(), self.run.release.build))
-        excused = self.exempt(len(killed) + is_broken, "Backups go on while a member is lost or broken")
+        excused = self.exempt(len(killed) + is_broken, "Backups go on while a database replica is lost")
         self._check_others(process, excused, "a member is paused while another is missing")
         self._paused_at[process.slot] = self.world.now()
 

@@ -42,6 +42,6 @@ class Rebuilds(Check):
             self._plan = None
 
     async def settled(self):
-        if self.exempt(not self.world.target.is_reachable, "only once it has the backup target"):
+        if self.exempt(not self.world.target.is_reachable, "until the cluster has access to the backup repository"):
             return
         self.require(self._plan is None or self._promised is None, "a rebuild doesn't restore what was promised", self._plan)

@@ -53,13 +53,13 @@ class Requests(Check):
             self._asked_for = after.build if is_asked else None
         is_bad = service == WEB and after and not after.build.is_good
         if is_bad and self.exempt(after.build.kind not in NEVER_START, "crashes or is unreachable"):
-            is_down = self.exempt(not self.run.serving(), "unless a release is under way")
+            is_down = self.exempt(not self.run.serving(), "if a release is under way")
             is_safe = self.shape.line and not self.shape.has_volume and not is_down
-            self._is_covered &= not self.exempt(not is_safe, "Otherwise the site is down until you roll back")
+            self._is_covered &= not self.exempt(not is_safe, "takes a site down until you roll back")
 
     def routes_changed(self):
         now, backends = self.world.now(), [process for process, _ in self.world.backends().values()]
-        if self.exempt(self._has_served, "The previous task must have listened"):
+        if self.exempt(self._has_served, "the previous task listened on a port"):
             early = [one for one in backends if one.healthy_at > now]
             self.require(not early, "a task gets requests before it listens", *early)
         since = self._waiting_since or now
@@ -81,7 +81,7 @@ class Requests(Check):
         if process.exit_code == KILLED:
             is_repeated = self.exempt(self.world.now() - self._killed_at < CRASH_LOOP_SECONDS, "or keeps crashing")
             may_start = self.world.is_deploying() and self.run.release.build.kind not in NEVER_START
-            self._is_covered &= not (is_repeated or self.exempt(may_start, "unless a release is under way"))
+            self._is_covered &= not (is_repeated or self.exempt(may_start, "if a release is under way"))
             self._killed_at = self.world.now()
         if self._is_covered and process.exit_code == STOPPED:
             is_routed = any(one is process for one, _ in self.world.backends().values())

@@ -72,7 +72,7 @@ class Restores(Check):
 
     async def settled(self):
         if self.exempt(
-            self.run.has_done("release", "restore", "restore-elsewhere", "choose", until=SETTLED), "Unless you tell it to"
+            self.run.has_done("release", "restore", "restore-elsewhere", "choose", until=SETTLED), "unless you tell it to"
         ):
             self._unmigrated |= self._builds
         self.require({one.snapshot.volume for one in self._snapshots()} <= {VOLUME}, "a rehearsal has written a backup")

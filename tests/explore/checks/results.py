@@ -44,7 +44,7 @@ class Results(Check):
     def _deciding_part(self, command, ours, later):
         """Return the deployment that decides a commit's result. That may be the one which has waited for a build."""
         may_follow = command.commit and ours.left and ours.result in ("converged", "rolling")
-        if self.exempt(self.shape.is_built and may_follow, "The commit succeeds only if all its deployments do"):
+        if self.exempt(self.shape.is_built and may_follow, "only if all its stacks' deployments succeed"):
             rest = (row for row in reversed(later) if (row.source, row.commit) == (ours.source, ours.commit))
             return next((row for row in rest if not row.back_from and row.result != "converged"), ours)
         return ours

@@ -44,7 +44,7 @@ class Rollbacks(Check):
             )
 
     def refused(self, message):
-        if self.exempt(not self.run.is_doing("rollback", "stack-rollback", "service-rollback"), "This holds for"):
+        if self.exempt(not self.run.is_doing("rollback", "stack-rollback", "service-rollback"), "The guarantee covers"):
             return
         if not (self.is_stopped() or self.awaits_data() or self.has_never_worked()):
             self.require(self.seems_to_work(self.world.definitions[WEB].build), "a bad release can't be rolled back", message)

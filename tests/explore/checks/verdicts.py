@@ -113,7 +113,7 @@ class Verdicts(Check):
         """Return True for one of the two deployments of a push that changed a stack with a build, and one without."""
         push = self.run.pushes.get(row.commit)
         is_split = push is not None and push.late and set(push.stacks) - set(push.late)
-        return self.exempt(is_split and row.changed and not row.back_from, "is a deployment of its own, with its own result")
+        return self.exempt(is_split and row.changed and not row.back_from, "is deployed separately, with its own result")
 
     def _check_part(self, row, results):
         since = self.run.pushes[row.commit].at
@@ -132,7 +132,7 @@ class Verdicts(Check):
         waited = takewhile(lambda commit: commit not in deployed, reversed(earlier))
         stacks = {stack for commit in waited for stack in self.run.pushes[commit].stacks}
         is_bad = not all(self.run.release.part(stack).is_good for stack in stacks)
-        return self.exempt(is_bad, "Commits that have waited together are one revision in `history`")
+        return self.exempt(is_bad, "become one entry in `history`")
 
     def _may_wait(self):
         return self.is_gated() or self.is_stopped() or self.is_worker_stopped() or self.awaits_data() or self.is_interrupted()
