@@ -65,7 +65,7 @@ class Availability(Check):
         shape, batch = self.shape, self.shape.parallelism or math.inf
         if self.exempt(shape.failure_action == "continue" and self._has_failed(), "`failure_action: continue`"):
             return math.inf
-        lost = self.exempt(self._lost_to_late_crashes(), "already runs the crashing version is lost")
+        lost = self.exempt(self._lost_to_late_crashes(), "and takes all of them down")
         if is_chosen:
             decided_at = self.world.now() - STOP_SECONDS
             lost = [process for process in lost if process.exit_code == CRASHED and process.ended_at >= decided_at]

@@ -57,7 +57,7 @@ class Check:
         is_unproven = self.shape.has_staging and not is_good
         return self.exempt(
             is_unproven or (self.shape.gate and self.run.admitted != self.run.newest_commit),
-            "its approval or permitted hours",
+            "approval or deployment window",
         )
 
     def is_interrupted(self):

@@ -55,7 +55,7 @@ class Corrections(Check):
 
     def committed(self, release):
         self._recent.append(release)
-        is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "its approval or permitted hours")
+        is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "approval or deployment window")
         stacks = self.run.pushes[self.run.newest_commit].stacks
         if is_gated:
             self._due = None
@@ -72,7 +72,7 @@ class Corrections(Check):
 
     async def settled(self):
         self._older_processes = len(self.world.processes())
-        if self.exempt(not self.run.placeable(self.run.release.replicas), "none of its replicas has a node"):
+        if self.exempt(not self.run.placeable(self.run.release.replicas), "can take any of its replicas"):
             if self.awaits_data() and self._due and self._due.replicas <= self.shape.replicas:
                 return  # the release stays due
             self._due = None

@@ -35,7 +35,7 @@ class Quorum(Check):
             self._failed_at = self.world.now()
             self._killed_slots.add(process.slot)
         elif process.exit_code == STOPPED:
-            is_unknown = self.exempt(self.world.now() - self._failed_at < NOTICE_SECONDS, "once the managers know of it")
+            is_unknown = self.exempt(self.world.now() - self._failed_at < NOTICE_SECONDS, "after the managers know of it")
             self._check_others(process, is_unknown, "a member stops while another is missing")
 
     def paused(self, process):
