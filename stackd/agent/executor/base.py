@@ -251,7 +251,7 @@ class Controller(Protocol):
         ...
 
     def handles_stop_signal(self, pid: int) -> bool:
-        """Return True if the running task's first process has a handler for its stop signal now."""
+        """Return True if the running task's first process now catches its stop signal, or waits for it."""
         ...
 
     async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:

@@ -21,15 +21,18 @@ CLOCK_SECONDS = 0.005
 """Time by which a timer may seem to fire early, because the event loop's clock is coarse."""
 
 
-def has_handler(pid: int, signal_name: str) -> bool:
-    """Return True if a process catches a signal, according to `SigCgt` of proc(5). One that has ended catches none."""
+def handles_signal(pid: int, signal_name: str) -> bool:
+    """Return True if a process catches a signal, or blocks it to read it later, according to proc(5). False if it has ended."""
     try:
         status = Path(f"/proc/{pid}/status").read_bytes()
+        wait_channel = Path(f"/proc/{pid}/wchan").read_bytes()
     except OSError:
         return False
-    mask = re.search(rb"\nSigCgt:\s(\w+)", status)
+    if b"sigtimedwait" in wait_channel:  # tini waits there, and the kernel shows the awaited signals as unblocked
+        return True
     bit = 1 << (stop_signal(signal_name) - 1)
-    return mask is not None and bool(int(mask[1], 16) & bit)
+    masks = re.findall(rb"\nSig(?:Cgt|Blk):\s(\w+)", status)
+    return any(int(mask, 16) & bit for mask in masks)
 
 
 class GracePeriod:

@@ -42,11 +42,16 @@ pathlib.Path("/out/finishing").rename("/out/finished")
 
 SITE = """
 import pathlib, signal, socket, time
-signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+def block():
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+def catch():
+    signal.signal(signal.SIGTERM, lambda *_: None)
+def forget():
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
 listener = socket.create_server(("", 8000))
+{setup}
 pathlib.Path("/out/listening").touch()
-signal.sigwait([signal.SIGTERM])
-{reaction}
+{stop}
 pathlib.Path("/out/finished").touch()
 """
 
@@ -102,13 +107,20 @@ def test_stopping_worker_finishes_its_job_on_the_database_of_another_node(cluste
 
 
 @pytest.mark.parametrize(
-    ("stack", "reaction", "finishes"), [("deaf", "time.sleep(3600)", False), ("busy", "listener.close(); time.sleep(5)", True)]
+    ("stack", "setup", "stop", "finishes"),
+    [
+        ("deaf", "", "time.sleep(3600)", False),
+        ("closes", "catch()", "signal.pause(); forget(); listener.close(); time.sleep(5)", True),
+        ("catches", "catch()", "signal.pause(); time.sleep(5)", True),
+        ("blocks", "block()", "signal.sigwait([signal.SIGTERM]); time.sleep(5)", True),
+        ("like-tini", "block()", "signal.sigwait([signal.SIGTERM]); signal.sigtimedwait([signal.SIGTERM], 5)", True),
+    ],
 )
-def test_only_task_of_a_route_gets_a_longer_grace_period_only_once_it_has_closed_its_port(
-    cluster, tmp_path, stack, reaction, finishes
+def test_only_task_of_a_route_gets_a_longer_grace_period_unless_it_ignores_its_signal(
+    cluster, tmp_path, stack, setup, stop, finishes
 ):
-    keys = {"volumes": [f"{tmp_path}:/out"], "x-stackd": {"route": f"{stack}.test:8000"}}
-    web = service(SITE.format(reaction=reaction), "node1", stop_grace_period="3s", **keys)
+    keys = {"init": False, "volumes": [f"{tmp_path}:/out"], "x-stackd": {"route": f"{stack}.test:8000"}}
+    web = service(SITE.format(setup=setup, stop=stop), "node1", stop_grace_period="3s", **keys)
     apply(cluster, stack, web=web)
     cluster.eventually((tmp_path / "listening").exists, "the site listens")
 

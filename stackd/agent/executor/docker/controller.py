@@ -50,7 +50,7 @@ from stackd.agent.executor.docker.volume_options import mismatched_volumes
 from stackd.agent.executor.docker.waiter import GONE, ContainerWaiter
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import describe_failed_check
-from stackd.agent.executor.grace import GracePeriod, has_handler
+from stackd.agent.executor.grace import GracePeriod, handles_signal
 from stackd.agent.executor.health import resolve_health_check
 from stackd.agent.executor.lifecycle import kept_volume
 from stackd.agent.executor.log_files import LogFiles
@@ -273,7 +273,7 @@ class DockerController:
         return own_sockets(pid)
 
     def handles_stop_signal(self, pid: int) -> bool:
-        return has_handler(pid, self._host.watch.track(self._container.id).stop_signal)
+        return handles_signal(pid, self._host.watch.track(self._container.id).stop_signal)
 
     def _waiting_at_gate(self) -> ContainerInfo | None:
         """Return the container if it was started in advance and stackd's entrypoint wrapper is known to be still blocking its

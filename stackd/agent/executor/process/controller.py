@@ -33,7 +33,7 @@ from stackd.agent.executor.base import (
 )
 from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import KILLED_CODE, describe_failed_check, exit_of, stop_signal
-from stackd.agent.executor.grace import GracePeriod, has_handler
+from stackd.agent.executor.grace import GracePeriod, handles_signal
 from stackd.agent.executor.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
 from stackd.agent.executor.host_policy import check_host_access
 from stackd.agent.executor.lifecycle import anonymous_targets, kills_unhealthy, with_kept_volumes
@@ -223,7 +223,7 @@ class ProcessController:
         return self._ports.listeners(pid)
 
     def handles_stop_signal(self, pid: int) -> bool:
-        return has_handler(pid, self._container.stop_signal)
+        return handles_signal(pid, self._container.stop_signal)
 
     async def wait(self, on_oom_kills: Callable[[int], None] | None = None) -> ExitStatus:
         monitor = self._monitor()
