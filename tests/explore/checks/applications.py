@@ -29,7 +29,7 @@ class Applications(Check):
 
     def node_left(self, node):
         is_used = any(process.node == node for tier in TIERS for process in self.run.running(tier))
-        if self.exempt(is_used and not self.run.is_doing(*PLANNED_WORK), "loses its node"):
+        if self.exempt(is_used and not self.run.is_doing(*PLANNED_WORK), "or loses its node, its requests in progress fail"):
             self._is_covered = False
 
     def started(self, process):

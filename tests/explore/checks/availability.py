@@ -65,7 +65,7 @@ class Availability(Check):
         shape, batch = self.shape, self.shape.parallelism or math.inf
         if self.exempt(shape.failure_action == "continue" and self._has_failed(), "`failure_action: continue`"):
             return math.inf
-        lost = self.exempt(self._lost_to_late_crashes(), "and takes all of them down")
+        lost = self.exempt(self._lost_to_late_crashes(), "every replica that it reaches is lost")
         if is_chosen:
             decided_at = self.world.now() - STOP_SECONDS
             lost = [process for process in lost if process.exit_code == CRASHED and process.ended_at >= decided_at]
@@ -112,9 +112,9 @@ class Availability(Check):
     async def settled(self):
         if self.is_stopped() or (self.shape.has_rows and self.awaits_data()):
             return
-        serving, placeable = self._serving(), self.exempt(self.run.placeable(self._replicas), "If a replica has no node")
+        serving, placeable = self._serving(), self.exempt(self.run.placeable(self._replicas), "a replica has no node to run on")
         self._taken = min(self._taken, self._replicas - placeable)
-        is_unfinished = self._has_failed() or self.exempt(self.run.is_paused, "A pause or a rollback stops")
+        is_unfinished = self._has_failed() or self.exempt(self.run.is_paused, "if the update is paused or rolled back")
         needed = placeable - (self._allowance() if is_unfinished else 0)
         self.require(serving >= needed, "too few replicas serve in the end", serving)
         if self.shape.has_route:

@@ -46,7 +46,7 @@ class Check:
         )
 
     def is_stopped(self):
-        return self.exempt(self.run.is_stopped, "runs nothing until you run `stackd start`")
+        return self.exempt(self.run.is_stopped, "but runs nothing until you run `stackd start`")
 
     def is_worker_stopped(self):
         return self.exempt(self.run.is_worker_stopped, "or the service is stopped", "reference/commands.md")
@@ -57,7 +57,7 @@ class Check:
         is_unproven = self.shape.has_staging and not is_good
         return self.exempt(
             is_unproven or (self.shape.gate and self.run.admitted != self.run.newest_commit),
-            "approval or deployment window",
+            "waits for its approval or deployment window",
         )
 
     def is_interrupted(self):
@@ -77,7 +77,7 @@ class Check:
         return not build.is_good and self.seems_to_work(build)
 
     def awaits_data(self):
-        return self.exempt(self.run.awaits_data(), "A service never starts on empty or outdated data")
+        return self.exempt(self.run.awaits_data(), "never starts on empty or outdated data in place of its own data")
 
     def has_members(self, release):
         """Return True if the replicas are members. The `defaults` line then gives their tasks `unhealthy: keep`."""
@@ -88,13 +88,13 @@ class Check:
         release = self.run.release
         return self.exempt(
             self.has_members(release) and (self.run.awaits_data() or self.run.placeable(release.replicas) < release.replicas),
-            "database waits for a missing replica",
+            "a replicated database waits for a missing replica to return",
         )
 
     def meets_blocked_path(self):
         """Return True if a firewall is between the entry node and the service, or a node that its new tasks may need."""
         return self.exempt(
-            self.shape.has_probes and self.world.blocked, "a routed service or its new tasks, the deployment fails"
+            self.shape.has_probes and self.world.blocked, "a deployment that failed because the proxies were cut off"
         )
 
     def has_never_worked(self):

@@ -31,7 +31,7 @@ class Corrections(Check):
             self._recent.append(release)
 
     def step_began(self, step):
-        if self.exempt(step.name in (*ROLLBACKS, "pause"), "A pause or a rollback stops"):
+        if self.exempt(step.name in (*ROLLBACKS, "pause"), "stops deploying a fix if the update is paused or rolled back"):
             self._due = None
 
     def updating(self, build):
@@ -42,7 +42,7 @@ class Corrections(Check):
 
     def node_left(self, node):
         has_migration = any(one.node == node for one in self.run.running("migrate"))
-        if self.exempt(has_migration and not self.run.is_doing(*PLANNED_WORK), "runs its migration is lost"):
+        if self.exempt(has_migration and not self.run.is_doing(*PLANNED_WORK), "if the migration loses its node"):
             self._due = None
 
     def exited(self, process):
@@ -55,7 +55,7 @@ class Corrections(Check):
 
     def committed(self, release):
         self._recent.append(release)
-        is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "approval or deployment window")
+        is_gated = self.exempt(self.shape.gate and not self.run.is_doing("correct"), "its approval or deployment window")
         stacks = self.run.pushes[self.run.newest_commit].stacks
         if is_gated:
             self._due = None
@@ -67,12 +67,12 @@ class Corrections(Check):
             self._due = self.run.release
 
     def approved(self, release):
-        if not self.exempt(STACK in self.run.rejected, "A pause or a rollback stops"):
+        if not self.exempt(STACK in self.run.rejected, "stops deploying a fix if the update is paused or rolled back"):
             self._due = release
 
     async def settled(self):
         self._older_processes = len(self.world.processes())
-        if self.exempt(not self.run.placeable(self.run.release.replicas), "can take any of its replicas"):
+        if self.exempt(not self.run.placeable(self.run.release.replicas), "fails if no node can take any of its replicas"):
             if self.awaits_data() and self._due and self._due.replicas <= self.shape.replicas:
                 return  # the release stays due
             self._due = None
@@ -87,9 +87,9 @@ class Corrections(Check):
     async def _check_effect(self, release):
         run = self.run
         builds = [one.build for one in run.serving()]
-        placeable = self.exempt(run.placeable(release.replicas), "every replica that has a node")
+        placeable = self.exempt(run.placeable(release.replicas), "reaches every replica that has a node to run on")
         is_added = placeable < release.replicas > min(one.replicas for one in self._recent)
-        if self.exempt(self.shape.reverts and is_added, "adds a replica that no node can take"):
+        if self.exempt(self.shape.reverts and is_added, "A release fails if it adds a replica that no node can take"):
             return
         self.require(builds == [release.build] * placeable, "a good release doesn't reach every replica", *builds)
         self.require(run.running("web") == run.serving(), "a broken replica remains", *run.running("web"))

@@ -56,7 +56,7 @@ class Data(Check):
     def _may_need_person(self):
         """Return True until the cluster recovers from a disturbance. A rebuild also meets what older ones left."""
         is_rebuilt = self.exempt(
-            self.run.has_done("rebuild-from-git", "rebuild-failing-over", until=RECOVERED), "A rebuilt cluster knows of earlier"
+            self.run.has_done("rebuild-from-git", "rebuild-failing-over", until=RECOVERED), "so a service may start empty"
         )
         until = () if is_rebuilt else RECOVERED
         return self.exempt(self.run.journal.names(until) - _NEED_NO_PERSON, "unless you tell it to")

@@ -53,13 +53,13 @@ class Gates(Check):
             self.run.is_doing("service-rollback"), "Manual and automatic rollbacks need no approval"
         ):
             allowed = [(one.build, one.replicas) for one in self._admitted]
-            if before and self.exempt(self.shape.reverts and not before.build.is_good, "rollbacks need no approval"):
+            if before and self.exempt(self.shape.reverts and not before.build.is_good, "automatic rollbacks need no approval"):
                 allowed += [(one.build, one.replicas) for one in self._ever_admitted]
             self.require(after and after[:2] in allowed, "a service changes ahead of its gate", service, after)
         elif service.startswith(f"{STACK}_worker"):
-            is_undone = self.exempt(self.run.is_doing("stack-rollback"), "automatic rollbacks need no approval")
+            is_undone = self.exempt(self.run.is_doing("stack-rollback"), "Manual and automatic rollbacks need no approval")
             releases = self._admitted if is_undone else self._admitted[-1:]
-            if before and self.exempt(self.shape.line and not before.build.is_good, "rollbacks need no approval"):
+            if before and self.exempt(self.shape.line and not before.build.is_good, "automatic rollbacks need no approval"):
                 releases = self._ever_admitted
             allowed = [one.worker if service == f"{STACK}_{one.worker_name}" else None for one in releases]
             self.require((after and after.build) in allowed, "a service changes ahead of its gate", service)
@@ -98,7 +98,7 @@ class Previews(Check):
             self._compare()
 
     def _compare(self):
-        if self.exempt(not self._was_idle or self.run.commands[-1].exit_code != 0, "an unfinished deployment, or a failure"):
+        if self.exempt(not self._was_idle or self.run.commands[-1].exit_code != 0, "an earlier deployment is unfinished"):
             return
         before, after = self._before, self.world.definitions
         changed = {name for name in before | after if name.startswith(f"{STACK}_") and before.get(name) != after.get(name)}

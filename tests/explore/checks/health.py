@@ -59,7 +59,7 @@ class Health(Check):
         if self.awaits_data() or self.is_stopped() or self.is_worker_stopped() or self.is_interrupted():
             return
         name = stack["name"]
-        if self.exempt(self._is_broken(self.run.admitted, name) and self.is_gated(name), "approval or deployment window"):
+        if self.exempt(self._is_broken(self.run.admitted, name) and self.is_gated(name), "its approval or deployment window"):
             return  # the old tasks match the fix, but the update to the deployed commit has really failed
         # Without a source, a rollback says what is wanted. It also redefines the jobs, which no process shows.
         is_replaced = name in self.run.rejected and (

@@ -50,7 +50,7 @@ class Hints(Check):
                     copy.name in text and copy.hostname in text, "a hint drops data that it doesn't name", copy.key, text
                 )
                 is_there = _is_connected(cluster, copy.node_id) and _has_copy(nodes[copy.node_id].host, copy.name)
-                is_choice = self.exempt("--to" in line, "choose between two copies")
+                is_choice = self.exempt("--to" in line, "you must choose between two copies of a volume")
                 self.require(not is_there or is_choice, "a hint drops data on a connected node", copy.key, text)
 
     def _inputs(self, line):

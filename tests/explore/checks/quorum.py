@@ -35,14 +35,14 @@ class Quorum(Check):
             self._failed_at = self.world.now()
             self._killed_slots.add(process.slot)
         elif process.exit_code == STOPPED:
-            is_unknown = self.exempt(self.world.now() - self._failed_at < NOTICE_SECONDS, "after the managers know of it")
+            is_unknown = self.exempt(self.world.now() - self._failed_at < NOTICE_SECONDS, "only after the managers know of it")
             self._check_others(process, is_unknown, "a member stops while another is missing")
 
     def paused(self, process):
         killed = self._killed_slots - {member.slot for member in self.run.serving()}
         builds = {member.slot: member.build for member in self.world.processes()}
         is_broken = not all(build.is_good for build in (*builds.values(), self.run.release.build))
-        excused = self.exempt(len(killed) + is_broken, "Backups go on while a database replica is lost")
+        excused = self.exempt(len(killed) + is_broken, "Backups go on while a database replica is lost or broken")
         self._check_others(process, excused, "a member is paused while another is missing")
         self._paused_at[process.slot] = self.world.now()
 

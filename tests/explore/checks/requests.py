@@ -53,9 +53,9 @@ class Requests(Check):
             self._asked_for = after.build if is_asked else None
         is_bad = service == WEB and after and not after.build.is_good
         if is_bad and self.exempt(after.build.kind not in NEVER_START, "crashes or is unreachable"):
-            is_down = self.exempt(not self.run.serving(), "if a release is under way")
+            is_down = self.exempt(not self.run.serving(), "they may fail if a release is under way")
             is_safe = self.shape.line and not self.shape.has_volume and not is_down
-            self._is_covered &= not self.exempt(not is_safe, "takes a site down until you roll back")
+            self._is_covered &= not self.exempt(not is_safe, "a crashing release takes a site down until you roll back")
 
     def routes_changed(self):
         now, backends = self.world.now(), [process for process, _ in self.world.backends().values()]
@@ -79,9 +79,9 @@ class Requests(Check):
         if self.shape.ignores_signal:
             self.routes_changed()  # the kill at the end of its grace period must not excuse the wait for it
         if process.exit_code == KILLED:
-            is_repeated = self.exempt(self.world.now() - self._killed_at < CRASH_LOOP_SECONDS, "or keeps crashing")
+            is_repeated = self.exempt(self.world.now() - self._killed_at < CRASH_LOOP_SECONDS, "keeps crashing, answers 503")
             may_start = self.world.is_deploying() and self.run.release.build.kind not in NEVER_START
-            self._is_covered &= not (is_repeated or self.exempt(may_start, "if a release is under way"))
+            self._is_covered &= not (is_repeated or self.exempt(may_start, "they may fail if a release is under way"))
             self._killed_at = self.world.now()
         if self._is_covered and process.exit_code == STOPPED:
             is_routed = any(one is process for one, _ in self.world.backends().values())

@@ -44,7 +44,7 @@ class Results(Check):
     def _deciding_part(self, command, ours, later):
         """Return the deployment that decides a commit's result. That may be the one which has waited for a build."""
         may_follow = command.commit and ours.left and ours.result in ("converged", "rolling")
-        if self.exempt(self.shape.is_built and may_follow, "only if all its stacks' deployments succeed"):
+        if self.exempt(self.shape.is_built and may_follow, "successful only if all its stacks' deployments succeed"):
             rest = (row for row in reversed(later) if (row.source, row.commit) == (ours.source, ours.commit))
             return next((row for row in rest if not row.back_from and row.result != "converged"), ours)
         return ours
@@ -85,7 +85,7 @@ class Results(Check):
             "operations/high-availability.md",
         ):
             return True
-        return self.exempt(self.run.is_paused or self.run.awaits_data(), "A deployment can wait without limit for a person")
+        return self.exempt(self.run.is_paused or self.run.awaits_data(), "can wait without limit for a person's decision")
 
     async def settled(self):
         while self._overtaken:

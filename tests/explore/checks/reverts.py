@@ -37,7 +37,7 @@ class Reverts(Check):
 
     def _needs_new_web(self):
         """Return True if visitors would lose their site if web returned with the broken worker."""
-        is_tied = self.exempt(self.run.is_doing("new-password"), "only the failed services return")
+        is_tied = self.exempt(self.run.is_doing("new-password"), "stackd rolls back only the services that failed")
         is_broken = self.exempt(self.run.is_doing("one-way", "old-errors"), "keeps the new version serving or starts it again")
         return is_tied or is_broken
 
@@ -72,7 +72,7 @@ class Groups(Check):
         release = self.run.release
         for stack in self.shape.stacks:
             group = self.run.group_of(stack)
-            if self.is_gated(stack) or self.exempt(self.run.rejected.keys() & group, "A pause or a rollback stops"):
+            if self.is_gated(stack) or self.exempt(self.run.rejected.keys() & group, "if the update is paused or rolled back"):
                 continue
             if all(release.part(member).is_good for member in group):
                 running = self.witness.running(stack)

@@ -70,5 +70,5 @@ class Rollbacks(Check):
         build = self.world.definitions[WEB].build
         self._last_working = self.witness.working_builds(STACK).get("web", self._last_working)
         is_automatic = self.shape.reverts or self.shape.failure_action == "rollback"
-        if is_automatic and not self.exempt(self.run.is_paused, "A deployment can wait without limit for a person"):
+        if is_automatic and not self.exempt(self.run.is_paused, "A deployment can wait without limit for a person's decision"):
             self.require(self.seems_to_work(build), "a failed release isn't rolled back", build)

@@ -12,5 +12,5 @@ class Stops(Check):
 
     async def settled(self):
         running = [one for one in self.world.processes() if one.stack == STACK and one.exit_code is None]
-        running = [one for one in running if not self.exempt(one.node in self.run.lost, "stops once its daemon is back")]
+        running = [one for one in running if not self.exempt(one.node in self.run.lost, "stop once the node's daemon is back")]
         self.require(not (self.is_stopped() and running), "a stopped stack keeps a task", *running)

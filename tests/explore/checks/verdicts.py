@@ -132,7 +132,7 @@ class Verdicts(Check):
         waited = takewhile(lambda commit: commit not in deployed, reversed(earlier))
         stacks = {stack for commit in waited for stack in self.run.pushes[commit].stacks}
         is_bad = not all(self.run.release.part(stack).is_good for stack in stacks)
-        return self.exempt(is_bad, "become one entry in `history`")
+        return self.exempt(is_bad, "for the same approval, become one entry in `history`")
 
     def _may_wait(self):
         return self.is_gated() or self.is_stopped() or self.is_worker_stopped() or self.awaits_data() or self.is_interrupted()
