@@ -28,6 +28,7 @@ DEFAULTS_LEVELS = {"1.2": 8, "1.3": 9}
 
 BUILDER_LEVEL = 9
 LAUNCH_LEVEL = 10
+NEW_KEYS_LEVEL = 11
 
 NEEDS = ("root", "net", "docker", "busybox", "git", "haproxy", "postgres", "postgres-next", "applications")
 
@@ -129,7 +130,7 @@ def _compare_applications(names, commits, old, new, wrong_results):
         print("".join(lines), end="", flush=True)
 
     programs = [STACKD if version == CHECKOUT else Release(version).program for version in (old, new)]
-    replay = replay_all(known, commits, programs, report)
+    replay = replay_all(known, commits, programs, report, old_reads_new_keys=recorded_level(old) >= NEW_KEYS_LEVEL)
     print(f"The commands, the failed and slow requests, and the daemons' logs are in {LOGS}")
     return [*sorted(find_faults(old, replay.old, replay.new, wrong_results, compare_experiences)), *replay.errors]
 

@@ -54,7 +54,7 @@ class Step(NamedTuple):
 
     @property
     def upgraded_files(self):
-        """Return the files of the upgraded copy, which alone can read the `new_keys`."""
+        """Return the files for a version that can read the `new_keys`."""
         return _change(self.files, Commit(compose=self.new_keys))
 
 

@@ -38,7 +38,7 @@ class Replay(NamedTuple):
     errors: list[str]
 
 
-def replay_all(names, commits, programs, report):
+def replay_all(names, commits, programs, report, *, old_reads_new_keys):
     """Replay the applications side by side. `programs` has the old and the new `stackd`, and `report` gets each step."""
     replay = Replay({}, {}, [])
     interrupted = threading.Event()
@@ -51,6 +51,8 @@ def replay_all(names, commits, programs, report):
             with ExitStack() as exits:
                 copies = _set_up(name, programs[0], exits)
                 steps = [Step(UPGRADE, {}), *list_steps(APPLICATIONS[name], commits)]
+                if old_reads_new_keys:
+                    steps = [step._replace(files=step.upgraded_files) for step in steps]
                 for step in steps:
                     if interrupted.is_set():
                         return
