@@ -11,6 +11,7 @@ from stackd.cli.servers.payload import Payload, source_archive
 from tests.integration.install.conftest import ROOT, package_in
 from tests.manual.pages import Page
 from tests.support.builders.sources import write
+from tests.support.cache_lock import cache_lock
 from tests.support.hosts.booted_debian import CACHE, booted_debian, server_tree
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.servers.gitea import gitea_server
@@ -32,11 +33,12 @@ def cached(name, create):
     """Return a folder that `create` has filled, and keep it until stackd's source changes."""
     folder = CACHE / name
     stamp = folder / Payload("source", "", source_archive()).digest
-    if not stamp.exists():
-        shutil.rmtree(folder, ignore_errors=True)
-        folder.mkdir(parents=True)
-        create(folder)
-        stamp.touch()
+    with cache_lock(folder):
+        if not stamp.exists():
+            shutil.rmtree(folder, ignore_errors=True)
+            folder.mkdir(parents=True)
+            create(folder)
+            stamp.touch()
     return folder
 
 

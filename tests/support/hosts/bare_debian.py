@@ -8,7 +8,6 @@ Python packages come from a local directory, because there is no network access.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import shutil
 import subprocess
@@ -17,6 +16,8 @@ import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+
+from tests.support.cache_lock import cache_lock
 
 CHECKOUT = Path(__file__).parents[3]
 SUITE = "bookworm"
@@ -92,8 +93,7 @@ def _installed(added: str) -> Path:
     """Return the cached debootstrap tree, building it if necessary. A lock keeps concurrent runs from building it twice."""
     cache = CHECKOUT / "build" / "bare-debian"
     cache.mkdir(parents=True, exist_ok=True)
-    with (cache / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with cache_lock(cache):
         root = cache / f"{SUITE}-{added}"
         if not root.exists():
             draft = cache / "draft"

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support.cache_lock import cache_lock
 from tests.support.hosts.debian_tree import DebianTree
 from tests.support.hosts.dockerd import wait_until
 from tests.support.hosts.namespaces import Host
@@ -61,10 +62,11 @@ def server_tree(suite: str, name: str = "server", *packages: str) -> DebianTree:
     base = DebianTree(CACHE / suite)
     base.bootstrap(suite)
     tree = DebianTree(CACHE / f"{suite}-{name}")
-    if not tree.root.exists():
-        subprocess.run(["cp", "--archive", base.root, tree.root], check=True)
-    tree.satisfy(("systemd-sysv", "dbus", "openssh-server", *packages))
-    shutil.rmtree(tree.root / "var/lib/apt/lists", ignore_errors=True)
+    with cache_lock(tree.root):
+        if not tree.root.exists():
+            subprocess.run(["cp", "--archive", base.root, tree.root], check=True)
+        tree.satisfy(("systemd-sysv", "dbus", "openssh-server", *packages))
+        shutil.rmtree(tree.root / "var/lib/apt/lists", ignore_errors=True)
     return tree
 
 

@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support.cache_lock import cache_lock
+
 _ENTER = 'mount -t proc proc "$0/proc"; mount --rbind /dev "$0/dev"; chroot "$0" "$@"; exit'
 """The shell stays process 1, so that the namespace ends with `unshare` even if the command changes its user."""
 _ENVIRONMENT = {
@@ -34,13 +36,14 @@ class DebianTree:
     def bootstrap(self, suite: str) -> None:
         """Install a minimal system, unless an earlier call has completed."""
         done = self.root / ".bootstrapped"
-        if not done.exists():
-            shutil.rmtree(self.root, ignore_errors=True)
-            self.root.mkdir(parents=True)
-            command = ["unshare", "--mount", "debootstrap", "--variant=minbase", suite, self.root]
-            subprocess.run(command, check=True)
-            (self.root / "etc/dpkg/dpkg.cfg.d/no-sync").write_text("force-unsafe-io\n")
-            done.touch()
+        with cache_lock(self.root):
+            if not done.exists():
+                shutil.rmtree(self.root, ignore_errors=True)
+                self.root.mkdir(parents=True)
+                command = ["unshare", "--mount", "debootstrap", "--variant=minbase", suite, self.root]
+                subprocess.run(command, check=True)
+                (self.root / "etc/dpkg/dpkg.cfg.d/no-sync").write_text("force-unsafe-io\n")
+                done.touch()
 
     def satisfy(self, relations: Sequence[str]) -> None:
         """Install packages without their recommendations, unless the last call was for the same ones."""
