@@ -568,6 +568,7 @@ class MemoryDaemon:
 
     def _respond(self, method: AnyMethod, request: Any) -> Any:
         assert isinstance(request, method.request)
+        codec.decode(codec.encode_request(request), method.request)  # a daemon refuses a malformed request
         if self.failure is not None:
             raise self.failure
         if method in self.handlers:

@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from stackd.base.time import Duration
 from stackd.cli.commands.stacks.apply import apply
 from stackd.cli.core.options import RejectedOption, example, host_option, output_option, resolve_option, wait_options
 
@@ -35,4 +36,4 @@ def deploy(ctx: click.Context, /, name: str, paths: tuple[str, ...], **options: 
 
     Equivalent to `stackd apply -p NAME -f PATH`.
     """
-    ctx.invoke(apply, paths=paths, project_name=name, **options)
+    ctx.invoke(apply, paths=paths, project_name=name, preview=Duration(0), **options)
