@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from stackd.base.ids import NodeId
 from stackd.engine.state.model import Task
-from stackd.engine.state.status import NODE_CONDITION_LEVEL, NodeStatus
+from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability, NodeState
@@ -40,9 +40,8 @@ class EngineFailureChecker:
         now = asyncio.get_running_loop().time()
         if any(isinstance(row, NodeStatus) and row.state is NodeState.UNKNOWN for row in changes.puts):
             self._leader_since = now
-        is_supported = present.cluster is not None and present.cluster.feature_level >= NODE_CONDITION_LEVEL
         for node_id, host in self._hosts.items():
-            if not is_supported or not _has_other_usable_node(present, node_id):
+            if not _has_other_usable_node(present, node_id):
                 self._others_since[node_id] = now
             since = max(host.engine_dead_since, self._leader_since, self._others_since.get(node_id, 0.0))
             if not host.engine_up and now - since > EVICTION_DEADLINE_SECONDS:

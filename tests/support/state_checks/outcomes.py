@@ -8,13 +8,12 @@ from stackd.engine.outcome.members import judged_stacks
 from stackd.engine.outcome.revert_extent import Extents
 from stackd.engine.outcome.revision_results import open_releases, open_revisions, release_result, replaces_state, scan_revision
 from stackd.engine.outcome.service_outcomes import judge_service
-from stackd.engine.state.model.outcomes import OUTCOMES_LEVEL
 from stackd.engine.state.view import View
 
 
 def check_outcomes(view: View) -> Iterator[str]:
     """Yield each stored outcome or result that is wrong. This holds after a step that has deferred no work."""
-    if view.cluster is None or view.cluster.feature_level < OUTCOMES_LEVEL:
+    if view.cluster is None:
         return
     for service in view.services.values():
         stored = view.outcomes.get(service.id)

@@ -53,10 +53,8 @@ class Selection:
         return {*self.kept_stacks(), *(broken.name for broken in self.snapshot.broken)}
 
     def revert_groups(self) -> tuple[tuple[str, str], ...]:
-        """Return each stack that has a `revert_group` of its own, with that value. Removed and skipped stacks have one too."""
+        """Return each stack whose `revert_group` isn't `all`, with that value. Removed and skipped stacks have one too."""
         snapshot = self.snapshot
-        if not snapshot.settings.has_revert_groups:
-            return ()  # spares each commit a look at every stack's rules
         files = {**{broken.name: broken.file for broken in snapshot.broken}, **self.owned, **snapshot.stack_files}
         chosen = ((stack, snapshot.settings.rules_for(stack, file).revert_group) for stack, file in sorted(files.items()))
         return tuple((stack, group) for stack, group in chosen if group != ALL_STACKS)
