@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from stackd import __version__
 from stackd.api.agent.exec import EXEC_FEATURE, TASK_REQUESTS_FEATURE
 from stackd.api.agent.images import LocalImagesReport
 from stackd.api.agent.logs import LogLine
@@ -220,7 +221,7 @@ class LiveManager:
         self.writer.listen(self._work)
         self.tags = TagResolver(lambda: self.view, self._ask, self.writer.submit, self._find_copies)
         control = Control(
-            identity=ManagerIdentity(node_id=NODE, version="1.2.3", data_dir="/var/lib/stackd", pid=42),
+            identity=ManagerIdentity(node_id=NODE, version=__version__, data_dir="/var/lib/stackd", pid=42),
             writer=self.writer,
             sealer=self.key,
             sources=self.sources,
@@ -252,7 +253,7 @@ class LiveManager:
             features=("ports-map", EXEC_FEATURE, TASK_REQUESTS_FEATURE),
             resources=Resources(nano_cpus=8 * 10**9),
         )
-        return RegisterNode(id=NODE, description=description, node=a_node(1))
+        return RegisterNode(id=NODE, description=description, node=a_node(1), version=__version__)
 
     async def _ask(self, image: str) -> TagLookup:
         if image in self.local_images:

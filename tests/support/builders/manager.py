@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from stackd import __version__
 from stackd.api.agent.messages import Hello
 from stackd.base.ids import BlobDigest, NodeId, ServiceId, TaskId
 from stackd.base.records import encode
@@ -77,11 +78,11 @@ def a_task_status(task_id: str = "t1", state: TaskState = TaskState.ASSIGNED) ->
 
 
 def a_node_status(node: str = NODE, state: NodeState = NodeState.READY) -> NodeStatus:
-    return NodeStatus(id=NodeId(node), state=state, at=NOW)
+    return NodeStatus(id=NodeId(node), state=state, at=NOW, version=__version__)
 
 
 def a_hello(node: str = NODE) -> Hello:
-    return Hello(node_id=NodeId(node), description=NodeDescription(hostname=node), version="1")
+    return Hello(node_id=NodeId(node), description=NodeDescription(hostname=node), version=__version__)
 
 
 class DispatcherHarness:

@@ -42,7 +42,7 @@ def entries_of(records: Sequence[FileRecord]) -> list[Entry]:
 
 def a_member(disk: MemoryDisk, **settings: int) -> ClusterMember:
     """Return the member of a single-member cluster on `disk`."""
-    return ClusterMember(disk, SEALER, US, settings=Settings(**{"feature_level": 1, **settings}))  # type: ignore[arg-type]
+    return ClusterMember(disk, SEALER, US, settings=Settings(**settings))  # type: ignore[arg-type]
 
 
 def last_segment(disk: MemoryDisk) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from stackd import __version__
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.time import Instant
 from stackd.engine.schedule import placement
@@ -75,7 +76,7 @@ def a_node(
             availability=availability,
             labels=tuple(sorted((labels or {}).items())),
         ),
-        status=NodeStatus(id=NodeId(name), state=state, at=NOW, address=address, description=description),
+        status=NodeStatus(id=NodeId(name), state=state, at=NOW, address=address, description=description, version=__version__),
         available=resources,
         **account,
     )

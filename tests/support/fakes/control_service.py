@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from stackd import __version__
 from stackd.api.cluster import (
     BACKUP,
     CHANGE_CERTIFICATES,
@@ -24,13 +25,14 @@ from stackd.api.cluster import (
     BackupPiece,
     IssuedUser,
     JoinTokenResponse,
+    QuorumResponse,
     UnlockKeyResponse,
     Users,
 )
-from stackd.api.control.applications import APPLICATIONS
-from stackd.api.control.builders import SOURCE_WAITS
+from stackd.api.control.applications import APPLICATIONS, ApplicationState, ApplicationStatus, ApplicationView
+from stackd.api.control.builders import SOURCE_WAITS, SourceWaits, SourceWaitsRequest, SourceWaitsView
 from stackd.api.control.cluster_settings import UPDATE_CLUSTER
-from stackd.api.control.commits import COMMIT_RESULT
+from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitResultView, CommitState
 from stackd.api.control.logs import LOGS
 from stackd.api.control.networks import CREATE_NETWORK, NETWORKS, Networks
 from stackd.api.control.objects import (
@@ -43,8 +45,8 @@ from stackd.api.control.objects import (
     Configs,
     Secrets,
 )
-from stackd.api.control.plans import PLAN_METHODS
-from stackd.api.control.revisions import RevisionChangeView, RevisionView
+from stackd.api.control.plans import PLAN_ANY_LOSS, PLAN_NODE_LOSS, PLAN_SOURCE, LossReportView, NodeLossView
+from stackd.api.control.revisions import EndingView, Remaining, RevisionChangeView, RevisionView
 from stackd.api.control.service import (
     APPLY,
     DOWN,
@@ -89,6 +91,7 @@ from stackd.api.views import (
     LogLineView,
     NetworkView,
     NodeView,
+    OutcomeView,
     PlanView,
     PortView,
     ProblemView,
@@ -108,13 +111,17 @@ from stackd.api.views import (
 from stackd.api.views.volumes import LeavePlan
 from stackd.base.errors import NotFound, StackdError
 from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.waiting import AFTER_FAULT
 
 SILENCE_SECONDS = 30.0
 """Maximum time that a fake response stream with nothing to send blocks a test."""
 
 
 def a_service(name: str = "shop_web", **fields: Any) -> ServiceView:
-    """Build a converged service with three running tasks. `fields` override the defaults."""
+    """Build a converged service with three running tasks. `fields` override the defaults.
+
+    Unless `outcome` is given, it is the one that a manager stores for a service in that state.
+    """
     service = ServiceView(
         id="k3v5m1q0x8c2z7b4n6a9s1d3f",
         name=name,
@@ -138,7 +145,51 @@ def a_service(name: str = "shop_web", **fields: Any) -> ServiceView:
         created_at="2026-05-01T11:00:00.000Z",
         updated_at="2026-05-01T11:30:00.000Z",
     )
-    return msgspec.structs.replace(service, **fields)
+    service = msgspec.structs.replace(service, **fields)
+    if "outcome" in fields or service.removing:
+        return service
+    return msgspec.structs.replace(service, outcome=_outcome_of(service))
+
+
+def _outcome_of(service: ServiceView) -> OutcomeView:
+    rollout = service.rollout or a_rollout("completed")
+    rollback = ""
+    if rollout.state == "rollback_completed":
+        rollback = rollout.message or "rolled back to the previous spec"
+    if service.frozen:
+        return OutcomeView(state="failed", cause="frozen", message=f"{AFTER_FAULT}: {service.frozen}")
+    if rollout.state in ("paused", "rollback_paused"):
+        return OutcomeView(state="failed", cause="update-failed", message=rollout.message, crashes=service.failures)
+    if service.converged:
+        return OutcomeView(state="converged", rollback=rollback, has_converged=True)
+    if service.health == "failed":
+        return OutcomeView(state="failed", cause="not-restarted", message=service.message, crashes=service.failures)
+    if service.refused:
+        return OutcomeView(state="failed", cause="rejected", message=service.refused.reason)
+    state = "waiting" if service.waits_for else "rolling"
+    # Nothing ends a fake's rollout, so a command's own timeout has to.
+    return OutcomeView(state=state, rollback=rollback, has_deadline=False, crashes=service.failures)
+
+
+def an_ending(state: str) -> EndingView:
+    """Build the ending of a deployment whose result so far is `state`, and that no revert follows."""
+    is_unfinished = state in ("pending", "rolling")
+    return EndingView(state=state, remaining=Remaining.DEPLOYMENT if is_unfinished else Remaining.NOTHING)
+
+
+def some_services(services: Iterable[ServiceView], **fields: Any) -> Services:
+    """Build a manager's list of services, with the ending that follows from their outcomes. `fields` override the defaults."""
+    items = tuple(services)
+    outcomes = [service.outcome for service in items if service.outcome is not None]
+    if any(outcome.rollback for outcome in outcomes):
+        state = "rolled_back"
+    elif any(outcome.state == "failed" for outcome in outcomes):
+        state = "failed"
+    elif all(outcome.state == "converged" for outcome in outcomes):
+        state = "converged"
+    else:
+        state = "rolling"
+    return msgspec.structs.replace(Services(items=items, ending=an_ending(state)), **fields)
 
 
 def a_problem(**fields: Any) -> ProblemView:
@@ -255,6 +306,21 @@ def a_stack(name: str = "shop", **fields: Any) -> StackView:
     return msgspec.structs.replace(stack, **fields)
 
 
+def an_application(stack: StackView, **fields: Any) -> ApplicationView:
+    """Build the application of `stack`, which has no site and no newer commit. `fields` override the defaults."""
+    states = {"healthy": ApplicationState.LIVE, "progressing": ApplicationState.DEPLOYING, "failed": ApplicationState.FAILING}
+    application = ApplicationView(
+        **msgspec.structs.asdict(stack),
+        state=states.get(stack.health, ApplicationState.DEGRADED),
+        url="",
+        live=None,
+        newer=None,
+        progress="",
+        image_labels={},
+    )
+    return msgspec.structs.replace(application, **fields)
+
+
 def a_source(**fields: Any) -> SourceView:
     source = SourceView(
         name="main",
@@ -277,7 +343,7 @@ def a_source(**fields: Any) -> SourceView:
 def a_status(**fields: Any) -> StatusView:
     status = StatusView(
         cluster_id="c1uster",
-        version="0.1.0",
+        version=__version__,
         leader="east",
         sync="synced",
         health="healthy",
@@ -308,6 +374,7 @@ def a_node(**fields: Any) -> NodeView:
         labels={"disk": "ssd"},
         tasks=3,
         message="",
+        version=__version__,
     )
     return msgspec.structs.replace(node, **fields)
 
@@ -497,9 +564,18 @@ class MemoryDaemon:
 
         self.handlers: dict[AnyMethod, Callable[[Any], Any]] = {
             VERSION: lambda _: VersionResponse(
-                version="0.1.0", data_dir="/var/lib/stackd", pid=77, node_id=self.connected_node_id
+                version=__version__, data_dir="/var/lib/stackd", pid=77, node_id=self.connected_node_id
             ),
             STATUS: lambda _: self.state,
+            APPLICATIONS: lambda _: ApplicationStatus(
+                status=self.state, applications=tuple(map(an_application, self.state.stacks))
+            ),
+            SOURCE_WAITS: self._source_waits,
+            COMMIT_RESULT: self._commit_result,
+            QUORUM: lambda _: QuorumResponse(voters=1, unreachable=(), fenced_services=()),
+            PLAN_SOURCE: lambda _: self.planned,
+            PLAN_NODE_LOSS: lambda asked: NodeLossView(node=asked.node, services=()),
+            PLAN_ANY_LOSS: lambda _: LossReportView(nodes=()),
             APPLY: lambda _: self.apply_response,
             PLAN: lambda _: self.planned,
             SYNC: lambda _: self.state,
@@ -507,7 +583,7 @@ class MemoryDaemon:
             HISTORY: lambda _: Revisions(items=tuple(self.revision_list)),
             STACKS: lambda _: Stacks(items=tuple(self.stack_list)),
             SERVICES: self._services,
-            WATCH: lambda _: [Services(items=tuple(snapshot)) for snapshot in self.pushed],
+            WATCH: lambda _: [some_services(snapshot) for snapshot in self.pushed],
             TASKS: self._tasks,
             INSPECT: lambda asked: ServiceDetail(service=self._service(asked), spec={"container": {"image": "nginx:1.25"}}),
             SCALE: self._service,
@@ -573,8 +649,6 @@ class MemoryDaemon:
             raise self.failure
         if method in self.handlers:
             return self.handlers[method](request)
-        if method in (APPLICATIONS, *PLAN_METHODS, COMMIT_RESULT, SOURCE_WAITS, QUORUM):
-            raise NotFound("api.method.unknown", f"unknown method {method.name}")
         return self.local_node if method.response is LocalNodeView else Empty()
 
     @staticmethod
@@ -583,7 +657,31 @@ class MemoryDaemon:
 
     def _services(self, asked: ListRequest) -> Services:
         found = [one for one in self.service_list if asked.stack in ("", one.stack)]
-        return Services(items=tuple(one for one in found if not asked.names or one.name in asked.names), index=1)
+        return some_services((one for one in found if not asked.names or one.name in asked.names), index=1)
+
+    def _source_waits(self, asked: SourceWaitsRequest) -> SourceWaits:
+        items = (
+            SourceWaitsView(
+                name=source.name, builder=source.builder, error=source.error, error_code=source.error_code, waits=source.waits
+            )
+            for source in self.state.sources
+            if source.name in asked.sources
+        )
+        return SourceWaits(items=tuple(items))
+
+    def _commit_result(self, asked: CommitResultRequest) -> CommitResultView:
+        """Report the state of the source as that of its newest commit."""
+        source = next((source for source in self.state.sources if source.name == asked.source), None)
+        if source is None:
+            raise NotFound("source.unknown", f'no source named "{asked.source}"')
+        commit = source.label
+        state = CommitState(source.state or CommitState.PENDING)
+        message = state.replace("_", " ")
+        if source.hold is not None and source.hold.commit == source.seen:
+            commit = source.seen
+            state = CommitState.ROLLED_BACK
+            message = f"rolled back to {source.label[:8]}"
+        return CommitResultView(commit=commit, state=state, message=message, stacks=(), ending=an_ending(state))
 
     def _tasks(self, asked: ListRequest) -> Tasks:
         found = [task for task in self.task_list if asked.service in ("", task.service)]

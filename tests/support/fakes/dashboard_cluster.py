@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from stackd import __version__
 from stackd.api.control.build_logs import BUILD_LOGS, READ_BUILD_LOG, BuildLogLineView, BuildLogList, BuildLogPage, BuildLogView
 from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE
@@ -105,7 +106,7 @@ class DashboardServer:
 
     def _status(self, troubles: views.Troubles | None = None) -> Any:
         return views.status_view(
-            self.view, leader="host1", version="1.0", looks={}, troubles=troubles, activity=self.ingress_activity
+            self.view, leader="host1", version=__version__, looks={}, troubles=troubles, activity=self.ingress_activity
         )
 
     @handles(WHO)

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
+from stackd import __version__
 from stackd.api.cluster import BecomeManagerRequest, RenewRequest
 from stackd.api.rpc.method import Caller
 from stackd.api.transport.join_protocol import JoinRequest, JoinResponse
@@ -100,6 +101,7 @@ class Host:
             id=self.node_id,
             description=NodeDescription(hostname=f"host{self.number}"),
             address=self.address,
+            version=__version__,
             certificate=NodeCertificate(role=shown.node.role, issuer=shown.issuer_key, until=shown.not_after),
         )
 

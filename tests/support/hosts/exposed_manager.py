@@ -19,6 +19,7 @@ import grpc
 import grpc.aio
 import msgspec
 
+from stackd import __version__
 from stackd.api.agent.messages import Heartbeat, Hello, LeaseRenewal, Welcome
 from stackd.api.cluster import CLUSTER_METHODS
 from stackd.api.rpc import codec
@@ -31,6 +32,7 @@ from stackd.api.transport.join_protocol import serve_joiners
 from stackd.api.transport.mtls import TlsMaterial, peer_of, secure_channel, serve_tls
 from stackd.api.transport.server import grpc_handlers
 from stackd.base.errors import StackdError
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.engine.state.values import NodeDescription, Principal, PrincipalKind, Role
 from stackd.manager.auth.peer_check import PeerCheck
@@ -67,7 +69,7 @@ class Honest:
     async def live(self, channel: grpc.aio.Channel, host: Host) -> None:
         loop = asyncio.get_running_loop()
         stream = await open_session(channel)
-        await stream.send(Hello(node_id=host.node_id, description=NodeDescription(hostname="honest"), version="test"))
+        await stream.send(Hello(node_id=host.node_id, description=NodeDescription(hostname="honest"), version=__version__))
         assert isinstance(await stream.receive(), Welcome)
         while True:
             began = loop.time()
@@ -90,7 +92,7 @@ class RaftPort:
         )
         listener = listen("127.0.0.1", 0)
         self.port: int = listener.getsockname()[1]
-        self.peers = TlsPeers(RaftHello(node=host.node_id, cluster=CLUSTER), listener, credentials)
+        self.peers = TlsPeers(RaftHello(node=host.node_id, cluster=CLUSTER, feature_level=FEATURE_LEVEL), listener, credentials)
         self.connected: set[str] = set()
 
     async def run(self) -> None:
@@ -136,7 +138,7 @@ class Attacked:
             reader, writer = await asyncio.open_connection("127.0.0.1", self.raft.port, ssl=context)
         except (OSError, ssl.SSLError) as exc:
             return str(exc)
-        frame = encode(RaftHello(node=name, cluster=CLUSTER))
+        frame = encode(RaftHello(node=name, cluster=CLUSTER, feature_level=FEATURE_LEVEL))
         writer.write(len(frame).to_bytes(4) + frame)
         ended = asyncio.ensure_future(drained(reader))
         try:

@@ -31,6 +31,7 @@ import grpc
 import msgspec
 
 from stackd.base.errors import StackdError
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import pairs
 from stackd.raft.address import listen
 from stackd.raft.consensus import InstalledSnapshot, Leadership, OutcomeUnknown, SnapshotView
@@ -318,13 +319,15 @@ async def run(settings: Settings) -> None:
     dial, accept = contexts(Path(settings.authority), Path(settings.certificate), Path(settings.key))
     credentials = PeerCredentials(client_context=lambda: dial, server_context=lambda: accept, node_id_of=common_name)
     host, _, port = settings.listen.rpartition(":")
-    peers = TlsPeers(Hello(node=settings.name, cluster=CLUSTER), listen(host, int(port)), credentials)
+    peers = TlsPeers(
+        Hello(node=settings.name, cluster=CLUSTER, feature_level=FEATURE_LEVEL), listen(host, int(port)), credentials
+    )
     member = ClusterMember(
         disk,
         keys.log,
         opened.identity,
         peers=peers,
-        initial=Membership(epoch=0, voters=pairs(settings.members)),
+        initial=Membership(epoch=0, voters=pairs(settings.members), feature_level=FEATURE_LEVEL),
         settings=NodeSettings(snapshot_entries=settings.snapshot_entries, min_snapshot_bytes=1 << 40, snapshot_bytes=1 << 40),
     )
     private, chain = Path(settings.key).read_bytes(), Path(settings.certificate).read_bytes()

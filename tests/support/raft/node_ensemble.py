@@ -11,6 +11,7 @@ import random
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 
 from stackd.base.errors import StackdError, Unavailable
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import pairs
 from stackd.raft.channel import Broadcast, Channel
 from stackd.raft.consensus import InstalledSnapshot, Leadership, SnapshotView
@@ -41,14 +42,13 @@ class NodeEnsemble:
         self.failures: list[str] = []
         """Errors of members that stopped unexpectedly. Tests require this list to stay empty."""
         self.settings = Settings(
-            feature_level=1,
             heartbeat_seconds=HEARTBEAT_SECONDS,
             election_min_seconds=4 * HEARTBEAT_SECONDS,
             election_max_seconds=9 * HEARTBEAT_SECONDS,
             snapshot_entries=timing.snapshot_entries,
             kept_entries=timing.snapshot_entries // 3,
         )
-        self.initial = Membership(epoch=0, voters=pairs({name: f"{name}:1" for name in names}))
+        self.initial = Membership(epoch=0, voters=pairs({name: f"{name}:1" for name in names}), feature_level=FEATURE_LEVEL)
         self.disks = {name: MemoryDisk() for name in names}
         for name in names:
             WriteAheadLog.create(self.disks[name], SEALER, RaftIdentity(CLUSTER, name))

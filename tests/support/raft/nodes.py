@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import pairs
 from stackd.raft.consensus import InstalledSnapshot, Leadership
 from stackd.raft.entry import Entry
@@ -21,7 +22,7 @@ STEP_SECONDS = 0.01
 
 
 def membership_of(names: str) -> Membership:
-    return Membership(epoch=0, voters=pairs({name: f"{name}:1" for name in names}))
+    return Membership(epoch=0, voters=pairs({name: f"{name}:1" for name in names}), feature_level=FEATURE_LEVEL)
 
 
 class Host:
@@ -115,7 +116,7 @@ class Nodes:
         return self.hosts[name]
 
     def host(self, name: str, initial: Membership, **settings: float) -> Host:
-        self.hosts[name] = Host(self, name, initial, Settings(**{"feature_level": 1, **self._settings, **settings}))  # type: ignore[arg-type]
+        self.hosts[name] = Host(self, name, initial, Settings(**{**self._settings, **settings}))  # type: ignore[arg-type]
         return self.hosts[name]
 
     def run(self, seconds: float) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Mapping, Sequence
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.raft.peers import Connected, Disconnected, Hello, PeerEvent, Received
 
 
@@ -20,7 +21,7 @@ class Network:
         self._isolated: set[str] = set()
         self.messages = 0
 
-    def join(self, name: str, *, feature_level: int = 1) -> LocalPeers:
+    def join(self, name: str, *, feature_level: int = FEATURE_LEVEL) -> LocalPeers:
         """Return a new `Peers` object for a member that is starting or restarting."""
         with self._lock:
             peers = LocalPeers(self, Hello(node=name, cluster="cluster1", feature_level=feature_level))

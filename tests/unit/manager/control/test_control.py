@@ -8,6 +8,7 @@ from itertools import pairwise
 import msgspec
 import pytest
 
+from stackd import __version__
 from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.service import (
     DOWN,
@@ -73,7 +74,7 @@ def code_of(error: pytest.ExceptionInfo[StackdError]) -> str:
 def test_version_rpc_returns_the_daemons_version_data_dir_and_pid() -> None:
     async def story(manager: LiveManager) -> None:
         answer = await manager.calls.call(VERSION, Empty(), ANN)
-        assert (answer.version, answer.data_dir, answer.pid) == ("1.2.3", "/var/lib/stackd", 42)
+        assert (answer.version, answer.data_dir, answer.pid) == (__version__, "/var/lib/stackd", 42)
 
     play(story)
 
