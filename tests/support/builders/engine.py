@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from stackd.base.ids import NodeId, ServiceId
-from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import MILLISECOND, SECOND, Instant
 from stackd.engine.admit.inputs import (
@@ -35,6 +35,7 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.slots.health import ServiceHealth, service_health
 from stackd.engine.state.model import Node, Row, Service, SpecRow, Task
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
+from stackd.engine.state.nodes.features import MIXED_NETWORKS, SPEC_FEATURES
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.task_state import Step, TaskState, fault_state, next_step
@@ -99,7 +100,7 @@ def a_description(number: int, *, cpus: int = 8) -> NodeDescription:
         os="linux",
         resources=Resources(nano_cpus=cpus * 10**9, memory_bytes=32 << 30),
         executors=("fake",),
-        features=("ports-map",),
+        features=("ports-map", MIXED_NETWORKS, *SPEC_FEATURES.values()),
     )
 
 
@@ -111,6 +112,7 @@ class ToyCluster:
     def __init__(
         self, nodes: int = 1, *, seed: int = 1, checked: bool = True, cpus: int = 8, level: int = FEATURE_LEVEL
     ) -> None:
+        assert level >= OLDEST_LEVEL, "no cluster runs below the level of the previous release"
         self.store = Store()
         self.now = START
         self.entropy = random.Random(seed)

@@ -96,7 +96,7 @@ def redeployed_access(view: View, name: str, spec: TaskSpec, *, with_node_files:
     yield from admission_only_access(view, spec)
     if with_node_files:
         service = view.service_named(name)
-        executor = spec.executor or (service.default_executor if service is not None else PER_NODE)
+        executor = spec.executor or (service.default_executor if service is not None else CONTAINER)
         if executor not in (CONTAINER, DOCKER) and any(_may_run_command(view, spec, node.id) for node in view.nodes.values()):
             yield _NODE_FILES
 

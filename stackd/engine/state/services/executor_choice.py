@@ -1,7 +1,7 @@
 """Selection of how a service's tasks run: in its image, or directly on the host without an image.
 
-A spec may name the executor. Otherwise `Service.default_executor` applies, which `admit.default_executor` sets once, so that
-neither later commits nor new nodes change how an existing service runs.
+A spec may name the executor. Otherwise `Service.default_executor` applies, which is the image for every new service
+(`admit.default_executor`).
 """
 
 from __future__ import annotations

@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
-from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import Applied, PutUser, RaiseLevel, Rejected, UpdateCluster
+from stackd.engine.admit.inputs import CreateService, PutUser, Rejected, StageContent, UpdateCluster
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.engine.state.nodes.features import LEVEL_6_SPECS
+from stackd.engine.state.model import SpecRow
 from stackd.engine.state.services.executor_choice import PER_NODE, chosen_executor
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
 from stackd.manager.views.stacks.host_access_warnings import host_access_warnings
 from stackd.spec.stack import ContainerSpec, ServiceMode, TaskSpec
+from stackd.spec.stack.digest import spec_digest
 from tests.support.builders.engine import TEST_USER, ToyCluster, settings
 
 ANN = Principal(kind=PrincipalKind.CERTIFICATE, name="ann")
 DOCKER, PROCESS, UNREACHABLE_DOCKER = ("docker", "container"), ("process", "container"), ()
 
 
-def a_cluster(*nodes, level=FEATURE_LEVEL):
-    cluster = ToyCluster(nodes=0, level=level)
+def a_cluster(*nodes):
+    cluster = ToyCluster(nodes=0)
     cluster.submit(UpdateCluster(principal=TEST_USER, disallow=EVERYTHING))
     cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=TEST_USER))
     for executors in nodes:
@@ -27,10 +28,10 @@ def a_cluster(*nodes, level=FEATURE_LEVEL):
     return cluster
 
 
-def join(cluster, executors, features=(LEVEL_6_SPECS,)):
+def join(cluster, executors):
     number = len(cluster.view.nodes) + 1
     cluster.alive.add(f"node{number}")
-    cluster.describe_node(number, executors=executors, features=features)
+    cluster.describe_node(number, executors=executors)
 
 
 def deploy(cluster, *, owner=TEST_USER, executor="", command=("serve",), image="v1", **fields):
@@ -55,6 +56,7 @@ def nodes_with_tasks(cluster):
 @pytest.mark.parametrize(
     ("nodes", "options"),
     [
+        ((PROCESS,), {}),
         ((PROCESS,), {"command": None}),
         ((PROCESS,), {"owner": ANN}),
         ((PROCESS,), {"owner": ANN, "executor": "auto"}),
@@ -67,23 +69,46 @@ def test_new_service_runs_its_image(nodes, options):
     assert (choice(cluster), hints(cluster)) == ("container", "")
 
 
-def test_admins_command_runs_directly_on_a_host_without_docker_and_warns_until_the_executor_is_set_explicitly():
+def test_service_that_is_deployed_before_any_node_has_registered_runs_its_image():
+    deploy(cluster := a_cluster())
+    join(cluster, PROCESS)
+    assert choice(cluster) == "container"
+
+
+def test_service_that_is_created_by_hand_runs_its_image():
+    cluster = a_cluster(PROCESS)
+    spec = TaskSpec(container=ContainerSpec(image="v1", command=("serve",)))
+    cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),)))
+    cluster.submit(
+        CreateService(stack="shop", name="shop_web", spec=spec_digest(spec), settings=settings(), principal=TEST_USER)
+    )
+    assert choice(cluster) == "container"
+
+
+@pytest.mark.parametrize(("executor", "expected"), [("process", "process"), ("auto", PER_NODE)])
+def test_command_runs_on_the_host_only_while_its_spec_asks_for_that(executor, expected):
+    deploy(cluster := a_cluster(PROCESS), executor=executor)
+    assert (choice(cluster), hints(cluster)) == (expected, "")
+    deploy(cluster)
+    assert choice(cluster) == "container"
+
+
+def a_cluster_with_a_stored_host_default():
     deploy(cluster := a_cluster(PROCESS))
+    cluster.put(replace(cluster.service(), default_executor="process"))
+    return cluster
+
+
+def test_service_with_a_stored_host_default_warns_until_its_spec_names_the_executor():
+    cluster = a_cluster_with_a_stored_host_default()
     assert choice(cluster) == "process"
     assert "x-stackd: {executor: process}" in hints(cluster)
     deploy(cluster, executor="process")
     assert hints(cluster) == ""
 
 
-@pytest.mark.parametrize(("executors", "expected"), [(PROCESS, "process"), (DOCKER, "container")])
-def test_first_node_determines_the_executor_of_a_service_deployed_before_that_node_registered(executors, expected):
-    deploy(cluster := a_cluster())
-    join(cluster, executors)
-    assert choice(cluster) == expected
-
-
 def test_service_that_runs_directly_on_the_host_is_not_scheduled_on_a_new_docker_node_even_after_updates():
-    deploy(cluster := a_cluster(PROCESS))
+    cluster = a_cluster_with_a_stored_host_default()
     join(cluster, DOCKER)
     deploy(cluster, image="v2", replicas=4)
     assert nodes_with_tasks(cluster) == {"node1"}
@@ -91,44 +116,21 @@ def test_service_that_runs_directly_on_the_host_is_not_scheduled_on_a_new_docker
     assert choice(cluster) == "process"
 
 
-@pytest.mark.parametrize(
-    ("nodes", "expected"), [((PROCESS,), "process"), ((DOCKER,), "container"), ((PROCESS, DOCKER), PER_NODE)]
-)
-def test_upgrade_keeps_the_executor_and_the_tasks_of_a_deployed_service(nodes, expected):
-    deploy(cluster := a_cluster(*nodes, level=5), owner=ANN, replicas=2)
-    cluster.settle()
-    tasks = dict(cluster.view.tasks)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    cluster.settle()
-    assert dict(cluster.view.tasks) == tasks
-    join(cluster, PROCESS)
-    assert isinstance(deploy(cluster, owner=ANN, image="v2"), Applied)
-    assert choice(cluster) == expected
-    assert bool(hints(cluster)) == (expected != "container")
-
-
 def test_deployer_cannot_make_a_new_or_existing_service_run_directly_on_the_host():
-    cluster = a_cluster(PROCESS)
-    refusal = deploy(cluster, owner=ANN, executor="process")
+    refusal = deploy(a_cluster(PROCESS), owner=ANN, executor="process")
     assert isinstance(refusal, Rejected)
     assert "runs directly on the host, without an image, which is not allowed for ann" in refusal.message
-    deploy(cluster)
+    cluster = a_cluster_with_a_stored_host_default()
     deploy(cluster, executor="container")
     assert isinstance(deploy(cluster, owner=ANN, executor="process"), Rejected)
     deploy(cluster, owner=ANN)
     assert choice(cluster) == "container"
 
 
-def test_removing_an_explicit_executor_setting_restores_the_services_earlier_executor():
-    deploy(cluster := a_cluster(PROCESS))
+@pytest.mark.parametrize(("image", "expected"), [("v1", "process"), ("v2", "container")])
+def test_once_a_spec_has_named_an_executor_only_a_return_to_the_previous_spec_runs_on_the_host(image, expected):
+    cluster = a_cluster_with_a_stored_host_default()
+    cluster.settle()
     deploy(cluster, executor="container")
-    deploy(cluster)
-    assert choice(cluster) == "process"
-
-
-def test_older_node_without_docker_gets_no_task_that_it_would_run_on_the_host_instead_of_in_the_image():
-    cluster = a_cluster(PROCESS)
-    join(cluster, PROCESS, features=())
-    join(cluster, DOCKER, features=())
-    deploy(cluster, replicas=6)
-    assert nodes_with_tasks(cluster) == {"node1", "node3"}
+    deploy(cluster, image=image)
+    assert choice(cluster) == expected
