@@ -40,7 +40,7 @@ def create(node: ClusterNode, stack: str, replicas: int) -> None:
         "init": True,
         "deploy": {"replicas": replicas, "update_config": {"parallelism": PARALLELISM, "monitor": "1ns"}},
     }
-    text = json.dumps({"name": stack, "services": {"web": web}})
+    text = json.dumps({"name": stack, "x-stackd": {"executor": "process"}, "services": {"web": web}})
     loaded = load_stack(text.encode(), LoadContext(f"{stack}.yaml", None, DictFiles({}), {}))
     with node.client() as client:
         client.call(APPLY, ApplyRequest(stacks=(loaded.spec,), files=(f"{stack}.yaml",)))

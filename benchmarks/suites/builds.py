@@ -35,7 +35,6 @@ STACKD_PORT = 8080
 COMPOSE_PORT = 8081
 
 COMPOSE = """
-x-stackd: {{defaults: "1.3"}}
 services:
   web:
     build: .

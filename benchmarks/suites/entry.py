@@ -77,6 +77,7 @@ def stack(release: int, order: str = "start-first", seconds: float = 0.005, name
     more = "".join(f", h{number}.test:8000" for number in range(names))
     return f"""
 name: shop
+x-stackd: {{executor: process}}
 services:
   web:
     image: host

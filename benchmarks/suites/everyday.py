@@ -98,9 +98,9 @@ _versions = map(str, itertools.count(1))
 
 
 class Stackd(NamedTuple):
-    """A version of stackd: the value of its `defaults` line, and its source tree unless it is this checkout."""
+    """A version of stackd: the `defaults` line that it needs, if any, and its source tree unless it is this checkout."""
 
-    defaults: str = "1.3"
+    defaults: str = ""
     tree: Path | None = None
 
 
@@ -116,7 +116,9 @@ class Shop:
         """Write a release with further `keys` of the service, and return its version."""
         version = version or next(_versions)
         web = {"image": IMAGE, "environment": [f"RELEASE={version}"], **self._keys, **keys}
-        stack = {"name": "shop", "x-stackd": {"defaults": self._defaults}, "services": {"web": web}, "volumes": {"data": {}}}
+        stack = {"name": "shop", "services": {"web": web}, "volumes": {"data": {}}}
+        if self._defaults:
+            stack["x-stackd"] = {"defaults": self._defaults}
         self.file.write_text(json.dumps(stack))
         return version
 
@@ -462,7 +464,9 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
     parser.add_argument("--base", metavar="COMMIT", help="also measure this commit's stackd (the application needs 1.4)")
-    parser.add_argument("--base-defaults", default="1.3", help="its `defaults` line (default: %(default)s)")
+    parser.add_argument(
+        "--base-defaults", default="1.3", help="its `defaults` line, which commits before 2.0 need (default: %(default)s)"
+    )
     options = parser.parse_args(arguments)
     if missing := {program for name in options.systems for program in SYSTEMS[name][1] if not shutil.which(program, path=PATH)}:
         parser.error(f"not installed: {', '.join(sorted(missing))}")

@@ -44,7 +44,7 @@ def stack(name: str) -> str:
         }
         for number in range(SERVICES)
     }
-    return json.dumps({"name": name, "services": services})
+    return json.dumps({"name": name, "x-stackd": {"executor": "process"}, "services": services})
 
 
 def client_pids(node: ClusterNode) -> dict[str, str]:

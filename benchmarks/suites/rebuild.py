@@ -34,7 +34,8 @@ def prepare(home: Path) -> None:
     """Leave the repository, the recovery key and the backup of a cluster in `home`."""
     repository, data = Repository(home / "ops"), random.Random(1)
     for folder, service in {"plain": SERVICE, "stacks": SERVICE | RESTORED}.items():
-        repository.commit({f"{folder}/bench.yaml": json.dumps({"services": {"one": service}, "volumes": {"data": {}}})})
+        stack = {"x-stackd": {"executor": "process"}, "services": {"one": service}, "volumes": {"data": {}}}
+        repository.commit({f"{folder}/bench.yaml": json.dumps(stack)})
     (home / "credentials").write_text(f"RESTIC_PASSWORD={PASSWORD}\n")
     with cluster_of(1) as cluster:
         cluster.form(1)

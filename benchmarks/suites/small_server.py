@@ -158,7 +158,6 @@ def create_repository(folder: Path, *, declares_request: bool) -> None:
         "compose.override.yaml": {"services": {"web": {"ports": [port]}}},
         "compose.stackd.yaml": {"services": {"web": {"x-stackd": extension}}},
         ".stackd.yaml": {
-            "defaults": "1.3",
             "dialect": "compose",
             "build": True,
             "exclude": ["*.override.y*ml"],

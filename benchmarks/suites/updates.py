@@ -23,7 +23,7 @@ PROGRAMS = Path(__file__).parents[2] / "tests" / "support"
 
 STACK = """\
 name: shop
-x-stackd: {{drain_time: 10s}}  # a busy machine may need more than the default second to respond
+x-stackd: {{executor: process, drain_time: 10s}}  # a busy machine may need more than the default second to respond
 services:
   web:
     image: host

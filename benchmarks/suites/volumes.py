@@ -43,6 +43,7 @@ while True:
 """
 
 STACK = {
+    "x-stackd": {"executor": "process"},
     "services": {
         "one": {
             "image": "any",

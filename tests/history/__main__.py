@@ -64,7 +64,7 @@ def _parse_arguments(arguments):
 
 def _replay(trees, scratch, options):
     """Deploy each tree, print what isn't simply deployed, and return the verdicts of each."""
-    settings = {"defaults": "1.3", "on_error": "skip-stack", "revert_group": options.revert_group}
+    settings = {"revert_group": options.revert_group}
     results = []
     with contextlib.ExitStack() as stack:
         log = stack.enter_context((options.logs / "commands.log").open("w"))

@@ -6,7 +6,7 @@ from tests.manual.surroundings import clone, push
 
 DATA = "/var/lib/postgresql/data"
 WEB = f"mkdir -p /tmp/www; echo ok >/tmp/www/products; {serving('hello')}"
-SETTINGS = {"defaults": "1.3", "dialect": "compose", "stacks": {"shop": {"files": ["compose.yaml", "compose.stackd.yaml"]}}}
+SETTINGS = {"dialect": "compose", "stacks": {"shop": {"files": ["compose.yaml", "compose.stackd.yaml"]}}}
 
 
 def merge(document, additions):

@@ -28,7 +28,7 @@ def test_a_repository_is_deployed_changed_and_emptied(tmp_path):
     with reader_of(tmp_path, environment={}) as user:
         clone_shop(user)
         user.image("app:1")
-        contents = {".stackd.yaml": PAGE.quoted("defaults:"), "shop.ini": "settings,"}
+        contents = {".stackd.yaml": "{}", "shop.ini": "settings,"}
         folder = ""
         stacks = set()
         for line in PAGE["Several stacks in one repository"].text.splitlines():

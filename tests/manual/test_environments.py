@@ -50,7 +50,7 @@ def test_staging_gets_the_rows_and_the_uploads_of_production_which_keeps_running
             "web": service("app:1", volumes=["uploads:/uploads"]),
             "db": service("postgres:15", environment={"POSTGRES_PASSWORD": "example"}, healthcheck=ready),
         }
-        user.write("shop/stack.yaml", {"x-stackd": {"defaults": "1.3"}, "services": services, "volumes": {"uploads": {}}})
+        user.write("shop/stack.yaml", {"services": services, "volumes": {"uploads": {}}})
         user.write("shop/stack.staging.yaml", {"services": {"web": {"environment": {"LOG": "debug"}}}})
         user.type("stackd apply -f shop; stackd apply -f shop --environment staging --suffix -staging")
         copy_rows(user, PAGE[COPY].command())

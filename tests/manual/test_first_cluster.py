@@ -50,7 +50,7 @@ def test_the_example_of_the_concepts_has_the_tasks_of_the_diagram(tmp_path):
         user.image("web:1", serving("web"))
         user.image("postgres:15", serving("from the database", 5432))
         services = {"web": {"image": "web:1"} | CONCEPTS["Stack"].yaml["services"]["web"], "db": {"image": "postgres:15"}}
-        user.write("shop.yaml", {"x-stackd": {"defaults": "1.3"}, "services": services})
+        user.write("shop.yaml", {"services": services})
         user.type("stackd apply -f shop.yaml")
         assert {task.name for task in user.manager.running_tasks()} == set(
             re.findall(r"task: (\S+)", CONCEPTS["Concepts"].text)

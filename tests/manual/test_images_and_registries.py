@@ -42,7 +42,6 @@ def test_images_come_from_three_kinds_of_registry_and_a_pinned_one_stays(tmp_pat
             for name, place in (("lan", "registry.lan:5000/library/"), ("own", "registry.example.org/library/")):
                 services[name] = services["cache"] | service(f"{place}redis:7")
             clone(user)
-            user.write("ops/.stackd.yaml", {"defaults": "1.3"})
             user.write("ops/shop.yaml", {"services": services})
             push(user)
             user.type("cd; stackd source add shop --git ~/git/ops.git; stackd sync shop --wait")

@@ -27,7 +27,7 @@ def test_a_pull_request_gets_a_plan_whose_digest_approves_its_merge(tmp_path):
         user.write("token", gitea.token)
         user.write(".netrc", f"machine 127.0.0.1 login example password {gitea.token}")
         user.type(f"export GIT_SSL_CAINFO={gitea.certificate}; git clone -q {url} ops; cd ops")
-        user.write("ops/.stackd.yaml", {"defaults": "1.3"} | PAGE["Pull requests"].yaml)
+        user.write("ops/.stackd.yaml", PAGE["Pull requests"].yaml)
         change("first")
         user.type(f"stackd source add shop --git {url} --token-file ~/token --ca {gitea.certificate} --interval 5s")
         user.type("stackd sync shop --wait; stackd source update shop --approval manual; git switch -c new-search")

@@ -12,7 +12,7 @@ from tests.support.servers.gitea import ADDRESS, REPOSITORY
 
 TEAMS = Page("guides/deploy-from-git.md")
 ENVIRONMENTS = Page("guides/environments.md")
-SETTINGS = 'defaults: "1.3"\n' + ENVIRONMENTS["Add staging"].text
+SETTINGS = ENVIRONMENTS["Add staging"].text
 ROLL_BACK = TEAMS.quoted("stackd rollback shop") + " --yes"
 
 # The source has both teams' stacks, so it is named after its environment here.

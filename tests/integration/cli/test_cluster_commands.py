@@ -18,6 +18,7 @@ from tests.support.hosts.node import STACKD, WAIT_SECONDS
 pytestmark = pytest.mark.needs("root", "net")
 
 SPEAKERS = """name: talk
+x-stackd: {executor: process}
 services:
   speaker:
     image: any

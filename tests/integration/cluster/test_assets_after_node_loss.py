@@ -26,6 +26,7 @@ ThreadingHTTPServer(("", 8000), Handler).serve_forever()
 
 def stack(version):
     return f"""
+x-stackd: {{executor: process}}
 services:
   web:
     image: host

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.support.builders.stack_files import mixed_workers
+from tests.support.builders.stack_files import workers
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import private_dockerd
 from tests.support.hosts.node import alive
@@ -75,7 +75,7 @@ def test_cluster_life_cycle_from_cluster_init_to_cluster_leave(cluster: Cluster)
 
     # create and scale
     stack = one.home / "stack.yaml"
-    stack.write_text(mixed_workers("1", replicas=3, update="parallelism: 1, monitor: 100ms"))
+    stack.write_text(workers("1", replicas=3, update="parallelism: 1, monitor: 100ms"))
     run_cli(one, "apply", "-f", str(stack))
     assert running_on(cluster, one) == {"node1": 1, "node2": 1, "node3": 1}
     run_cli(one, "service", "scale", f"{JOB}=6")
@@ -84,7 +84,7 @@ def test_cluster_life_cycle_from_cluster_init_to_cluster_leave(cluster: Cluster)
     one.eventually(lambda: "release 1" in run_cli(one, "service", "logs", JOB), "the task's output is in the logs")
 
     # a rolling update replaces every task of the old release
-    stack.write_text(mixed_workers("2", replicas=6, update="parallelism: 2, monitor: 100ms"))
+    stack.write_text(workers("2", replicas=6, update="parallelism: 2, monitor: 100ms"))
     run_cli(one, "apply", "-f", str(stack))
     tasks = one.running_tasks(JOB)
     assert len(tasks) == 6

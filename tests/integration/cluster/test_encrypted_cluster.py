@@ -62,7 +62,7 @@ def stack(release: str) -> str:
     deploy: {{mode: global, update_config: {{monitor: 1s, order: start-first}}}}"""
     return f"""
 name: shop
-x-stackd: {{defaults: "1.3", executor: auto}}
+x-stackd: {{executor: auto}}
 services:
   web:{common}
     ports: ["{PORT}:80"]

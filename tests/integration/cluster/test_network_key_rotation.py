@@ -13,6 +13,7 @@ pytestmark = pytest.mark.needs("root", "net", "wireguard")
 
 STACK = """
 name: my
+x-stackd: {executor: process}
 services:
   web:
     image: python:3-alpine

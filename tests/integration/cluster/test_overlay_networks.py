@@ -25,6 +25,7 @@ Server(("::", 80), Who).serve_forever()
 
 STACK = f"""
 name: my
+x-stackd: {{executor: process}}
 services:
   web:
     image: python:3-alpine

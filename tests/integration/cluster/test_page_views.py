@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.released.releases import Release
 from tests.support.clients.browser import Browser
 from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.hashed_site import HOST, HashedSite, PageView, visitor
@@ -95,19 +94,3 @@ def test_release_that_answers_with_errors_converges_with_a_warning(site):
         output = site.run("apply", "-f", str(path))
     assert f"{HOST} answers with server errors since release 2" in output
     assert "answers with server errors" in output
-
-
-@pytest.mark.long
-@pytest.mark.needs("git")
-@pytest.mark.parametrize("older", [0, 1], ids=["leader", "worker"])
-def test_both_entry_nodes_serve_every_page_while_one_has_the_previous_release(older):
-    with cluster_of(2, started=False) as cluster:
-        cluster[older].program = Release("f4d4d74").program
-        cluster.start()
-        site = HashedSite(cluster)
-        site.deploy("one")
-        with visitor(site.view) as first, visitor(partial(site.view, 1)) as second:
-            site.deploy("two")
-    assert {view.version for view in first} == {view.version for view in second} == {"one", "two"}
-    if older == 1:
-        assert broken(first) == []

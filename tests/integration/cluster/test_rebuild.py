@@ -134,7 +134,7 @@ def test_init_checks_the_key_first_approves_one_commit_and_binds_joining_nodes(s
     files = {
         f"cluster/{CLUSTER_FILE}": text,
         "cluster/chat.enc": sealed("x"),
-        "stacks/app.yaml": json.dumps({"services": {"web": web}}),
+        "stacks/app.yaml": json.dumps({"x-stackd": {"executor": "process"}, "services": {"web": web}}),
     }
     commit = site.repository.commit(files)
     with site.new_hosts(2) as cluster:

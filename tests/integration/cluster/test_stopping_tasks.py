@@ -68,7 +68,8 @@ def run(cluster, *arguments):
 
 def apply(cluster, stack, **services):
     file = cluster[0].home / f"{stack}.yaml"
-    file.write_text(json.dumps({"services": services, "networks": {"back": {}, "front": {}}}))
+    networks = {"back": {}, "front": {}}
+    file.write_text(json.dumps({"x-stackd": {"executor": "process"}, "services": services, "networks": networks}))
     run(cluster, "apply", "--yes", "-f", file)
 
 

@@ -16,7 +16,7 @@ import pytest
 from stackd.agent.node_health import RECOVERY_FIRST_SECONDS
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
 from stackd.engine.state.values import Availability
-from tests.support.builders.stack_files import mixed_workers
+from tests.support.builders.stack_files import workers
 from tests.support.hosts.cluster import Cluster, cluster_of
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
 from tests.support.images.rootfs import busybox_archive
@@ -47,7 +47,7 @@ def cluster(engine: PrivateDockerd) -> Iterator[Cluster]:
 def deploy(cluster: Cluster, release: str, replicas: int = 3) -> None:
     manager = cluster[1]
     file = manager.home / "stack.yaml"
-    file.write_text(mixed_workers(release, replicas=replicas))
+    file.write_text(workers(release, replicas=replicas))
     done = manager.cli("apply", "-f", file)
     assert done.code == 0, f"{done.err}\n{cluster.report()}"
 
@@ -135,7 +135,7 @@ def test_node_with_a_full_disk_keeps_its_tasks_and_new_tasks_run_elsewhere(tmp_p
         cluster.form(1)
         manager = cluster[0]
         file = manager.home / "stack.yaml"
-        file.write_text(mixed_workers(replicas=3))
+        file.write_text(workers(replicas=3))
         assert manager.cli("apply", "-f", file).code == 0
         (there,) = [task for task in manager.running_tasks(JOB) if task.node == "node3"]
 

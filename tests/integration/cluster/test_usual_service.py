@@ -58,9 +58,9 @@ class Site:
 
     port, crashing_argument = 0, ""
 
-    def __init__(self, cluster, node, *, has_line):
-        self.name = f"{type(self).__name__.lower()}-{node}-{'new' if has_line else 'old'}"
-        self._cluster, self._node, self._has_line = cluster, node, has_line
+    def __init__(self, cluster, node):
+        self.name = f"{type(self).__name__.lower()}-{node}"
+        self._cluster, self._node = cluster, node
         self._entries, self._releases, self._headers = cycle((cluster[0], cluster[-1])), count(1), {}
 
     def service(self, number, address):
@@ -70,17 +70,15 @@ class Site:
         """Send the application's usual request, and return its status code or error."""
         return self.request("/", {"order": 1})[0]
 
-    def release(self, kind="good", deadline="30s"):
+    def release(self, kind="good", deadline="30s", failure=ROLLED_BACK):
         """Apply a release of this kind, check the exit code, and return the output. `deadline` only ends a wait sooner."""
         web = self.service(next(self._releases), "127.0.0.1" if kind == "unreachable" else "0.0.0.0")
         web["command"][-1] = self.crashing_argument if kind == "crash" else web["command"][-1]
         web["deploy"] = {"placement": {"constraints": [f"node.hostname == {self._node}"]}}
         web["x-stackd"] = {"route": {"host": f"{self.name}.test", "port": self.port + (kind == "mistyped"), "tls": "off"}}
         web["x-stackd"] |= {"update": {"progress_deadline": deadline}} if kind in ("unreachable", "mistyped") else {}
-        top = {"defaults": "1.2"} if self._has_line else {"executor": "container"}
         file = self._cluster[0].home / f"{self.name}.yaml"
-        file.write_text(json.dumps({"name": self.name, "x-stackd": top, "services": {"web": web}, "volumes": {"data": {}}}))
-        failure = ROLLED_BACK if self._has_line and "volumes" not in web else FAILED
+        file.write_text(json.dumps({"name": self.name, "services": {"web": web}, "volumes": {"data": {}}}))
         return run(self._cluster, "apply", "-f", file, "--yes", code=0 if kind == "good" else failure)
 
     def move_route(self, port, code):
@@ -186,50 +184,49 @@ class Gitea(Site):
         return int(self.request(self._LABELS)[2]["X-Total-Count"])
 
 
-def test_a_good_release_loses_no_request_and_an_unreachable_one_fails():
+def test_a_good_release_loses_no_request_and_an_unreachable_one_is_rolled_back():
     with cluster_of(1) as cluster:
         prepare(cluster, ("node1",), applications.gunicorn_image())
-        site = Gunicorn(cluster, "node1", has_line=False)
+        site = Gunicorn(cluster, "node1")
         site.install()
         with site.losing_no_request():
             site.release()
             assert "until it listens on 0.0.0.0:800;" in site.move_route(800, FAILED)
             site.move_route(site.port, 0)
         assert site.request("/")[1] == "release 2"
-        site.release("unreachable", deadline="7s")
-        cluster.eventually(lambda: site.cause_of("unreachable") in cluster[0].cli("why", site.name).out, "the cause is shown")
+        with site.losing_no_request():
+            assert site.cause_of("unreachable") in site.release("unreachable", deadline="7s")
+        assert site.request("/")[1] == "release 2"
 
 
 @pytest.mark.long
 @pytest.mark.needs("docker", "git", "gitea")
-@pytest.mark.parametrize("has_line", [False, True], ids=["plain", "defaults"])
 @pytest.mark.parametrize("executor", NODE_OF)
 class TestReleases:
-    def test_without_a_volume(self, three_nodes, executor, has_line):
-        site = Gunicorn(three_nodes, NODE_OF[executor], has_line=has_line)
+    def test_without_a_volume(self, three_nodes, executor):
+        site = Gunicorn(three_nodes, NODE_OF[executor])
         site.install()
         with site.losing_no_request():
             site.release()
         for kind in ("crash", "unreachable"):
-            if has_line:
-                with site.losing_no_request():
-                    output = site.release(kind)
-            else:
-                site.roll_back_as_told(output := site.release(kind))
+            with site.losing_no_request():
+                output = site.release(kind)
             assert site.cause_of(kind) in output
             assert site.request("/")[1] == "release 2"
 
-    def test_with_sqlite_on_a_volume(self, three_nodes, executor, has_line):
-        site = Gitea(three_nodes, NODE_OF[executor], has_line=has_line)
+    def test_with_sqlite_on_a_volume(self, three_nodes, executor):
+        site = Gitea(three_nodes, NODE_OF[executor])
         site.install()
         with site.losing_no_request() as sent:
             site.release()
-        for kind in ("crash", "unreachable"):
-            output = site.release(kind)
-            assert site.cause_of(kind) in output
-            assert site.visit() == 503, "the old version has started unasked"
-            site.roll_back_as_told(output)
-            assert site.visits() == len(sent)
+        assert site.cause_of("crash") in site.release("crash")  # it wrote nothing, so the old version returns
+        site.until_served()
+        assert site.visits() == len(sent)
+        output = site.release("unreachable", failure=FAILED)
+        assert site.cause_of("unreachable") in output
+        assert site.visit() == 503, "the old version has started unasked"
+        site.roll_back_as_told(output)
+        assert site.visits() == len(sent)
         run(three_nodes, "stop", site.name)
 
 
@@ -237,7 +234,7 @@ class TestReleases:
 @pytest.mark.needs("docker", "git", "gitea")
 @pytest.mark.parametrize("executor", NODE_OF)
 def test_a_healthy_release_that_its_route_cannot_reach_is_rolled_back(three_nodes, executor):
-    site = Checked(three_nodes, NODE_OF[executor], has_line=True)
+    site = Checked(three_nodes, NODE_OF[executor])
     site.install()
     with site.losing_no_request():
         site.release()

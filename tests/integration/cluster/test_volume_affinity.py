@@ -11,6 +11,7 @@ from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 pytestmark = pytest.mark.needs("root", "net")
 
 DATABASE = """
+x-stackd: {executor: process}
 services:
   pg:
     image: any

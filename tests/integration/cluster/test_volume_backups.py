@@ -34,6 +34,7 @@ while True:
 """
 
 DATABASE = {
+    "x-stackd": {"executor": "process"},
     "services": {
         "pg": {
             "image": "any",

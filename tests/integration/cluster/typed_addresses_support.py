@@ -34,6 +34,7 @@ except OSError:
 
 STACK = f"""
 name: my
+x-stackd: {{executor: process}}
 services:
   plain: &server
     image: python:3-alpine

@@ -20,6 +20,7 @@ services:
     x-stackd: {executor: process}
 """
 NO_NODE = """name: shop
+x-stackd: {executor: process}
 services:
   web:
     image: any

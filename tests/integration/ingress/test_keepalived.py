@@ -35,6 +35,7 @@ ThreadingHTTPServer(("", 8000), Handler).serve_forever()
 
 STACK = """
 networks: {front: {}, inner: {}}
+x-stackd: {executor: process}
 services:
   web:
     image: host

@@ -32,7 +32,6 @@ AWAIT_UNPACKING = f"grep -q '^Unpacking %s' <(timeout {300 * SLOWDOWN} tail -F -
 
 STACK = """
 name: shop
-x-stackd: {defaults: "1.3"}
 services:
   web:
     image: site:1

@@ -23,7 +23,7 @@ pytestmark = [
     pytest.mark.timeout(1800),
 ]
 
-RELEASE = "af5cf01"
+RELEASE = "5c74b7c"
 STACK = """
 name: shop
 services:

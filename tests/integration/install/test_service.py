@@ -50,7 +50,8 @@ def test_service_unit_keeps_tasks_and_options_across_reinstall_and_removal(home:
     # a unique loopback address, because other tests may use the default ports
     here = f"127.9.{os.getpid() >> 8 & 0xFF}.{os.getpid() & 0xFF}"
     home("cluster", "init", "--listen-addr", here, "--advertise-addr", here, *socket)
-    (home.folder / "stack.yaml").write_text("name: s\nservices: {a: {image: none, command: [sleep, '1000']}}\n")
+    stack = "name: s\nx-stackd: {executor: process}\nservices: {a: {image: none, command: [sleep, '1000']}}\n"
+    (home.folder / "stack.yaml").write_text(stack)
     home("apply", "-f", "stack.yaml", *socket)
     first, task = home("version", "--daemon", *socket), home("service", "ps", "s_a", "-o", "name", *socket)
     assert first.count("(commit ") == 2, "both the command and the daemon know their commit"

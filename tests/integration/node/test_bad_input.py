@@ -23,13 +23,13 @@ def test_malformed_stack_file_is_reported_with_its_position_and_changes_nothing(
     node.write("work.yaml", good.replace("replicas: 3", "replcas: 3"))
     node.eventually(lambda: node.status().sources[0].error, "the error is reported")
     said = node.cli("status")
-    assert "work.yaml:17:7" in said.out
+    assert "work.yaml:18:7" in said.out
     assert 'did you mean "replicas"?' in said.out
     status = node.cli("status", "-o", "json").json()
     assert (status["sync"], status["health"], status["converged"]) == ("error", "healthy", True)
     synced = node.cli("sync")
     assert synced.code == 1
-    assert "work.yaml:17:7" in synced.err
+    assert "work.yaml:18:7" in synced.err
 
     node.write("work.yaml", "services: [\n")
     node.eventually(lambda: "work.yaml:1:12" in node.status().sources[0].error, "the next error is reported")

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.support.builders.stack_files import web
+import pytest
+
 from tests.support.hosts.node import RunningNode, free_port, http
 from tests.support.images.archives import busybox_image, docker_archive, entry, layer
 
@@ -56,16 +57,11 @@ def test_image_runs_identically_with_and_without_a_docker_engine(node: RunningNo
         assert node.cli("image", "rm", "shop/web:1").code == 3
 
 
-def test_plan_says_when_a_service_runs_directly_on_the_host_instead_of_in_its_image(process_node: RunningNode) -> None:
-    file = process_node.home / "hello.yaml"
-    file.write_text(web(free_port(), "hello"))
-    plan = process_node.cli("plan", "-f", file).out
-    assert "because the service isn't set to run from its image" in plan
-    assert "set `x-stackd: {executor: process}` to keep this" in plan
-
-
-def test_service_without_a_command_or_executor_runs_its_image(process_node: RunningNode) -> None:
+@pytest.mark.parametrize("command", ["", "command: [sleep, '999'], "], ids=["own program", "command"])
+def test_service_without_an_executor_runs_its_image(process_node: RunningNode, command: str) -> None:
     process_node.load_image(busybox_image(name="plain:1", Cmd=["sleep", "1000"]))
-    process_node.write("plain.yaml", "services: {web: {image: plain:1, pull_policy: never, stop_grace_period: 0s}}\n")
+    process_node.write(
+        "plain.yaml", f"services: {{web: {{image: plain:1, {command}pull_policy: never, stop_grace_period: 0s}}}}\n"
+    )
     process_node.converged("plain_web")
     assert process_node.cli("exec", "plain_web", "readlink", "/bin/sh").out == "busybox\n"

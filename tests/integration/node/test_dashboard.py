@@ -23,6 +23,7 @@ MARKUP = "<img src=x onerror=document.title=1>"
 
 BAD = f"""\
 name: bad
+x-stackd: {{executor: auto}}
 services:
   loop:
     image: python:3-alpine

@@ -36,7 +36,7 @@ def test_idle_tasks_reach_a_virtual_ip_on_the_first_try_during_an_update_and_wit
         create(node, "dense", REPLICAS)
         clients = node.write(
             "clients.yaml",
-            "name: clients\nnetworks: {default: {name: dense_default, external: true}}\n"
+            "name: clients\nx-stackd: {executor: process}\nnetworks: {default: {name: dense_default, external: true}}\n"
             "services: {idle: {image: busybox, command: [sleep, '600'], deploy: {replicas: 8, update_config: {monitor: 1ns}}}}",
         )
         assert node.cli("apply", "-f", clients, "--resolve-image", "never").code == 0

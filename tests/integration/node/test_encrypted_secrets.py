@@ -32,6 +32,7 @@ def stack(port: int) -> str:
     """Return a stack file whose service responds with the digests of its secrets."""
     program = "".join(f"        {line}\n" for line in _SERVER.splitlines())
     return f"""\
+x-stackd: {{executor: auto}}
 services:
   web:
     image: python:3-alpine

@@ -16,6 +16,7 @@ from tests.support.hosts.node import RunningNode, alive, running_node
 
 FENCED = """\
 name: db
+x-stackd: {executor: auto}
 services:
   one:
     image: python:3-alpine

@@ -33,7 +33,7 @@ def test_git_source_deploys_valid_commits_and_ignores_invalid_ones(idle_node: Ru
     repository.commit({"stacks/hello.yaml": web(port, "third").replace("ports:", "prots:")})
     done = node.cli("sync")
     assert done.code == 1
-    assert "hello.yaml:22:5" in done.err
+    assert "hello.yaml:23:5" in done.err
     assert 'did you mean "ports"?' in done.err
     status = node.status()
     assert (status.sync, status.sources[0].label) == ("error", second)
@@ -58,6 +58,7 @@ def test_git_source_mounts_repository_files_and_rolls_out_changes_to_them(idle_n
     repository = Repository(node.home / "infra")
     show = "cat /m/site/index.html /m/motd; echo x > /m/site/index.html || echo read-only; exec sleep 10000"
     stack = {
+        "x-stackd": {"executor": "auto"},
         "services": {
             "web": {
                 "image": "python:3-alpine",
@@ -65,7 +66,7 @@ def test_git_source_mounts_repository_files_and_rolls_out_changes_to_them(idle_n
                 "volumes": ["./site:/m/site:ro", "../common/motd:/m/motd:ro"],
                 "stop_grace_period": "1s",
             }
-        }
+        },
     }
 
     def said(text: str) -> bool:

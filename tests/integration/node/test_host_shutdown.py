@@ -25,6 +25,7 @@ note("saved")
 
 def stack(notes: Path) -> str:
     return f"""
+x-stackd: {{executor: auto}}
 services:
   db:
     image: python:3-alpine

@@ -6,6 +6,7 @@ from tests.support.hosts.node import RunningNode
 
 STACK = """
 name: shop
+x-stackd: {executor: auto}
 services:
   migrate:
     image: python:3-alpine
@@ -85,7 +86,7 @@ def test_change_waits_for_a_migration_until_it_is_stopped_and_a_rollback_runs_no
 
     def apply(seconds, *options):
         job = f"image: busybox, command: sleep {seconds}, stop_signal: SIGKILL, deploy: {{mode: replicated-job}}"
-        file.write_text(f"services: {{migrate: {{{job}}}}}")
+        file.write_text(f"x-stackd: {{executor: auto}}\nservices: {{migrate: {{{job}}}}}")
         assert node.cli("apply", "-f", file, *options).code == 0
 
     def states():

@@ -12,6 +12,7 @@ from tests.support.hosts.node import RunningNode
 pytestmark = pytest.mark.usefixtures("shared_nodes")
 
 CRASHING = """
+x-stackd: {executor: auto}
 services:
   web:
     image: python:3-alpine

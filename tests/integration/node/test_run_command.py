@@ -18,6 +18,7 @@ from tests.support.hosts.node import WAIT_SECONDS, CommandResult, RunningNode, r
 
 STACK = """\
 name: shop
+x-stackd: {executor: auto}
 services:
   web:
     image: python:3-alpine
@@ -184,7 +185,7 @@ def test_detached_command_survives_a_restart_of_the_daemon_but_an_attached_one_i
 @pytest.mark.long
 def test_scheduled_job_starts_at_the_beginning_of_the_minute(shop: RunningNode) -> None:
     job = "{image: 'python:3-alpine', command: ['true'], deploy: {mode: replicated-job}, "
-    job += "x-stackd: {run: {schedule: '* * * * *'}}}"
+    job += "x-stackd: {executor: auto, run: {schedule: '* * * * *'}}}"
     shop.write("tick/stack.yaml", f"services:\n  job: {job}\n")
     shop.converged("tick_job")
     last = shop.eventually(lambda: shop.services()["tick_job"].runs.last, "a run has ended", seconds=120)

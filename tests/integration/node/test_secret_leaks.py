@@ -38,6 +38,7 @@ def stack(password: Secret) -> str:
     """
     return f"""\
 name: vault
+x-stackd: {{executor: auto}}
 services:
   web:
     image: python:3-alpine

@@ -8,7 +8,7 @@ from tests.integration.node.secret_leaks_support import Secret, files_with
 from tests.support.hosts.node import RunningNode
 
 STACK = """
-x-stackd: {dialect: compose}
+x-stackd: {dialect: compose, executor: auto}
 x-app: &app
   image: python:3-alpine
   stop_signal: SIGKILL

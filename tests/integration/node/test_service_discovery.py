@@ -5,6 +5,7 @@ from __future__ import annotations
 from tests.support.hosts.node import RunningNode
 
 STACK = """
+x-stackd: {executor: auto}
 services:
   web:
     image: python:3-alpine

@@ -24,7 +24,7 @@ def node(request):
 
 
 def apply(node, stack, service, code):
-    document = {"x-stackd": {"defaults": "1.3", "dialect": "compose"}, "volumes": {"data": {}}}
+    document = {"x-stackd": {"dialect": "compose"}, "volumes": {"data": {}}}
     file = node.home / f"{stack}.yaml"
     file.write_text(json.dumps(document | {"services": {"db": service | {"restart": "always"}}}))
     done = node.cli("apply", "-f", file, "--yes", seconds=SECONDS)

@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.api.control.build_logs import BuildLogView
-from stackd.base.errors import NotFound
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RecordBuildFailure, ReportSource, StartOneOff
 from stackd.engine.state.model.builds import Build
@@ -105,18 +104,6 @@ def test_stack_names_its_variables_and_omits_internal_fields_and_finished_comman
         browser.resize(1280)
         assert overflow <= 0
         assert "Run now" not in browser.visit("stack/blog/blog_web-run-1", "blog / web-run-1")
-
-
-def test_pages_work_with_a_manager_that_knows_no_applications(browser, monkeypatch):
-    def unknown(*_):
-        raise NotFound("api.method.unknown", "unknown method")
-
-    monkeypatch.setattr("stackd.manager.control.dashboard.application_views", lambda _view, status: status.stacks)
-    monkeypatch.setattr("stackd.manager.control.applications.find_deployment", unknown)
-    with running_dashboard(a_cluster(1)) as server:
-        browser.open(server.link(), "Applications")
-        assert browser.run(TEXTS % ".state, .commit a") == ["healthy", OLD[:7]]
-        assert SUBJECTS[OLD] in browser.visit(f"deployment/production/{OLD}", "Timeline")
 
 
 def test_a_broken_preview_names_its_pull_request_and_raises_no_alarm(browser):

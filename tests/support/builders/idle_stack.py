@@ -6,6 +6,7 @@ from tests.support.hosts.cluster import ClusterNode
 
 SLEEPERS = """
 name: shop
+x-stackd: {executor: process}
 services:
   sleeper:
     image: busybox

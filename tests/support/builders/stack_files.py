@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import signal
 from pathlib import Path
-from typing import Any
 
 from stackd.api.views import TaskView
 from tests.support.hosts.node import RunningNode
@@ -27,6 +26,7 @@ def web(port: int, greeting: str, name: str = "hello", target: int = 80) -> str:
     program = "".join(f"        {line}\n" for line in _SERVER.replace('("", 80)', f'("", {target})').splitlines())
     return f"""\
 name: {name}
+x-stackd: {{executor: auto}}
 services:
   web:
     image: python:3-alpine
@@ -58,7 +58,7 @@ def behind_one_port(port: int, greeting: str, order: str, *, checked: bool) -> s
     deploy = "    deploy:\n      replicas: 3\n"
     text = web(port, greeting).replace("    deploy:\n", _CHECK + deploy if checked else deploy)
     text = text.replace("{monitor: 200ms}", f"{{monitor: 200ms, order: {order}}}")
-    return f"x-stackd: {{drain_time: 10s}}  # a busy machine may take longer than the usual second for an answer\n{text}"
+    return text.replace("{executor: auto}", "{executor: auto, drain_time: 10s}")  # a busy machine may need over a second
 
 
 def workers(
@@ -70,6 +70,7 @@ def workers(
     """
     return f"""\
 name: {name}
+x-stackd: {{executor: auto}}
 services:
   job:
     image: python:3-alpine
@@ -90,11 +91,6 @@ services:
       update_config: {{{update}}}
       rollback_config: {{monitor: 200ms, parallelism: 0}}
 {extra}"""
-
-
-def mixed_workers(*arguments: Any, **options: Any) -> str:
-    """Return the stack file of `workers` for a cluster in which only the nodes with Docker have the image."""
-    return "x-stackd: {executor: auto}\n" + workers(*arguments, **options)
 
 
 def wait_for_signal_handlers(node: RunningNode, service: str = "work_job") -> list[TaskView]:

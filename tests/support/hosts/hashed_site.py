@@ -69,7 +69,7 @@ class HashedSite:
         }
         services = {"web": web | {"expose": [8000]}, "nginx": nginx | route} if has_nginx else {"web": web | route}
         path = self.node.home / "shop.yaml"
-        path.write_text(json.dumps({"name": "shop", "x-stackd": {"defaults": "1.3"}, "services": services}))
+        path.write_text(json.dumps({"name": "shop", "services": services}))
         return str(path)
 
     def deploy(self, version: str, **settings: Any) -> str:
