@@ -64,14 +64,14 @@ class CheckoutReading:
 
 
 def read_checkout(
-    folder: Path, environment: NamedEnvironment, variables: Mapping[str, str], *, name: str = "", new_names: bool = True
+    folder: Path, environment: NamedEnvironment, variables: Mapping[str, str], *, name: str = ""
 ) -> CheckoutReading:
     """Read `folder` for one environment. Raises StackdError if git has no such directory.
 
     `variables` stand for those of the daemon. `name` is that of the repository, if it differs from the folder's.
     """
     tree = checkout_tree(folder)
-    reader = StackReader(variables, new_names=new_names, named_environment=environment)
+    reader = StackReader(variables, named_environment=environment)
     found = reader.read(tree, name or folder.resolve().name)
     if found.settings.environments and not environment.name:
         hint = f"add --environment with one of {', '.join(found.settings.environments)}"

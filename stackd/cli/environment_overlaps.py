@@ -16,7 +16,7 @@ from stackd.spec.named_environment import NamedEnvironment
 
 
 def local_overlaps(
-    selection: StackSelection, variables: Mapping[str, str], *, as_new_source: bool = False, hide_values: bool = False
+    selection: StackSelection, variables: Mapping[str, str], *, as_source: bool = False, hide_values: bool = False
 ) -> tuple[Problem, ...]:
     """Return a warning for all that the selected environment, or else any listed one, would share with another."""
     if len(listed := listed_environments(selection.paths)) < 2:
@@ -25,7 +25,7 @@ def local_overlaps(
     from stackd.gitops.conflicts.environment_claims import overlaps
 
     folder = Path(selection.paths[0])
-    is_checkout = as_new_source and selection.is_plain and len(selection.paths) == 1
+    is_checkout = as_source and selection.is_plain and len(selection.paths) == 1
     used: set[tuple[str, str]] = set()
 
     def stacks_of(environment: NamedEnvironment) -> list[LoadedStack]:
@@ -33,7 +33,7 @@ def local_overlaps(
             stacks = list(read_checkout(folder, environment, variables).found.stacks)
         else:
             selected = replace(selection, environment=environment.name, suffix=environment.suffix)
-            stacks = [one.loaded for one in check_stacks(selected, variables, as_new_source=as_new_source).stacks]
+            stacks = [one.loaded for one in check_stacks(selected, variables).stacks]
         used.update(*(one.variables for one in stacks))
         return stacks
 

@@ -73,7 +73,7 @@ def read_merged_document(selection: StackSelection, environment: Mapping[str, st
 
     Raises SpecErrors if a file is malformed, and the same errors as `check_stacks`.
     """
-    candidates, problems, skipped, _ = find_stacks(selection, environment, new_names=False, merges=True)
+    candidates, problems, skipped, _ = find_stacks(selection, environment, merges=True)
     if any(problem.severity == "error" for problem in problems):
         raise SpecErrors(problems)
     _check_environment_has_stacks(bool(candidates), skipped)
@@ -106,24 +106,19 @@ def check_stacks(
     selection: StackSelection,
     environment: Mapping[str, str],
     *,
-    as_new_source: bool = False,
     checks_settings: bool = False,
     builds: bool = False,
 ) -> StackLoadResult:
     """Load the selected stack files and collect all problems. If a stack name is given, merge the files in order into one
     stack.
 
-    Directories are searched for the file names that earlier releases recognized, so that an upgrade doesn't make a script
-    deploy additional stacks. The rules for a newly added git source apply with `as_new_source`, or if that search finds
-    nothing. Errors in `.stackd.yaml` are warnings, unless `checks_settings` is set.
+    Errors in `.stackd.yaml` are warnings, unless `checks_settings` is set.
 
     Raises SelectionError if no path is given, and StackdError (`source.unreadable` or `spec.file.missing`) if a path or an
     env file can't be read.
     """
     is_named = selection.name is not None or selection.project_name is not None
-    candidates, problems, skipped, excluded = find_stacks(
-        selection, environment, new_names=as_new_source, is_strict=checks_settings, merges=is_named
-    )
+    candidates, problems, skipped, excluded = find_stacks(selection, environment, is_strict=checks_settings, merges=is_named)
     if is_merged := bool(candidates) and is_named:
         candidates = [_merged(selection, candidates)]
     stacks: list[StackFile] = []

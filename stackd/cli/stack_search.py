@@ -37,7 +37,7 @@ class FoundStacks(NamedTuple):
 
 
 def find_stacks(
-    selection: StackSelection, environment: Mapping[str, str], *, new_names: bool, is_strict: bool = False, merges: bool = False
+    selection: StackSelection, environment: Mapping[str, str], *, is_strict: bool = False, merges: bool = False
 ) -> FoundStacks:
     """Find the selected stack files. Return them with the problems and skipped files of the discovery.
 
@@ -63,9 +63,7 @@ def find_stacks(
             candidates += [] if own or sharing else [_explicit_file(path, selection)]
             continue
         parts = {os.path.relpath(one.root / part, path) for one in (*own, *sharing) for part in one.in_source.paths}
-        found = _in_directory(path, selection, environment, new_names, parts)
-        if not (found.candidates or parts) and found.skipped and not new_names:
-            found = _in_directory(path, selection, environment, True, parts)
+        found = _in_directory(path, selection, environment, parts)
         candidates += found.candidates
         problems += found.problems
         skipped |= found.skipped
@@ -146,15 +144,13 @@ def _in_environment(found: FoundStacks, selection: StackSelection, environment: 
     return found._replace(candidates=kept)
 
 
-def _in_directory(
-    root: Path, selection: StackSelection, environment: Mapping[str, str], new_names: bool, parts: Iterable[str]
-) -> FoundStacks:
+def _in_directory(root: Path, selection: StackSelection, environment: Mapping[str, str], parts: Iterable[str]) -> FoundStacks:
     """Find the stack files in a directory, by the same rules as in a git repository that the cluster deploys from."""
     tree, (settings, errors) = DirectoryTree(root, confined=False), load_valid_settings(DirectoryFiles(root))
     if is_inside := settings is NO_SETTINGS and not errors:
         settings = replace(settings, environments=enclosing_source(root)[1].environments)
     settings = settings.for_environment(named_environment(selection))
-    found = find_candidates(tree.paths(), tree.links, root.resolve().name, settings, new_names=new_names, parts=parts)
+    found = find_candidates(tree.paths(), tree.links, root.resolve().name, settings, parts=parts)
     candidates, outcomes = {}, {}
     ignored: dict[str, tuple[Problem, ...]] = {}
     unnamed = replace(selection, name=None, project_name=None)  # with a name, an override file may load as a stack
@@ -170,7 +166,7 @@ def _in_directory(
         outcomes[file] = LoadOutcome.of(stack is not None, problems, reads)
         if not outcomes[file].is_stack:
             ignored[file.path] = problems
-    skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: _text(candidates[file]), new_names=new_names)}
+    skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: _text(candidates[file]))}
     return FoundStacks(
         [candidate for file, candidate in candidates.items() if file.path not in skipped and file.path not in ignored],
         [*(relative_to_root(root, one) for one in found.problems), *(one for each in ignored.values() for one in each)],

@@ -50,7 +50,7 @@ def launched_files(repository: Repository, environment: str) -> dict[str, StackF
     """Return the stacks whose files include the overlay of a launch, by name."""
     tree = repository.tree
     settings = repository.settings.for_environment(NamedEnvironment(environment))
-    found = find_candidates(frozenset(tree.paths()), tree.links, "", settings, new_names=True)
+    found = find_candidates(frozenset(tree.paths()), tree.links, "", settings)
     return {file.name: file for file in found.files if overlay_path(file) in file.overrides}
 
 

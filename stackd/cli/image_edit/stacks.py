@@ -63,7 +63,7 @@ def load_stacks(paths: tuple[str, ...], selected: str) -> list[LocalStack]:
     stacks = []
     for name in dict.fromkeys((*(listed_environments(paths) or _implied_environments(base)), *filter(None, (selected,)))):
         selection = replace(base, environment=name)
-        found = find_stacks(selection, {}, new_names=True)
+        found = find_stacks(selection, {})
         if name == selected and (errors := [one for one in found.problems if one.severity == "error"]):
             raise SpecErrors(errors)
         stacks += [_load(candidate, selection) for candidate in found.candidates]
@@ -73,7 +73,7 @@ def load_stacks(paths: tuple[str, ...], selected: str) -> list[LocalStack]:
 def _implied_environments(selection: StackSelection) -> Iterator[str]:
     """Yield "" for the base files, and each environment that an overlay next to a stack file is named after."""
     yield ""
-    for candidate in find_stacks(selection, {}, new_names=True).candidates:
+    for candidate in find_stacks(selection, {}).candidates:
         for base, name in filter(None, map(as_overlay, sorted(os.listdir(candidate.files.directory)))):
             if base in (VARIABLES_FILE, Path(candidate.file).stem) and is_environment_name(name) and name not in _TEMPLATES:
                 yield name

@@ -279,6 +279,5 @@ def open_repository(
         credentials=unseal_credentials(source, key),
         mount_store=MountedFileStore(contents.store) if contents is not None else None,
         find_running_tag=find_running_tag,
-        new_names=source.new_names,
         named_environment=NamedEnvironment(source.environment, source.suffix),
     )

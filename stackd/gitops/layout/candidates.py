@@ -1,8 +1,7 @@
 """Chooses the files of a repository that may be stack files, by their paths and the source's settings. Does no I/O.
 
 This adds to the conventional names of `discovery`: names such as `app.compose.yaml`, directories that several symlinks lead to,
-and `include` and `exclude`. A source that was added before these names were recognized gets them only through `include`, so
-that an upgrade deploys nothing new. `not_stacks` then drops the files whose content or use shows that they are not stacks.
+and `include` and `exclude`. `not_stacks` then drops the files whose content or use shows that they are not stacks.
 """
 
 from __future__ import annotations
@@ -59,12 +58,10 @@ def find_candidates(
     root_name: str,
     settings: SourceSettings,
     *,
-    new_names: bool,
     parts: Iterable[str] = (),
 ) -> Candidates:
     """Return the possible stack files among the YAML files `paths`. `links` maps each symlink to a directory to the path under
-    which that directory's files are listed. `new_names` is False for a source that was added by an earlier release.
-    `parts` are the files that belong to the stacks of an enclosing directory.
+    which that directory's files are listed. `parts` are the files that belong to the stacks of an enclosing directory.
     """
     linked, repeated = _linked_paths(listed := sorted(paths), links)
     every = sorted(
@@ -77,11 +74,11 @@ def find_candidates(
         is_included = _is_included(path, settings)
         if (pattern := next((one for one in settings.exclude if matches(one, path)), None)) is not None:
             reason = f"matches {pattern} under exclude"
-        elif path in linked and not is_included and not (new_names and path in repeated):
+        elif path in linked and not is_included and path not in repeated:
             reason = f"is the same file as {linked[path]}; it {NEEDS_INCLUDE}"
-        elif new_names and not is_included and path in templates:
+        elif not is_included and path in templates:
             reason = "is in a template directory that several symlinks point to"
-        elif new_names and not is_included and _FIXTURE_FOLDERS & set(path.split("/")[:-1]):
+        elif not is_included and _FIXTURE_FOLDERS & set(path.split("/")[:-1]):
             reason = "is in a directory for tests or dependencies"
         else:
             kept.append(path)
@@ -97,7 +94,7 @@ def find_candidates(
     files = {file.path: file for file in found}
     for path in (path for path in kept if not is_conventional(path) and path.isprintable()):
         is_alone = per_folder[posixpath.dirname(path)] == 1
-        if _is_included(path, settings) or (new_names and _names_a_stack(path, is_alone)):
+        if _is_included(path, settings) or _names_a_stack(path, is_alone):
             files[path] = StackFile(path, derived_name(path, root_name))
         elif path not in files and _has_stack_name(path) and not _is_override(path):
             skipped[path] = NEEDS_INCLUDE
@@ -126,9 +123,7 @@ def derived_name(path: str, root_name: str) -> str:
 
 
 def is_variant(path: str) -> bool:
-    """Return True for a name such as `docker-compose.prod.yml` or `app.compose.yaml`, which earlier releases didn't
-    recognize.
-    """
+    """Return True for a name such as `docker-compose.prod.yml` or `app.compose.yaml`, which isn't a conventional one."""
     return _has_stack_name(path) and not is_conventional(path)
 
 

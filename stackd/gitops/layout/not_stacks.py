@@ -1,7 +1,5 @@
 """Recognizes the files that are named like stack files but are something else: another tool's YAML, a base file that stacks
 extend or include, or an example. Does no I/O.
-
-In a source that was added by an earlier release, only files that fail to load are skipped, so no deployed stack is affected.
 """
 
 from __future__ import annotations
@@ -41,9 +39,7 @@ class LoadOutcome(msgspec.Struct, frozen=True):
         return cls(failed, reads, is_stack=has_loaded or failed)
 
 
-def files_to_skip(
-    outcomes: Mapping[StackFile, LoadOutcome], text_of: Callable[[StackFile], bytes], *, new_names: bool
-) -> dict[str, str]:
+def files_to_skip(outcomes: Mapping[StackFile, LoadOutcome], text_of: Callable[[StackFile], bytes]) -> dict[str, str]:
     """Return the reason to skip each file that is not a stack, by path. `text_of` is only called for files that have errors."""
     skipped = {
         file.path: reason
@@ -57,7 +53,7 @@ def files_to_skip(
         if user.path not in skipped
         for path in sorted(outcome.reads)
         if path != user.path and (file := by_path.get(path)) is not None and not file.is_listed
-        if outcomes[file].failed or (new_names and _is_part_of(path, user.path))
+        if outcomes[file].failed or _is_part_of(path, user.path)
     ]
     used = {path for path, _ in parts}
     return skipped | {path: f"is used by {user}" for path, user in parts if user not in used}

@@ -59,9 +59,7 @@ class Proposal:
 def propose_settings(
     tree: SourceTree, root_name: str, variables_in: VariablesIn = lambda _folder: {}, given: tuple[str, ...] = ()
 ) -> Proposal:
-    """Propose the `.stackd.yaml` of a repository. It relies on no defaults, so it also suits an existing git source. If files
-    are `given`, they are its only stack.
-    """
+    """Propose the `.stackd.yaml` of a repository. If files are `given`, they are its only stack."""
     paths = sorted(tree.paths())
     texts = {path: _text(tree, path) for path in paths}
     choice = _given_files(texts, given) if given else _chosen_files(tree, texts, root_name, variables_in)
@@ -205,7 +203,7 @@ def _excluding_others(
     paths, wanted, others = list(tree.paths()), {file.path for file in files}, list(skipped)
     while True:
         settings = replace(settings, exclude=(*settings.exclude, *map(pattern_for, others)))
-        found = find_candidates(paths, tree.links, root_name, settings, new_names=True).files
+        found = find_candidates(paths, tree.links, root_name, settings).files
         if not (others := [file.path for file in found if file.path not in wanted]):
             return settings
 
@@ -249,9 +247,7 @@ def _outranked(paths: Iterable[str]) -> list[str]:
 
 
 def _counts_everywhere(path: str) -> bool:
-    """Return True if `path` is recognized as a stack file, with the same stack name, even by a git source that was added with
-    an earlier stackd release.
-    """
+    """Return True if `path` is taken for a stack file whatever other files there are, so that it needs no `include`."""
     return is_conventional(path) or ("/" not in path and path.count(".") == 1)
 
 

@@ -47,11 +47,10 @@ def pack_reading(listing: Listing, contents: Mapping[str, bytes]) -> CopiedReadi
 class CopyReader:
     """Loads the stacks of successive copies, and parses only what has changed. The arguments are those of `StackReader`."""
 
-    def __init__(self, *, key: bytes, new_names: bool) -> None:
+    def __init__(self, *, key: bytes) -> None:
         self.contents: Mapping[str, bytes] = {}
         """The contents that the last copy needed."""
         self._key = key
-        self._new_names = new_names
         self._variables: Mapping[str, str | None] = {}
         self._reader: StackReader | None = None
         self._lock = threading.Lock()  # the thread of a cancelled poll may still be reading
@@ -64,6 +63,6 @@ class CopyReader:
             self.contents = {digest: copy.contents[digest] for digest in needed}
             if self._reader is None or listing.variables != self._variables:
                 self._variables = listing.variables
-                self._reader = StackReader(CopiedEnvironment(listing.variables), key=self._key, new_names=self._new_names)
+                self._reader = StackReader(CopiedEnvironment(listing.variables), key=self._key)
             result = self._reader.read(CopiedTree(listing.tree, self.contents), posixpath.basename(listing.tree.root))
             return Reading(result.snapshot(result.digest), self._reader.inputs(), listing.versions)

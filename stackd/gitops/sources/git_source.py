@@ -87,7 +87,6 @@ class GitSource:
         allowed_variables: Container[str] | None = None,
         credentials: Credentials = NO_CREDENTIALS,
         mount_store: MountStore | None = None,
-        new_names: bool = True,
         named_environment: NamedEnvironment = NO_ENVIRONMENT,
         find_running_tag: FindRunningTag = lambda: None,
     ) -> None:
@@ -106,7 +105,7 @@ class GitSource:
             self._tags = FollowedTags(parse_selector(self._ref), self._git, self._ref_check, find_running_tag)
         self._refs: dict[str, str] = {}
         """The refs that were listed last, unless git has failed to list them since."""
-        self._new_reader = partial(StackReader, environment, new_names=new_names)
+        self._new_reader = partial(StackReader, environment)
         self._reader = self._new_reader(named_environment=named_environment)
         self._other_readers: dict[NamedEnvironment, tuple[StackReader, MountPacker | None]] = {}
         self._mount_store = mount_store
@@ -324,7 +323,7 @@ class GitSource:
 
     def _names_at(self, entries: Mapping[str, TreeEntry], path: str, environment: NamedEnvironment) -> set[str]:
         """Return the names of the stacks below `path`. A stack with errors counts under the name that its path gives it."""
-        reader, store = self._new_reader(named_environment=environment, new_names=True), self._mount_store
+        reader, store = self._new_reader(named_environment=environment), self._mount_store
         with self._git.blobs() as blobs:
             tree = GitTree(entries, blobs, path, MountPacker(store) if store else None)
             try:

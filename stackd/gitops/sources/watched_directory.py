@@ -97,12 +97,11 @@ class WatchedDirectory:
         disks: Disks,
         exclude: tuple[Path, ...] = (),
         sweep_seconds: float = SWEEP_SECONDS,
-        new_names: bool = True,
     ) -> None:
         self._root = Path(os.path.abspath(root))
         self._tree = RecordingTree(self._root, exclude=exclude)
         self._environment = RecordingEnvironment(environment)
-        self._reader = StackReader(self._environment, key=key, new_names=new_names)
+        self._reader = StackReader(self._environment, key=key)
         self._disks = disks
         self._sweep_seconds = sweep_seconds
         self._used_at: dict[str, float] = {}

@@ -38,7 +38,7 @@ from stackd.spec.syntax.cron import next_times
     "--git",
     "from_git",
     is_flag=True,
-    help="Read the directory as a newly added git source would, and report anything that it would reject as an error.",
+    help="Read the directory as a git source would, and report anything that it would reject as an error.",
 )
 @click.option("--all", "show_all", is_flag=True, help="List each harmless warning instead of a one-line summary.")
 @output_option("table", "json", "github", "sarif")
@@ -87,7 +87,7 @@ def _check_all(invocation: Invocation, selection: StackSelection, roots: list[Pa
         selections = {name: replace(selection, environment=name) for name in _environments(selection)}
         known = problems if folders else None
         findings = _combined({name: _check(invocation, one, roots, from_git, known) for name, one in selections.items()})
-        problems += local_overlaps(selection, invocation.environment, as_new_source=from_git) if findings.files else ()
+        problems += local_overlaps(selection, invocation.environment, as_source=from_git) if findings.files else ()
     return replace(findings, files=findings.files + len(folders), problems=(*findings.problems, *problems))
 
 
@@ -130,7 +130,7 @@ def _check(
     if from_git and selection.is_plain:
         return _check_as_source(invocation, selection, roots, known)
     try:
-        findings = check_stacks(selection, invocation.environment, as_new_source=from_git, checks_settings=True)
+        findings = check_stacks(selection, invocation.environment, checks_settings=True)
     except StackdError as error:
         if known is None or error.code != "cli.files.none":
             raise

@@ -34,7 +34,6 @@ class LocalDirectories:
             key=self.label_key,
             disks=Disks(root, self._records / source.name / "mount-points.json", mount_points),
             exclude=(self._data_dir,),
-            new_names=source.new_names,
         )
 
     def inodes(self, source: Source) -> InodeRecord:

@@ -102,7 +102,7 @@ def test_copy_gives_the_same_stacks_without_the_files_and_the_environment(play, 
         for name in ("TAG", "UNSET", "HOME"):
             monkeypatch.setenv(name, "/other")
 
-        copied = CopyReader(key=managers.owner.directories.label_key, new_names=True).read(copy).snapshot
+        copied = CopyReader(key=managers.owner.directories.label_key).read(copy).snapshot
         assert copied.stack_names() == {*BOTH, "linked"}
         assert copied.variables["TAG"] == "7"
         assert [stack.spec for stack in copied.stacks] == [stack.spec for stack in own.stacks]
