@@ -16,7 +16,7 @@ from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.named_environment import NamedEnvironment
 
 _STARTER_SETTINGS = SourceSettings(top=DeployRules(revert_group=ALONE))
-"""The settings that `stackd new` writes. They must not hide those of a repository that is later made around them."""
+"""The settings that `stackd new` wrote beside a stack up to 1.6. They must not hide those of a repository around them."""
 
 
 def enclosing_source(folder: Path) -> tuple[Path, SourceSettings]:

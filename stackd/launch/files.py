@@ -19,7 +19,6 @@ from stackd.launch.findings import NONE, Edit, Finding, Kind
 from stackd.launch.overlay import OVERLAY
 from stackd.launch.repository import Repository, contains, joined, relative
 from stackd.launch.yaml_edits import value_at, with_edits, with_lines, with_value
-from stackd.spec.extension.defaults import PROPOSED_DEFAULTS
 from stackd.spec.load_context import COMPOSE_DIALECT
 
 MIGRATE = "migrate"
@@ -32,7 +31,6 @@ _EMPTY_OVERLAY = f"{_HEADER}\nservices: {{}}  # {_NO_SERVICES}\n"
 _ENVIRONMENT = "${STACKD_ENVIRONMENT:-local}"
 _LAPTOP_FILES = ("*.dev.y*ml", "*.local.y*ml", "*.override.y*ml", "*.test.y*ml")
 _SETTING_COMMENTS = {
-    "defaults": "a new version starts beside the old one where that is safe, and a failed release returns",
     "dialect": "read and run the files as Compose does",
     "build": "build the images of each commit",
     "environments": "each has its own variables",
@@ -86,7 +84,7 @@ def settings_text(existing: str, file: StackFile, environment: str, *, is_deploy
     present: dict[str, Any] = value_at(existing, ()) or {}
     wanted: dict[tuple[str, ...], object] = {}
     if not is_deployed:
-        proposed = {"defaults": PROPOSED_DEFAULTS, "dialect": COMPOSE_DIALECT, "build": True}
+        proposed = {"dialect": COMPOSE_DIALECT, "build": True}
         wanted = {(key,): value for key, value in proposed.items() if key not in present}
         if environment not in (present.get("environments") or {}):
             wanted["environments", environment] = {}

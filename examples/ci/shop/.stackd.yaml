@@ -1,4 +1,3 @@
-defaults: "1.3"
 commit_status: {} # on your own server, name the forge: {forge: forgejo}
 pull_requests: {plan: comment}
 environments:

@@ -1,7 +1,4 @@
 # Django behind its own nginx, with a Celery worker, Redis, PostgreSQL and uploaded files.
-x-stackd:
-  defaults: "1.3"
-
 x-app: &app
   build: .
   image: documents:${TAG:-latest}

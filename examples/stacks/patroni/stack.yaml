@@ -1,7 +1,4 @@
 # PostgreSQL with Patroni and etcd, with one member of each on each of three nodes.
-x-stackd:
-  defaults: "1.3"
-
 x-members: &members
   replicas: 3
   placement: {max_replicas_per_node: 1}

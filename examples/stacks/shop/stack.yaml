@@ -1,7 +1,4 @@
 # A web application with a database: nginx in front of gunicorn, a migration before each release, a queue worker, and backups.
-x-stackd:
-  defaults: "1.3"  # safe values for the keys that this file omits; `stackd config` prints them
-
 x-app: &app
   image: shop:1
   environment:

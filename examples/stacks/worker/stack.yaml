@@ -4,8 +4,7 @@
 name: work
 
 x-stackd:
-  defaults: "1.3"  # safe values for the keys that this file omits; `stackd config` prints them
-  executor: auto   # with Docker, run the image; without, run the command on the host's filesystem
+  executor: auto  # with Docker, run the image; without, run the command on the host's filesystem
 
 services:
   worker:

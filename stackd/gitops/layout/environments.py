@@ -132,8 +132,7 @@ def _misspelt(settings: SourceSettings, overlays: Iterable[tuple[str, str]], *, 
             other = f"list {name} under environments in {SETTINGS_FILE}, or the file under exclude"
             message = f'{posixpath.basename(path)} is named after the unknown environment "{name}"'
             hint = f'did you mean "{near}"? Or {other}' if near else other
-            was_ignored = path.endswith(ENCRYPTED_SUFFIX)  # by stackd 1.2, whose commits must still deploy
-            yield Problem("environment.unknown", message, Position(path), hint, "warning" if was_ignored else "error")
+            yield Problem("environment.unknown", message, Position(path), hint)
 
 
 def _duplicates(settings: SourceSettings, overlays: Iterable[tuple[str, str]]) -> Iterator[Problem]:

@@ -22,9 +22,7 @@ from stackd.gitops.settings.file import DeployRules, SourceSettings
 from stackd.gitops.settings.patterns import pattern_for
 from stackd.gitops.snapshot import SourceTree
 from stackd.spec.compose.dialect import FILE_LIST, PROJECT_NAME, listed_files
-from stackd.spec.defaults import ALONE
 from stackd.spec.env.dotenv import VARIABLES_FILE
-from stackd.spec.extension.defaults import PROPOSED_DEFAULTS
 from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, SWARM_DIALECT
 from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.syntax.shorthand import MAX_NAME, parse_or_default, stack_name
@@ -145,7 +143,6 @@ def _find_stacks(
     settings = SourceSettings(
         top=_RULES[COMPOSE_DIALECT],
         stacks={str(number): DeployRules(files=files) for number, files in enumerate(lists)},
-        skips_errors=True,
         merges_overrides=any(posixpath.splitext(path)[0].endswith("compose.override") for path in paths),
         exclude=tuple(map(pattern_for, (*foreign, *_outranked(set(paths) - set(foreign))))),
     )
@@ -186,10 +183,8 @@ def _settings_for(
             stacks[names[file.path]] = replace(rules, files=file.paths if file.is_declared else None)
     single, paths = [file for file in files if not file.is_declared], set(tree.paths())
     return SourceSettings(
-        top=replace(_RULES[usual], defaults=PROPOSED_DEFAULTS, revert_group=ALONE),
+        top=_RULES[usual],
         stacks=stacks,
-        skips_errors=True,
-        promotes_stacks=True,
         merges_overrides=any(file.overrides for file in single),
         include=tuple(pattern_for(file.path) for file in single if file.path not in paths or not _counts_everywhere(file.path)),
         names={file.path: names[file.path] for file in single if names[file.path] != _written_name(tree, file)},
@@ -211,11 +206,8 @@ def _excluding_others(
 def settings_document(settings: SourceSettings) -> dict[str, Any]:
     """Return the content of the `.stackd.yaml` for proposed settings."""
     document = {
-        "defaults": settings.top.defaults,
         **_rules_document(settings.top),
-        "revert_group": settings.top.revert_group,
         "overrides": "merge" if settings.merges_overrides else "",
-        "on_error": "skip-stack" if settings.skips_errors and not settings.top.defaults else "",
         "include": list(settings.include),
         "exclude": list(settings.exclude),
         "names": dict(settings.names),

@@ -11,18 +11,17 @@ from typing import Any
 from stackd.base.errors import Problem, SpecErrors, StackdError
 from stackd.gitops.settings.file import NO_SETTINGS, SETTINGS_FILE, SourceSettings, load_settings, read_settings
 from stackd.spec.diagnostics.problems import Problems
-from stackd.spec.extension.defaults import UNKNOWN_DEFAULTS
 from stackd.spec.files import Files
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
 
-_ESSENTIAL = re.compile(rb"dialect|\b(?:defaults|files)['\"]?\s*:")
+_ESSENTIAL = re.compile(rb"dialect|\bfiles['\"]?\s*:")
 
 
 def load_valid_settings(files: Files) -> tuple[SourceSettings, tuple[Problem, ...]]:
     """Load `.stackd.yaml` without its invalid keys, so that a typo in one doesn't switch off the others.
 
-    The mistakes are returned as warnings. They are errors if `dialect`, `defaults` or a list of `files` is lost, because that
+    The mistakes are returned as warnings. They are errors if `dialect` or a list of `files` is lost, because that
     would change what runs, or what happens to its data.
     """
     settings, problems = load_settings(files)
@@ -38,8 +37,7 @@ def load_valid_settings(files: Files) -> tuple[SourceSettings, tuple[Problem, ..
         settings = read_settings(valid)
     except StackdError:
         settings, valid = NO_SETTINGS, b""
-    has_unknown_defaults = any(one.code == UNKNOWN_DEFAULTS for one in problems)  # as JSON, 1.20 would pass for 1.2
-    if has_unknown_defaults or len(_ESSENTIAL.findall(valid)) < len(_ESSENTIAL.findall(text)):
+    if len(_ESSENTIAL.findall(valid)) < len(_ESSENTIAL.findall(text)):
         return settings, problems
     effect = "this setting is ignored" if valid else "all settings are ignored"
     return settings, tuple(replace(one, message=f"{one.message}; {effect}", severity="warning") for one in problems)

@@ -15,7 +15,6 @@ from stackd.spec.env.build_env import env_file_path
 from stackd.spec.extension.backup import read_backup
 from stackd.spec.extension.canary import read_canary
 from stackd.spec.extension.confirm import CONFIRMABLE
-from stackd.spec.extension.defaults import read_defaults
 from stackd.spec.extension.kinds import NAMES, Kind, choice, list_schema, sorted_list, subset_of
 from stackd.spec.extension.rehearsal import read_rehearsal
 from stackd.spec.extension.routes import read_routes
@@ -229,6 +228,15 @@ def _render_run(run: str | RunDocument) -> dict[str, Any] | str:
     return rendered
 
 
+def _read_version(value: Value) -> str:
+    """Read any string or number. A number counts as written, so that 1.30 isn't 1.3."""
+    node = value.node
+    if not isinstance(node, Scalar) or isinstance(node.value, bool):
+        value.expected("a version", "remove the key, which has no effect")
+        return ""
+    return node.value if isinstance(node.value, str) else node.written
+
+
 def _render_shared(shared: bool | tuple[str, ...]) -> bool | list[str]:
     return shared if isinstance(shared, bool) else sorted_list(shared)
 
@@ -239,7 +247,7 @@ BASED_ON = Kind(Value.text, {"type": "string"}, absent="", render=None)
 BUILD_ENV_FILE = Kind(lambda value: value.parsed(env_file_path, ""), absent="")
 CANARY = Kind(read_canary, store=_store_canary, render=_render_canary)
 CONFIRM = replace(subset_of(CONFIRMABLE), schema=list_schema(choice(*CONFIRMABLE).schema), render=list)
-DEFAULTS = Kind(read_defaults, absent="", render=None)
+DEFAULTS = Kind(_read_version, {"type": ["string", "number"]}, absent="", render=None)
 DIALECT = replace(choice(*DIALECTS), schema={"enum": [*DIALECTS, ""]}, render=None)  # it can't come from a variable
 ENV_FILE = replace(choice(DOCKER_FORMAT, COMPOSE_FORMAT), render=None)
 ENV_OVERRIDES = Kind(_check_env_overrides, render=None)

@@ -26,6 +26,7 @@ EXTENSION_KEYS = (
         Stored("executor", record=TaskSpec, shown_as="executor"),
         scope=Scope.BOTH,
         default="",
+        default_text="`container`",
     ),
     ExtensionKey(
         "fence",
@@ -136,7 +137,7 @@ EXTENSION_KEYS = (
         " between nodes yourself.",
         Stored("host_folders"),
         scope=Scope.BOTH,
-        default_text="`local` with `dialect: compose` or the `defaults` line",
+        default_text="`local`",
     ),
     ExtensionKey(
         "volumes.disposable",
@@ -329,7 +330,7 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "defaults",
         structured.DEFAULTS,
-        '`"1.3"` or `"1.2"` fills in [safe values](compatibility.md#the-defaults-line) for omitted keys.',
+        "Has no effect. Any version is accepted.",
         scope=Scope.STACK,
     ),
     ExtensionKey(

@@ -10,7 +10,7 @@ from stackd.spec.docker.body import NAMESPACE_LABEL
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import LoadContext
 from stackd.spec.render import as_stack_file
-from stackd.spec.stack import CONTAINER, StackSpec
+from stackd.spec.stack import StackSpec
 from stackd.spec.syntax.shorthand import image_with_tag, stack_name
 from stackd.spec.yaml.writer import yaml_text
 from stackd.takeover.swarm import import_stacks
@@ -38,8 +38,6 @@ def stack_text(spec: Body) -> str:
     joined = [one["Target"] for one in spec["TaskTemplate"].get("Networks", ())]
     networks = tuple(Network(id=one, name=one) for one in joined)
     (found,) = import_stacks(Swarm(services=(decode_response(service_json, Service),), networks=networks))
-    for service in found.document["services"].values():
-        service["x-stackd"] = {"executor": CONTAINER}  # use the image even on nodes without Docker Engine
     return yaml_text(as_stack_file({"name": name, **found.document}))
 
 

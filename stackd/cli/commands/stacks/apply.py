@@ -72,12 +72,13 @@ from stackd.cli.wait.verdict import RolloutExpectation
     "--on-failure",
     type=click.Choice(("keep", "revert")),
     default="keep",
-    help="Keep a failed deployment, or revert each stack to its last working version. If omitted, the files decide.",
+    help="Keep a failed deployment, or revert each stack to its last working version. If omitted, the files decide: by "
+    "default, it is reverted unless that would endanger data.",
 )
 @click.option(
     "--revert-group",
     type=click.Choice(("alone", "all")),
-    help="Revert only the stacks that fail, or all together. If omitted, .stackd.yaml decides, which can also name groups.",
+    help="Revert only the stacks that fail (the default), or all together. Overrides revert_group in .stackd.yaml.",
 )
 @click.option("--fail-fast", is_flag=True, help="Exit with 5 at a service's third crash. The deployment continues.")
 @click.option("--retry", is_flag=True, help="Try a paused update or a failed migration again, although its file is unchanged.")

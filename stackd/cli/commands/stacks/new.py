@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
-from shutil import which
 
 import click
 
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.options import example
-from stackd.cli.enclosing_source import enclosing_source
-from stackd.gitops.settings.file import SETTINGS_FILE
-from stackd.spec.extension.defaults import PROPOSED_DEFAULTS
 from stackd.spec.schema import schema_text
 from stackd.spec.syntax.shorthand import stack_name
 
@@ -24,10 +19,6 @@ _STARTER = """\
 # The stack "{name}". Check it with `stackd validate -f {folder}`, run it with `stackd up {folder}`,
 # or deploy it to a running node with `stackd apply -f {folder}`.
 name: {name}
-
-x-stackd:
-  defaults: "{defaults}"                  # safe values for omitted keys, such as a rollback if a release fails
-  executor: auto                   # a node without Docker uses its own python3; `container` always runs the image
 
 services:
   web:
@@ -52,13 +43,8 @@ services:
       #   limits:
       #     memory: 128M
 """
-"""Template of the stack file that `stackd new` writes. Its hello-world web server runs in a container or, without Docker or
-root, as a host process. It returns a fixed text, so that it exposes no files.
-"""
-
-_SETTINGS = """\
-# Settings for the stacks in this directory. They count only at the root of a source, so move them there if you add one.
-revert_group: alone                # if one stack of a commit fails, the others stay deployed
+"""Template of the stack file that `stackd new` writes. Its hello-world web server returns a fixed text, so that it exposes no
+files. It listens on the port that it publishes, as a node without Docker or root requires.
 """
 
 
@@ -72,24 +58,16 @@ revert_group: alone                # if one stack of a commit fails, the others 
 def new(name: str, directory: Path | None) -> None:
     """Create a starter stack file.
 
-    Also writes the JSON schema, for completion and validation in editors, and a .stackd.yaml if the stack begins a project.
-    Existing files are never overwritten.
+    Also writes the JSON schema, for completion and validation in editors. Existing files are never overwritten.
     """
     name = stack_name(name)
     folder = directory or Path(name)
-    begins_project = _begins_project(folder)
-    _write(folder / "stack.yaml", _STARTER.format(schema=_SCHEMA_FILE, name=name, folder=folder, defaults=PROPOSED_DEFAULTS))
+    _write(folder / "stack.yaml", _STARTER.format(schema=_SCHEMA_FILE, name=name, folder=folder))
     schema = folder / _SCHEMA_FILE
     if not schema.exists():
         _write(schema, schema_text())
-    if begins_project:
-        _write(folder / SETTINGS_FILE, _SETTINGS)
     click.echo(f"{folder / 'stack.yaml'}")
     click.echo(f"Run it with: stackd up {folder}", err=True)
-    if enclosing_source(folder)[1].top.revert_group is None:
-        click.echo(f"To let each stack fail alone, set `revert_group: alone` in the repository's {SETTINGS_FILE}.", err=True)
-    if which("python3") is None:
-        click.echo("This stack needs Docker, because python3 is not installed on this host.", err=True)
 
 
 @click.command(epilog=example("stackd schema > stack.schema.json", "stackd schema settings > settings.schema.json"))
@@ -100,13 +78,6 @@ def schema(of: str) -> None:
     The schema uses draft-07, and is meant for editors and other tools.
     """
     click.echo(schema_text(of), nl=False)
-
-
-def _begins_project(folder: Path) -> bool:
-    """Return True if settings in `folder` would neither hide those of a repository around it, nor apply to other stacks."""
-    if any(os.path.exists(parent / name) for parent in folder.absolute().parents for name in (".git", SETTINGS_FILE)):
-        return False
-    return all(path.name == ".git" for path in folder.glob("*"))
 
 
 def _write(path: Path, text: str) -> None:

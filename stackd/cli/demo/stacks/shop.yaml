@@ -1,6 +1,5 @@
 x-stackd:
-  defaults: "1.3"  # among other things, a failed release is rolled back as a whole
-  executor: auto   # with Docker, run the image; without, run the command on the host
+  executor: auto  # with Docker, run the image; without, run the command on the host
 
 services:
   web:
