@@ -24,6 +24,7 @@ from tests.support.stack_files.official_client import (
     ENVIRONMENT,
     Comparison,
     LoadResult,
+    changed_by_defaults,
     comparable,
     differences,
     our_bodies,
@@ -127,6 +128,11 @@ def test_config_output_matches_docker_cli_for_every_corpus_file() -> None:
     show("config", comparison)
     assert not comparison.differing
     assert comparison.agreed
+
+
+def test_defaults_change_no_key_that_a_corpus_file_writes() -> None:
+    accepted = (folder for folder in folders() if (folder / "config.yml").exists())
+    assert {folder.name: found for folder in accepted if (found := changed_by_defaults(folder))} == {}
 
 
 def test_api_requests_match_docker_cli_for_every_corpus_file() -> None:

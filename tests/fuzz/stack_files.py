@@ -121,7 +121,7 @@ def _contains_position(lines: Sequence[str], position: Position) -> bool:
 
 def _check_bodies(loaded: LoadedDocument) -> None:
     problems = Problems()
-    docker_bodies(loaded.document, loaded.around, loaded.sources, problems)
+    docker_bodies(loaded.written, loaded.around, loaded.sources, problems)
 
 
 def _check_canonical_form(loaded: LoadedDocument, expected: StackSpec) -> None:
@@ -135,7 +135,7 @@ def _check_canonical_form(loaded: LoadedDocument, expected: StackSpec) -> None:
         if {problem.code for problem in error.problems} == {"spec.list.duplicate"}:
             return  # as in the Docker CLI, merging two files can duplicate a list item
         raise FuzzFailure(f"the canonical form is rejected: {error}") from error
-    # The canonical form has the keys that the `defaults` line filled in, so none of them is a correction there.
+    # The canonical form has the keys that the defaults filled in, so none of them is a correction there.
     services = tuple(structs.replace(service, corrections=(), loose_pins=()) for service in expected.services)
     expected = structs.replace(expected, services=services)
     if again != expected:

@@ -44,7 +44,7 @@ def compose_differences(file: Path) -> list[str] | None:
     files = DirectoryFiles(file.parent, confined=False)
     loaded = load_document(file.read_bytes(), LoadContext(file.name, "s", files, environment, env_file_format=COMPOSE_FORMAT))
     loaded.problems.raise_form_errors()
-    ours, theirs = escaped(render(loaded.document, files.directory, environment)), json.loads(done.stdout)
+    ours, theirs = escaped(render(loaded.written, files.directory, environment)), json.loads(done.stdout)
     return differences(*({name: comparable(one) for name, one in side["services"].items()} for side in (ours, theirs)))
 
 

@@ -88,12 +88,19 @@ class StackFiles:
 
 
 def our_config(folder: Path) -> LoadResult:
-    """Return the output of `stackd config`, parsed as YAML."""
+    """Return the output of `stackd config` without stackd's defaults, parsed as YAML. See `changed_by_defaults`."""
     try:
-        text = yaml_text(render(_loaded(folder).document, DIRECTORY, ENVIRONMENT))
+        text = yaml_text(render(_loaded(folder).written, DIRECTORY, ENVIRONMENT))
     except SpecErrors as error:
         return _refused(error)
     return LoadResult(read_yaml(text.encode()))
+
+
+def changed_by_defaults(folder: Path) -> list[str]:
+    """Return what `stackd config` prints differently from the file, other than the keys that it adds."""
+    loaded = load_folder(folder)
+    filled, written = (render(document, DIRECTORY, ENVIRONMENT) for document in (loaded.document, loaded.written))
+    return [line for line in differences(filled, written) if not line.endswith(": only ours")]
 
 
 def our_bodies(folder: Path) -> LoadResult:
@@ -101,7 +108,7 @@ def our_bodies(folder: Path) -> LoadResult:
     try:
         loaded = _loaded(folder)
         problems = Problems()
-        bodies = docker_bodies(loaded.document, loaded.around, loaded.sources, problems)
+        bodies = docker_bodies(loaded.written, loaded.around, loaded.sources, problems)
         problems.raise_errors()
     except SpecErrors as error:
         return _refused(error)

@@ -41,9 +41,10 @@ from stackd.spec.yaml.writer import yaml_text
 def config(ctx: click.Context, invocation: Invocation, selection: StackSelection, from_git: bool) -> None:
     """Manage configs, or print stack files in canonical form.
 
-    With -f, merges the files in order, resolves variables, env files, anchors, `extends` and `include`, expands short syntax
-    and makes paths absolute. The output is an equivalent stack file; dollar signs are escaped as $$, except with `-o json`. `-o
-    docker` prints the requests that `docker stack deploy` would send. Use `stackd validate` to check the stack for errors.
+    With -f, merges the files in order, resolves variables, env files, anchors, `extends` and `include`, expands short syntax,
+    makes paths absolute and fills in stackd's defaults. The output is an equivalent stack file; dollar signs are escaped as $$,
+    except with `-o json`. `-o docker` prints the requests that `docker stack deploy` would send, and so without those defaults.
+    Use `stackd validate` to check the stack for errors.
     """
     if ctx.invoked_subcommand is not None:
         return
@@ -135,7 +136,7 @@ def _bodies(loaded: LoadedDocument) -> dict[str, Any]:
     file.
     """
     problems = Problems()
-    bodies = docker_bodies(loaded.document, loaded.around, loaded.sources, problems)
+    bodies = docker_bodies(loaded.written, loaded.around, loaded.sources, problems)
     problems.raise_errors()
     return dict(bodies)
 

@@ -8,7 +8,15 @@ from typing import Any
 
 import pytest
 
-from tests.support.stack_files.official_client import DELIBERATE, comparable, differences, our_bodies, our_config, read_yaml
+from tests.support.stack_files.official_client import (
+    DELIBERATE,
+    changed_by_defaults,
+    comparable,
+    differences,
+    our_bodies,
+    our_config,
+    read_yaml,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -30,6 +38,7 @@ def test_config_output_matches_docker_stack_config(folder: Path) -> None:
     assert (
         without_known_differences(differences(answer.result, read_yaml((folder / "config.yml").read_bytes())), "config") == []
     )
+    assert changed_by_defaults(folder) == []
 
 
 @pytest.mark.parametrize("folder", folders_with("specs.json"))
@@ -80,6 +89,7 @@ def test_service_setting_is_interpreted_like_the_docker_cli(row: dict[str, Any],
     assert config.accepted == (row["config"] is not None or row.get("newer", False)), config.messages
     if row["config"] is not None:
         assert without_known_differences(differences(config.result["services"]["s"], row["config"]), "config") == []
+        assert changed_by_defaults(folder) == []
         assert bodies.accepted == (row["body"] is not None), bodies.messages
     if row["body"] is not None:
         assert (

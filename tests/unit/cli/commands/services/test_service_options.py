@@ -111,9 +111,33 @@ def test_service_create_print_stack_prints_the_file_without_deploying(stackd: Cl
     ended = stackd("service", "create", "--print-stack", "-p", "8080:80", "registry.example.org/shop/web:1", "echo", "$HOME")
     assert ended.out == (
         "name: web\nservices:\n  web:\n    image: registry.example.org/shop/web:1\n    command:\n      - echo\n"
-        '      - "$$HOME"\n    ports:\n      - "8080:80"\n    x-stackd:\n      executor: container\n'
+        '      - "$$HOME"\n    ports:\n      - "8080:80"\n'
     )
     assert stackd.control.requests == []
+
+
+def routed(stackd: CliRunner, *options: str) -> Any:
+    rule = "traefik.http.routers.web.rule=Host(`shop.example.org`)"
+    port = "traefik.http.services.web.loadbalancer.server.port=80"
+    return created(stackd, "--label", rule, "--label", port, "--health-cmd", "check", *options, "web:1")
+
+
+def test_service_create_gets_the_defaults_of_stack_files(stackd: CliRunner) -> None:
+    service = routed(stackd)
+    update = service.settings.update
+    assert (update.order, update.failure_action, service.task.executor) == ("start-first", "rollback", "container")
+
+
+def test_service_create_obeys_the_options_that_ask_for_swarms_defaults(stackd: CliRunner) -> None:
+    options = ("--update-order", "stop-first", "--update-failure-action", "pause", "--restart-delay", "5s")
+    service = routed(stackd, *options, "--health-start-period", "0s")
+    settings = service.settings
+    assert (settings.update.order, settings.update.failure_action, settings.on_failure) == ("stop-first", "pause", "keep")
+    assert (settings.max_restart_delay_ns, service.task.container.healthcheck.start_period_ns) == (0, 0)
+
+
+def test_service_create_obeys_the_order_of_rollbacks(stackd: CliRunner) -> None:
+    assert routed(stackd, "--rollback-order", "stop-first").settings.rollback.order == "stop-first"
 
 
 def test_service_update_sends_docker_options_through_the_docker_api(stackd: CliRunner) -> None:
