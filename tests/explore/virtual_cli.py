@@ -13,7 +13,7 @@ from greenlet import getcurrent, greenlet
 from stackd.api.control.service import WATCH
 from stackd.cli import main
 from stackd.cli.core.invocation import Invocation
-from tests.released.untidy.simulator import VirtualClock
+from tests.support.simulator.loop import VirtualClock
 
 for _name in ("approve", "rollback", "service", "stop", "sync"):
     main.cli.get_command(None, _name)  # commands are imported lazily, which each forked process would repeat

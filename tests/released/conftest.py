@@ -6,19 +6,17 @@ import os
 
 import pytest
 
-from tests.released.releases import RELEASES, Release, ReleaseUnavailable, recorded_level
-
-_ONLY_LONG = sorted(RELEASES, key=recorded_level)[1:-1]
-"""An upgrade takes minutes, so `make test-system` runs only those from the oldest and the newest release."""
-
-_RELEASES = [pytest.param(commit, marks=[pytest.mark.long] if commit in _ONLY_LONG else []) for commit in RELEASES]
+from tests.released.releases import PREVIOUS_RELEASE, Release, ReleaseUnavailable
 
 
-@pytest.fixture(scope="module", params=_RELEASES)
+@pytest.fixture(scope="module")
 def release(request: pytest.FixtureRequest) -> Release:
-    """Install each recorded release in turn. Skip the test if that fails, unless STACKD_REQUIRE includes git."""
+    """Install the previous release, or the one that an indirect parameter names.
+
+    Skip the test if that fails, unless STACKD_REQUIRE includes git.
+    """
     try:
-        return Release(request.param)
+        return Release(getattr(request, "param", PREVIOUS_RELEASE))
     except ReleaseUnavailable as error:
         if "git" in os.environ.get("STACKD_REQUIRE", ""):
             pytest.fail(str(error), pytrace=False)

@@ -1,6 +1,6 @@
 """Facts: named properties of a release's public interface, such as `stackd apply --timeout: duration`.
 
-A release's interface is a list of facts with unique names. A later release may add facts, but must keep the recorded ones
+A release's interface is a list of facts with unique names. The next release may add facts, but must keep the recorded ones
 unchanged. The exception is a list of required items (`... requires: NAME`), which may shrink.
 """
 

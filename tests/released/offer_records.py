@@ -55,73 +55,8 @@ METHODS = (
     "stackd.api.local_images:IMAGE_METHODS",
 )
 
-CALLED: dict[str, str] = {
-    "api.NotificationResultView": "api.ToldView",
-    "agent.AdoptedContainer": "agent.Taken",
-    "agent.AdoptionRecords": "agent.Pages",
-    "agent.ContainerOffer": "agent.Offer",
-    "agent.ListenMode": "agent.Listening",
-    "agent.ReplacedContainer": "agent.Replaced",
-    "agent.ServiceMigration": "agent.Move",
-    "api.BackupProgress": "api.BackupNews",
-    "api.BackupResult": "api.BackupMade",
-    "api.DashboardDelta": "api.PictureNews",
-    "api.DockerResponse": "api.DockerAnswer",
-    "api.ExpireSnapshots": "api.Tidy",
-    "api.IngressRootCa": "api.NamesRoot",
-    "api.JoinResponse": "api.JoinAnswer",
-    "api.LeaseRenewal": "api.Renewal",
-    "api.MoveProgress": "api.MoveNews",
-    "api.NetworkBarrier": "api.Settle",
-    "api.NetworkBarrierAck": "api.Settled",
-    "api.NetworkStatusRequest": "api.NetworkQuestion",
-    "api.NodeConfig": "api.Standing",
-    "api.NotificationTestRequest": "api.TryNewsRequest",
-    "api.NotificationTestView": "api.TryNewsView",
-    "api.RestoreProgress": "api.RestoreNews",
-    "api.RollbackRevisionRequest": "api.GoBackRequest",
-    "api.RollbackRevisionResponse": "api.GoneBack",
-    "api.RootResponse": "api.RootAnswer",
-    "api.SwarmMigrationRequest": "api.SwarmQuestion",
-    "api.SwarmMigrationResponse": "api.SwarmAnswer",
-    "engine.AttachedContainer": "engine.Guest",
-    "engine.CertificateAuthority": "engine.Authority",
-    "engine.CertificateOrder": "engine.NameOrder",
-    "engine.FailureEvidence": "engine.Evidence",
-    "engine.NodeCondition": "engine.NodeTrouble",
-    "engine.NotificationSettings": "engine.Outlets",
-    "engine.ProxyEndpoint": "engine.Doorway",
-    "engine.SentNotification": "engine.Told",
-    "engine.SkippedCommit": "engine.PassedCommit",
-    "engine.VolumeLocation": "engine.VolumeHome",
-    "ingress.ChallengeResponse": "entry.Answer",
-    "ingress.HostCertificate": "entry.Chain",
-    "ingress.IngressRoute": "entry.Site",
-    "ingress.NodeIngress": "entry.NodeEntry",
-    "ingress.RouteBackend": "entry.Server",
-    "net.DesiredNetwork": "net.NetworkIntent",
-    "net.HostWeight": "net.Share",
-    "net.MeshPort": "net.Entrance",
-    "net.NetworkMember": "net.Member",
-    "net.NetworkObservation": "net.NetworkSight",
-    "net.NodeMeshPorts": "net.NodeEntrances",
-    "net.WireGuardPeer": "net.Peer",
-    "raft.AppendEntries": "raft.Append",
-    "raft.AppendEntriesResponse": "raft.Appended",
-    "raft.InstallSnapshot": "raft.Piece",
-    "raft.InstallSnapshotResponse": "raft.PieceTaken",
-    "raft.PreVoteRequest": "raft.AskPreVote",
-    "raft.PreVoteResponse": "raft.PreVote",
-    "raft.StaleTerm": "raft.Behind",
-    "raft.TimeoutNow": "raft.TakeOver",
-    "raft.VoteRequest": "raft.AskVote",
-    "raft.VoteResponse": "raft.Vote",
-    "api.Context": "cli.Context",
-    "security.KeyFileContents": "security.Contents",
-    "security.WrappedKey": "security.Wrapped",
-    "spec.KeyPosition": "spec.Place",
-}
-"""Maps the current name of a renamed record to its name in the recorded releases, for example {"engine.Run": "engine.Task"}."""
+CALLED: dict[str, str] = {}
+"""Maps the current name of a renamed record to its name in the previous release, for example {"engine.Run": "engine.Task"}."""
 
 
 def record_facts() -> Iterator[Fact]:
@@ -216,7 +151,7 @@ def _is_plain(kind: inspect.Type) -> bool:
 
 
 def recorded_name(cls: type) -> str:
-    """Return the name of a record or enum in the recorded releases, as `package.Class`."""
+    """Return the name of a record or enum in the previous release, as `package.Class`."""
     name = f"{cls.__module__.split('.')[1]}.{cls.__name__.lstrip('_')}"
     return CALLED.get(name, name)
 

@@ -5,10 +5,11 @@ The files go into a directory named after the commit:
     offer.txt          the facts that programs, scripts and other versions rely on (offer.py)
     samples.json       an encoded sample of every stored or transmitted record (samples.py)
     feature_level.txt  the highest feature level that the release can read
-    python_names.txt   the public Python names (python_names.py)
     data.tar.gz        a manager's data directory after a scripted session (life.py), ann.json and shop.backup
     pages.json         the `-o json` output of commands on that manager
     requirements.txt   the versions of the release's dependencies
+
+Then delete the `offer.txt` of the release before it, and its `requirements.txt` unless a test still runs that release.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ def record(commit: str, parent: Path) -> Path:
     folder.mkdir(exist_ok=True)
     (folder / "requirements.txt").write_text(release.packages())
     (folder / "feature_level.txt").write_text(f"{release.feature_level}\n")
-    for script, file in (("offer", "offer.txt"), ("samples", "samples.json"), ("python_names", "python_names.txt")):
+    for script, file in (("offer", "offer.txt"), ("samples", "samples.json")):
         (folder / file).write_bytes(
             subprocess.run(release.script(f"tests.released.{script}"), stdout=subprocess.PIPE, check=True).stdout
         )

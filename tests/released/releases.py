@@ -12,6 +12,7 @@ import os
 import shutil
 import subprocess
 import sys
+import sysconfig
 import tomllib
 import venv
 from pathlib import Path
@@ -21,13 +22,17 @@ PROJECT = RECORDED.parents[1]
 BUILD = PROJECT / "build/released"
 _GIT = ("git", "-C", str(PROJECT), "-c", f"safe.directory={PROJECT}")
 
-RELEASES = sorted(path.parent.name for path in RECORDED.glob("*/offer.txt"))
-"""The commit IDs of the recorded releases."""
+RELEASES = sorted(path.parent.name for path in RECORDED.glob("*/data.tar.gz"))
+"""The commit IDs of the recorded releases. What any of them has stored must open."""
 
 
 def recorded_level(commit: str) -> int:
     """Return the feature level of a recorded release, without installing it."""
     return int((RECORDED / commit / "feature_level.txt").read_text())
+
+
+PREVIOUS_RELEASE = max(RELEASES, key=recorded_level)
+"""The newest recorded release, and the only one whose interfaces and running nodes must work with the current code."""
 
 
 def file_at(commit: str, path: str) -> str:
@@ -63,26 +68,28 @@ class Release:
         script = "from stackd.raft.settings import DEFAULT_SETTINGS; print(DEFAULT_SETTINGS.feature_level)"
         return int(subprocess.run([self.python, "-I", "-c", script], stdout=subprocess.PIPE, check=True).stdout)
 
-    def script(self, module: str, *paths: str) -> tuple[str, ...]:
-        """Return the command that runs a module of the current tests against this release's stackd.
+    def script(self, module: str) -> tuple[str, ...]:
+        """Return the command that runs a module of the current tests against this release's stackd."""
+        return self._module_command(module, f"sys.path.append({str(PROJECT)!r})")
 
-        Packages that the release lacks are looked for in `paths`.
-        """
-        runner = f"import runpy, sys; sys.path += {[str(PROJECT), *paths]!r}; runpy.run_module({module!r}, run_name='__main__')"
-        return (str(self.python), "-I", "-c", runner)
-
-    def extract_test_support(self) -> Path:
-        """Return a folder with this release's own `tests/support`, whose simulator depends on the release's internal names."""
-        folder = BUILD / self.commit / "test-support"
-        folder.mkdir(exist_ok=True)
+    def simulation(self, module: str) -> tuple[str, ...]:
+        """Return a command as `script` does, but with the release's own `tests/support`, which knows its internal names."""
+        support = BUILD / self.commit / "test-support"
+        support.mkdir(exist_ok=True)
         archive = subprocess.check_output([*_GIT, "archive", f"{self.commit}:tests/support"])
-        subprocess.run(["tar", "--extract", "--directory", str(folder)], input=archive, check=True)
-        return folder
+        subprocess.run(["tar", "--extract", "--directory", str(support)], input=archive, check=True)
+        paths = [str(PROJECT), sysconfig.get_path("platlib")]  # the release lacks the packages that only tests need
+        setup = f"sys.path += {paths!r}; import tests.support; tests.support.__path__[:] = [{str(support)!r}]"
+        return self._module_command(module, setup)
+
+    def _module_command(self, module: str, setup: str) -> tuple[str, ...]:
+        # stackd is imported first, or a broken installation would find that of the checkout beside its tests.
+        runner = f"import runpy, sys, stackd; {setup}; runpy.run_module({module!r}, run_name='__main__')"
+        return (str(self.python), "-I", "-c", runner)
 
     def replay_command(self) -> tuple[str, ...]:
         """Return the command that runs this release's own `applied.py`, which depends on the release's internal names."""
-        commit = "e7d1e62" if self.commit == "9bf87d6" else self.commit  # 9bf87d6 has none, and e7d1e62's supports it
-        return (str(self.python), "-I", "-c", file_at(commit, "tests/released/applied.py"))
+        return (str(self.python), "-I", "-c", file_at(self.commit, "tests/released/applied.py"))
 
     def packages(self) -> str:
         """Return the release's installed packages in requirements format."""
@@ -100,7 +107,7 @@ class Release:
         else:
             self._pip("install", *tomllib.loads((self.source / "pyproject.toml").read_text())["project"]["dependencies"])
         packages = next((directory / "environment/lib").glob("python*/site-packages"))
-        (packages / "release.pth").write_text(f"{self.source}\n")
+        (packages / "release.pth").write_text(f"{os.path.relpath(self.source, packages)}\n")  # the checkout may move
         self.python.with_name("stackd").write_text("from stackd.cli.main import main\n\nmain()\n")
         compileall.compile_dir(self.source / "stackd", quiet=1)  # with PYTHONDONTWRITEBYTECODE, every command would compile it
         (directory / "complete").touch()

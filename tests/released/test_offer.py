@@ -1,11 +1,13 @@
-"""Backward compatibility: every interface of a recorded release still exists and is unchanged.
+"""Every interface of the previous release still exists and is unchanged, apart from the listed breaks.
 
 A failure names what was removed. Restore it, and add the new interface alongside. See `docs/development/testing.md`.
 """
 
 from __future__ import annotations
 
+import fnmatch
 from collections.abc import Callable
+from itertools import chain
 from typing import Any
 
 import click
@@ -17,19 +19,12 @@ from tests.released.facts import collect_facts, format_facts, incompatibilities,
 from tests.released.offer import interface_facts, stack_file_facts
 from tests.released.offer_commands import command_facts
 from tests.released.offer_records import RecordCollector
-from tests.released.releases import RECORDED, RELEASES
+from tests.released.releases import PREVIOUS_RELEASE, RECORDED
 
 pytestmark = pytest.mark.quick
 
-CORRECTED = {
-    "key services.*.x-stackd.drain, by default": "from a service's next deployment, drains follow its update order",
-    "key x-stackd.drain, by default": "the same, for a whole stack",
-    "call /stackd.v1.Control/Logs": "log lines are still streamed singly, unless the client requests batches",
-    "error code demo.example.missing": "the demo's example is now shipped in the package",
-    "error code net.nftables.missing": "ports can now be published without nftables",
-    "stackd service logs requires": "the same argument is now shown as SERVICE|STACK|TASK",
-}
-"""Recorded facts that may change without breaking users, each with the reason, such as an error that can no longer occur."""
+BREAKS: dict[str, tuple[str, ...]] = {}
+"""Each deliberate break, with patterns for the names of the facts that it changes. Empty this when a release is recorded."""
 
 
 @pytest.fixture(scope="module")
@@ -37,13 +32,30 @@ def present() -> dict[str, str]:
     return interface_facts()
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_every_interface_of_a_recorded_release_still_exists_unchanged(release: str, present: dict[str, str]) -> None:
-    before = parse_facts((RECORDED / release / "offer.txt").read_text())
-    gone = list(incompatibilities({name: what for name, what in before.items() if name not in CORRECTED}, present))
+@pytest.fixture(scope="module")
+def recorded() -> dict[str, str]:
+    return parse_facts((RECORDED / PREVIOUS_RELEASE / "offer.txt").read_text())
+
+
+def test_every_interface_of_the_previous_release_still_exists_unchanged(
+    recorded: dict[str, str], present: dict[str, str]
+) -> None:
+    excused = {name for pattern in chain(*BREAKS.values()) for name in fnmatch.filter(recorded, pattern)}
+    gone = list(incompatibilities({name: what for name, what in recorded.items() if name not in excused}, present))
     assert not gone, "\n".join(
-        (f"{len(gone)} facts of {release} were removed or changed (see docs/development/testing.md):", *gone)
+        (f"{len(gone)} facts of {PREVIOUS_RELEASE} were removed or changed (see docs/development/testing.md):", *gone)
     )
+
+
+def test_a_listed_break_excuses_only_facts_that_have_changed(recorded: dict[str, str], present: dict[str, str]) -> None:
+    for pattern in chain(*BREAKS.values()):
+        names = fnmatch.filter(recorded, pattern)
+        assert names, f"{pattern} matches no fact"
+        assert [name for name in names if not any(incompatibilities({name: recorded[name]}, present))] == []
+
+
+def test_only_the_previous_release_has_a_recorded_interface() -> None:
+    assert [path.parent.name for path in RECORDED.glob("*/offer.txt")] == [PREVIOUS_RELEASE]
 
 
 def test_recorded_public_interface_description_survives_formatting_and_parsing(present: dict[str, str]) -> None:

@@ -1,4 +1,4 @@
-"""Every addition to the stored state since a release declares a higher feature level, so that its managers don't diverge."""
+"""Every addition to the stored state since the previous release declares a higher feature level, so managers don't diverge."""
 
 from __future__ import annotations
 
@@ -10,14 +10,16 @@ import pytest
 from msgspec import structs
 
 from stackd import __version__
-from stackd.base.levels import _MEMBER_LEVELS, _newer_fields, since, types_in
+from stackd.base.levels import _MEMBER_LEVELS, OLDEST_LEVEL, _newer_fields, since, types_in
 from stackd.base.records import Record
 from stackd.engine.state.model import Row
 from tests.released.facts import parse_facts
 from tests.released.offer_records import CALLED
-from tests.released.releases import PROJECT, RECORDED, RELEASES, recorded_level
+from tests.released.releases import PREVIOUS_RELEASE, PROJECT, RECORDED, RELEASES, recorded_level
 
 pytestmark = pytest.mark.quick
+
+PREVIOUS_LEVEL = recorded_level(PREVIOUS_RELEASE)
 
 
 def stored_types() -> set[Any]:
@@ -38,10 +40,10 @@ def recorded_name(kind: type) -> str:
     return CALLED.get(name, name)
 
 
-def unmarked_additions(kinds, release: str) -> list[str]:
-    """Return what the types have gained since a release without declaring a higher feature level."""
-    before = parse_facts((RECORDED / release / "offer.txt").read_text())
-    unmarked, rows, released = [], types_in(Row), recorded_level(release)
+def unmarked_additions(kinds) -> list[str]:
+    """Return what the types have gained since the previous release without declaring a higher feature level."""
+    before = parse_facts((RECORDED / PREVIOUS_RELEASE / "offer.txt").read_text())
+    unmarked, rows, released = [], types_in(Row), PREVIOUS_LEVEL
     for kind in kinds:
         prefixes = (f"{recorded_name(kind)}.", f"{recorded_name(kind)} ")
         is_known = any(name.startswith(prefixes) for name in before)
@@ -57,23 +59,24 @@ def unmarked_additions(kinds, release: str) -> list[str]:
     return sorted(unmarked)
 
 
-@pytest.mark.parametrize("release", RELEASES)
-def test_stored_records_fields_and_enum_values_added_since_a_release_declare_a_feature_level(release: str) -> None:
-    advice = f"declare a feature level above {recorded_level(release)}, as described in stackd/base/levels.py"
-    assert unmarked_additions(stored_types(), release) == [], advice
+def test_stored_records_fields_and_enum_values_added_since_the_previous_release_declare_a_feature_level() -> None:
+    advice = f"declare a feature level above {PREVIOUS_LEVEL}, as described in stackd/base/levels.py"
+    assert unmarked_additions(stored_types()) == [], advice
 
 
-def test_a_new_field_at_the_level_of_the_newest_release_is_refused() -> None:
-    newest = max(RELEASES, key=recorded_level)
+def test_a_cluster_rolls_from_the_level_of_the_previous_release() -> None:
+    assert OLDEST_LEVEL == PREVIOUS_LEVEL
 
+
+def test_a_new_field_at_the_level_of_the_previous_release_is_refused() -> None:
     def refusals(level):
         annotations = {"added": Annotated[bool, since(level)]}
         body = {"__module__": "stackd.engine.state.model", "__annotations__": annotations, "added": False}
         kind = type(Record)("Task", (Record,), body)
-        return unmarked_additions([kind], newest)
+        return unmarked_additions([kind])
 
-    assert refusals(recorded_level(newest)) == ["the field engine.Task.added"]
-    assert refusals(recorded_level(newest) + 1) == []
+    assert refusals(PREVIOUS_LEVEL) == ["the field engine.Task.added"]
+    assert refusals(PREVIOUS_LEVEL + 1) == []
 
 
 def test_the_newest_version_in_the_changelog_is_recorded_once_development_goes_on() -> None:

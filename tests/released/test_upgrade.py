@@ -1,28 +1,21 @@
-"""Rolling upgrade of a cluster from each recorded release, with real daemons of both versions.
+"""What `test_rolling_upgrade.py` leaves out: a worker, locked managers, a directory source, `apply` and a single node.
 
-Tasks must keep running, old and new clients and nodes must interoperate, and all managers must keep the same state.
+Tasks must keep running, old and new command lines and nodes must work together, and all managers must keep the same state.
 """
 
 from __future__ import annotations
 
-import shutil
-import subprocess
-import tempfile
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from stackd.api.cluster import SET_AUTOLOCK, AutolockRequest
 from stackd.api.node import UNLOCK, UnlockRequest
 from stackd.base.errors import StackdError
-from stackd.base.levels import FEATURE_LEVEL
-from stackd.base.records import encode
-from stackd.engine.state.store import Store
-from stackd.engine.state.view import TABLE_OF
-from tests.released.applied import last_entry, state_at
+from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from tests.released.life import run
+from tests.released.mixed_cluster import MANAGERS, MixedCluster
 from tests.released.releases import Release
 from tests.support.builders.stack_files import web, workers
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
@@ -30,8 +23,6 @@ from tests.support.hosts.dockerd import WITH_HOSTNAME
 from tests.support.hosts.node import STACKD, WAIT_SECONDS, RunningNode, free_port, http, running_node
 
 pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(400)]
-
-MANAGERS = 3
 
 REFUSAL = "the cluster is at feature level"
 """Part of the error that an old daemon reports for a data directory at a newer feature level."""
@@ -64,23 +55,15 @@ secrets: {password: {content: "a secret"}}
 """A stack that is synced from a source and never changes. The upgrade must not restart its tasks."""
 
 
-class Upgrade:
+class Upgrade(MixedCluster):
     """Drives the upgrade of three managers and a worker, which all start on the old release. Autolock is enabled."""
 
     def __init__(self, cluster: Cluster, release: Release) -> None:
-        self.cluster = cluster
-        self.release = release
+        super().__init__(cluster, release)
         self.old = release.program
-        self.unlock_key = ""
         self._changes = 0
         self._nodes: dict[str, str] = {}
         """The node of each task of the steady stack, by task ID."""
-        for node in cluster.nodes:
-            node.program = self.old
-
-    @property
-    def managers(self) -> list[ClusterNode]:
-        return self.cluster.nodes[:MANAGERS]
 
     def form_cluster(self) -> None:
         """Start the first node with a directory source, form the cluster, and enable autolock."""
@@ -94,8 +77,7 @@ class Upgrade:
         for node in self.cluster.nodes:
             node.wait_started()
         self.cluster.form(MANAGERS)
-        with first.client() as client:
-            self.unlock_key = client.call(SET_AUTOLOCK, AutolockRequest(on=True)).key
+        self.enable_autolock()
         self.cluster.eventually(lambda: len(self.steady_tasks()) == 8, "the source's tasks run")
 
     def steady_tasks(self) -> dict[str, int]:
@@ -115,23 +97,6 @@ class Upgrade:
         assert staying, f"cannot check any task, because every node was marked down: {down}"
         assert staying.items() <= self.steady_tasks().items()
 
-    def restart(self, node: ClusterNode, program: Sequence[str]) -> None:
-        """Restart a node on the same data directory with the given version, and unlock it if it is a manager."""
-        assert node.stop() == 0
-        node.program = program
-        node.start_soon()
-        node.wait_started()
-        if node in self.managers:
-            node.eventually(lambda: node.state == "locked", "the manager is locked")
-            with node.client() as client:
-                client.call(UNLOCK, UnlockRequest(key=self.unlock_key))
-        self.cluster.until_ready(MANAGERS)
-
-    def ensure_new_leader(self) -> None:
-        """Restart the leader if it runs the old release, so that it transfers leadership. At most one manager may be old."""
-        if (leader := self.cluster.leader()).program == self.old:
-            self.restart(leader, self.old)
-
     def check_deploys(self) -> None:
         """Deploy through every manager and read the logs, alternating between the old and the new CLI."""
         for manager in self.managers:
@@ -143,45 +108,6 @@ class Upgrade:
 
     def _logs_show_release(self, manager: ClusterNode, program: Sequence[str]) -> bool:
         return f"release {self._changes}" in run_with(manager, program, "service", "logs", "changing_job")
-
-    def level(self) -> int:
-        """Assert that all managers have the same state, and return its feature level.
-
-        Each manager's log is replayed by that manager's version. A log that was copied in the middle of a write is copied
-        again.
-        """
-        found: int = self.cluster.eventually(self._level, "all logs can be read")
-        return found
-
-    def _level(self) -> int:
-        with tempfile.TemporaryDirectory() as directory:
-            copies = {
-                node: shutil.copytree(node.data, Path(directory) / node.name, ignore=IGNORE_NON_LOG_FILES)
-                for node in self.managers
-            }
-            index = min(last_entry(copy, self.unlock_key) for copy in copies.values())
-            stores = [Store.restore(self._applied(node, copy, index)) for node, copy in copies.items()]
-        first, *others = map(rows, stores)
-        for other in others:
-            assert {key for key in first.keys() | other.keys() if first.get(key) != other.get(key)} == set()
-        cluster = stores[0].view.cluster
-        assert cluster is not None
-        return cluster.feature_level
-
-    def _applied(self, node: ClusterNode, data_dir: Path, index: int) -> bytes:
-        if node.program == STACKD:
-            return state_at(data_dir, self.unlock_key, index)
-        command = [*self.release.replay_command(), str(data_dir), self.unlock_key, str(index)]
-        return subprocess.run(command, stdout=subprocess.PIPE, check=True).stdout
-
-
-IGNORE_NON_LOG_FILES = shutil.ignore_patterns("process", "agent", "docker", "git", "*.sock", "*.new", "lock")
-
-
-def rows(store: Store) -> dict[str, bytes]:
-    """Return every record in the store, encoded by the current version."""
-    assert store.undecodable == 0
-    return {f"{name} {row.key}": encode(row) for name in TABLE_OF.values() for row in getattr(store.view, name).values()}
 
 
 def run_with(node: RunningNode, program: Sequence[str], *arguments: str | Path) -> str:
@@ -214,15 +140,11 @@ def test_rolling_cluster_upgrade_keeps_tasks_running_and_manager_states_equal(re
 
         upgrade.restart(two, STACKD)
         upgrade.check_deploys()
-        assert upgrade.level() == release.feature_level
-        upgrade.restart(two, upgrade.old)  # downgrade again
-        upgrade.check_deploys()
-        upgrade.restart(one, STACKD)
+        assert upgrade.level() == OLDEST_LEVEL
         upgrade.restart(worker, STACKD)
-        upgrade.restart(two, STACKD)
-        upgrade.ensure_new_leader()
+        upgrade.lead_with(STACKD, one)
         upgrade.check_deploys()
-        assert upgrade.level() == release.feature_level
+        assert upgrade.level() == OLDEST_LEVEL
         upgrade.check_untouched(before)
 
         upgrade.restart(three, STACKD)
@@ -236,14 +158,13 @@ def test_rolling_cluster_upgrade_keeps_tasks_running_and_manager_states_equal(re
         for program in (upgrade.old, STACKD):
             assert "steady_web" in one.host_of.run(*program, "service", "ls", "--context", str(context))
 
-        if release.feature_level < FEATURE_LEVEL:
-            assert three.stop() == 0
-            three.program = upgrade.old
-            three.start_soon()
-            three.wait_started()
-            with three.client() as client, pytest.raises(StackdError, match=REFUSAL):
-                client.call(UNLOCK, UnlockRequest(key=upgrade.unlock_key))
-            assert three.ended() == 1
+        assert three.stop() == 0
+        three.program = upgrade.old
+        three.start_soon()
+        three.wait_started()
+        with three.client() as client, pytest.raises(StackdError, match=REFUSAL):
+            client.call(UNLOCK, UnlockRequest(key=upgrade.unlock_key))
+        assert three.ended() == 1
 
 
 def test_single_node_upgrade_keeps_tasks_running_and_gitops_sync_working(release: Release) -> None:
@@ -266,10 +187,9 @@ def test_single_node_upgrade_keeps_tasks_running_and_gitops_sync_working(release
         node.eventually(lambda: http(port) == "welcome", "the new server answers")
         assert "hello_web" in run_with(node, release.program, "service", "ls")
 
-        if release.feature_level < FEATURE_LEVEL:
-            assert node.stop() == 0
-            node.program = release.program
-            assert node.launch().wait(WAIT_SECONDS) == 1
-            assert REFUSAL in (node.home / "daemon.log").read_text()
-            node.program = STACKD
-            node.start()
+        assert node.stop() == 0
+        node.program = release.program
+        assert node.launch().wait(WAIT_SECONDS) == 1
+        assert REFUSAL in (node.home / "daemon.log").read_text()
+        node.program = STACKD
+        node.start()

@@ -1,42 +1,44 @@
-"""Upgrade of a node whose stored state crashes release e7d1e62 at every start."""
+"""Upgrade of a node whose daemon was killed during an update, and so has tidied nothing up."""
 
 from __future__ import annotations
+
+import os
+import signal
 
 import pytest
 
 from tests.released.releases import Release
-from tests.support.hosts.node import STACKD, running_node
+from tests.support.builders.stack_files import workers
+from tests.support.hosts.node import STACKD, alive, running_node
 
-pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.parametrize("release", ["e7d1e62"], indirect=True)]
-
-
-def stack(host, port):
-    return f"""
-services:
-  web:
-    image: busybox
-    command: [sleep, "1000"]
-    deploy:
-      update_config: {{monitor: 100ms}}
-      labels: {{caddy: {host}, caddy.reverse_proxy: "{{{{upstreams {port}}}}}"}}
-"""
+pytestmark = pytest.mark.needs("root", "net", "git")
 
 
-def test_node_that_stored_an_oversized_number_starts_and_can_be_repaired(release: Release) -> None:
+def test_new_daemon_finishes_the_update_and_replaces_only_the_task_that_has_died(release: Release) -> None:
+    def pids(service: str) -> set[int]:
+        return {task.pid for task in node.tasks(service) if task.state == "running"}
+
+    def write_release(version: str) -> None:
+        node.write("changing.yaml", workers(version, name="changing", update="parallelism: 1, monitor: 2s"))
+
     with running_node("process", started=False) as node:
         node.program = release.program
-        node.write("good.yaml", stack("good.test", 80))
+        node.write("steady.yaml", workers(name="steady"))
+        write_release("1")
         node.start()
-        node.converged("good_web")
-        before = [task.pid for task in node.tasks("good_web")]
-        node.write("bad.yaml", stack("bad.test", "8" * 4301))  # more digits than int() accepts
-        assert node.ended() != 0
+        node.converged("steady_job", "changing_job")
+        victim, *survivors = pids("steady_job")
+        outdated = pids("changing_job")
+        write_release("2")
+        updated = node.eventually(lambda: pids("changing_job") - outdated, "the update has begun")
+        node.kill()
+        assert any(map(alive, outdated)), "the update has ended too soon"
+        os.kill(victim, signal.SIGKILL)
 
         node.program = STACKD
         node.start()
-        node.eventually(lambda: "bad_web" in node.services(), "the stored stack is listed")
-        node.eventually(lambda: "bad" in node.cli("status").out, "status names the stack")
-
-        node.change("bad_web", lambda: node.write("bad.yaml", stack("bad.test", 80)))
-        node.converged("good_web", "bad_web")
-        assert [task.pid for task in node.tasks("good_web")] == before
+        node.eventually(lambda: len(pids("steady_job") - {victim}) == 3, "the dead task is replaced")
+        node.eventually(lambda: not any(map(alive, outdated)), "the update has gone on")
+        node.converged("steady_job", "changing_job")
+        assert pids("steady_job") > set(survivors)
+        assert pids("changing_job") > updated

@@ -1,4 +1,4 @@
-"""The histories, holds and approvals that a released daemon has stored open whole, and the upgrade deploys nothing."""
+"""The histories, holds and approvals that the previous release has stored open whole, and the upgrade deploys nothing."""
 
 import json
 
@@ -25,7 +25,6 @@ def a_stack(version, *, needs="/", failure_action="pause"):
     return json.dumps({"services": {"web": web}})
 
 
-@pytest.mark.parametrize("release", ["b6e8b90", "af0cc85"], indirect=True)
 def test_upgrade_keeps_what_is_held_and_a_retry_frees_it(release):
     with running_node("process", None, started=False) as node:
 

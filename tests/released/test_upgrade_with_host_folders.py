@@ -1,4 +1,4 @@
-"""An upgrade from 1.1 records the data of running tasks, and neither moves nor stops any of them."""
+"""An upgrade keeps track of the data of running tasks, and neither moves nor stops any of them."""
 
 import json
 from tempfile import TemporaryDirectory
@@ -17,9 +17,8 @@ def a_service(mount, **keys):
     return command | {"volumes": [mount], "x-stackd": {"executor": "process"}} | keys
 
 
-@pytest.mark.parametrize("release", ["b6e8b90"], indirect=True)
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)], ids=["manager-first", "worker-first"])
-def test_upgrade_adopts_host_folders_and_anonymous_volumes(release, order, tmp_path):
+def test_upgrade_keeps_tasks_with_their_host_folders_and_anonymous_volumes(release, order, tmp_path):
     services = {
         "folder": a_service(f"{tmp_path}/db:/mnt"),
         "anonymous": a_service("/mnt"),
@@ -51,7 +50,7 @@ def test_upgrade_adopts_host_folders_and_anonymous_volumes(release, order, tmp_p
             node.start()
             cluster.until_ready(1)
         cluster.eventually(lambda: manager.cli("volume", "ls").out.count("current") == 3, "all data is recorded")
-        assert "No changes" in manager.cli("apply", "-f", file).err
+        run(manager, "apply", "-f", file)  # the file gains the new defaults, which alone replace no task
         assert tasks() == before
         assert [one.code for one in manager.status().problems if one.code.startswith("volume.")] == ["volume.shared"]
 
@@ -63,8 +62,7 @@ def test_upgrade_adopts_host_folders_and_anonymous_volumes(release, order, tmp_p
         assert {node for _, _, node in tasks()} == {worker.name}
 
 
-@pytest.mark.parametrize("release", ["af0cc85"], indirect=True)
-def test_upgrade_records_the_disk_of_a_folder_that_is_in_use(release, tmp_path):
+def test_upgrade_remembers_the_disk_of_a_folder_that_is_in_use(release, tmp_path):
     disk = tmp_path / "disk"
     disk.mkdir()
     (disk / "rows").touch()
@@ -84,7 +82,6 @@ def test_upgrade_records_the_disk_of_a_folder_that_is_in_use(release, tmp_path):
         node.program = STACKD
         node.start()
         cluster.until_ready(1)
-        run(node, "restart", "shop")
 
         folder.unlink()
         folder.symlink_to(blank_disk)

@@ -1,4 +1,4 @@
-"""The volumes and snapshots of 1.0 are adopted by an upgrade, without a restart of their tasks or a pause of their backups."""
+"""Volumes and their snapshots last through an upgrade, without a restart of their tasks or a pause of their backups."""
 
 import json
 
@@ -20,9 +20,8 @@ DATABASE = {
 }
 
 
-@pytest.mark.parametrize("release", ["2133f70"], indirect=True)
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)], ids=["manager-first", "worker-first"])
-def test_upgrade_adopts_volumes_and_snapshots(release, order, tmp_path):
+def test_upgrade_keeps_volumes_and_snapshots(release, order, tmp_path):
     def next_backup():
         def last():
             return manager.status().backups[0].snapshot

@@ -2,10 +2,7 @@
 
 import io
 import json
-import shutil
-import tempfile
 import time
-from pathlib import Path
 
 import pytest
 
@@ -14,11 +11,8 @@ from stackd.api.control.service import HISTORY, STATUS, SYNC, HistoryRequest, Sy
 from stackd.api.rpc.method import Empty
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.cli.apply.uploads import upload_image_archive
-from stackd.engine.state.store import Store
-from stackd.engine.state.values import BUILDS_LEVEL
-from tests.released.applied import last_entry, state_at
 from tests.released.life import run
-from tests.released.releases import recorded_level
+from tests.released.mixed_cluster import MixedCluster
 from tests.support.builders.gated_source import window_setting
 from tests.support.builders.planned_source import app
 from tests.support.builders.sources import Repository
@@ -27,6 +21,8 @@ from tests.support.hosts.node import STACKD
 from tests.support.images.archives import docker_archive, entry, layer
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(600)]
+
+LINE = 'defaults: "1.3"\n'
 
 GATED = ("early", "late", "unapproved")
 """Stacks that are approved under the old leader, under the new one, and never."""
@@ -37,19 +33,14 @@ def a_stack(version):
 
 
 def settings(window):
-    return "stacks:\n" + "".join(f"  {stack}: {{approval: manual, {window}}}\n" for stack in GATED)
+    """Return settings with the `defaults` line, without which a new leader deploys nothing while an old manager remains."""
+    return LINE + "stacks:\n" + "".join(f"  {stack}: {{approval: manual, {window}}}\n" for stack in GATED)
 
 
-class MixedCluster:
-    """Three managers that start on an old release."""
-
-    def __init__(self, cluster, release):
-        self.cluster = cluster
-        self.node = cluster[0]
-        for node in cluster.nodes:
-            node.program = release.program
-        cluster.start()
-        cluster.form(3)
+class WaitingCluster(MixedCluster):
+    @property
+    def node(self):
+        return self.cluster[0]
 
     def call(self, method, request):
         with self.node.client() as client:
@@ -88,26 +79,6 @@ class MixedCluster:
         self.call(PUSH_BUILD, PushBuildRequest(build=orders["built"].build, content=content))
         self.call(FAIL_BUILD, FailBuildRequest(build=orders["failed"].build, attempt=orders["failed"].attempt, error="no"))
 
-    def lead_with(self, program, *nodes):
-        """Give `nodes` a version, and restart the leader if it has another one. At most one manager may."""
-        for node in nodes:
-            self._restart(node, program)
-        if (leader := self.cluster.leader()).program != program:
-            self._restart(leader, leader.program)
-        assert self.cluster.leader().program == program
-
-    def _restart(self, node, program):
-        assert node.stop() == 0
-        node.program = program
-        node.start()
-        self.cluster.until_ready(3)
-
-    def level(self):
-        with tempfile.TemporaryDirectory() as directory:
-            others = shutil.ignore_patterns("process", "agent", "git", "*.sock", "*.new", "lock")
-            copy = shutil.copytree(self.node.data, Path(directory) / "data", ignore=others)
-            return Store.restore(state_at(copy, "", last_entry(copy, ""))).view.cluster.feature_level
-
     def state(self):
         self.poll()
         sources = self.call(STATUS, Empty()).sources
@@ -121,19 +92,17 @@ class MixedCluster:
         }
 
 
-@pytest.mark.parametrize("release", ["af0cc85", "f4d4d74"], indirect=True)
 def test_what_waits_survives_leaders_of_both_versions_and_the_upgrade(release):
     with cluster_of(3, started=False) as cluster:
-        mixed = MixedCluster(cluster, release)
-        ops = mixed.add_source("ops", {f"{stack}.yaml": a_stack(1) for stack in (*GATED, "held")})
+        mixed = WaitingCluster(cluster, release)
+        mixed.start()
+        ops = mixed.add_source("ops", {f"{stack}.yaml": a_stack(1) for stack in (*GATED, "held")} | {".stackd.yaml": LINE})
         mixed.push(ops, {"held.yaml": a_stack(2), ".stackd.yaml": settings(window_setting(time.time_ns()))})
         run(mixed.node, "rollback", "held", "--yes")
         mixed.approve_and_move_on(ops, "early")
         mixed.add_source("whole", {"whole.yaml": a_stack(1)}, "--approval", "manual")
-        waits = {"": "approval", "early": "window", "unapproved": "approval"}
-        if recorded_level(release.commit) >= BUILDS_LEVEL:
-            mixed.add_builds()
-            waits |= {"failed": "failed", "wanted": "wanted"}
+        mixed.add_builds()
+        waits = {"": "approval", "early": "window", "unapproved": "approval", "failed": "failed", "wanted": "wanted"}
         stored = mixed.state()
         assert (stored["waits"], stored["holds"]) == (waits, ["held"])
 

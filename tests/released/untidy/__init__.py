@@ -1,1 +1,1 @@
-"""Compares how ordinary but untidy stacks fare on earlier releases and on the checkout (`make test-untidy`)."""
+"""Compares how ordinary but untidy stacks fare on the previous release and on the checkout (`make test-untidy`)."""

@@ -5,6 +5,9 @@
 #   url        where visitors go
 #   nodes      the number of servers, if there are several
 #   commits    its history, from commits.yaml. `revert` undoes the commit before it
+#
+# Both copies start on 1.6. With `defaults`, which its `launch` writes too, it behaves as the checkout does. `without-defaults`
+# shows that a plain file fares no worse after the upgrade.
 
 launched:
   compose:

@@ -1,13 +1,12 @@
 """A simulated cluster of programs with sockets and locks, which is used through the `stackd` command.
 
-It also runs on the simulators of earlier releases, so it uses only the names that they have had since version 1.1.
+It also runs on the simulator of the previous release, so it uses only the names that both have.
 """
 
 import asyncio
 import json
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass
-from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
@@ -20,14 +19,17 @@ from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handlers_of
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
+from stackd.engine.state.routes.lookups import ENTRY_LABEL
 from stackd.engine.state.status import ListeningSocket
 from stackd.engine.state.values import Principal, PrincipalKind
+from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.deploy.image_tags import TagResolver
 from tests.explore import virtual_cli
-from tests.released.untidy.simulator import ENTRY_LABEL, PACKAGE, Container, FakeHost, SimulatedCluster, TagLookup
+from tests.support.simulator.cluster import SimulatedCluster
+from tests.support.simulator.host import Container, FakeHost
 
 STACK = "shop"
 
@@ -78,13 +80,11 @@ class ProgramCluster:
     async def running(self):
         self.now = asyncio.get_running_loop().time
         replacements = virtual_cli.REPLACEMENTS | {
-            f"{PACKAGE}.executor.FakeController.listeners": lambda task, _pid: self._sockets(task._context.id),
+            "tests.support.simulator.executor.FakeController.listeners": lambda task, _pid: self._sockets(task._context.id),
             "stackd.manager.control.services.watch_pause_seconds": lambda _: 1.0,
             "stackd.agent.node_describer.HEALTHY_PROBE_SECONDS": 60.0,  # no engine fails here, and idle time should be cheap
             "asyncio.to_thread": _call_directly,
         }
-        if find_spec("stackd.cli.wait.watch") is None:  # version 1.1
-            replacements["stackd.cli.wait.progress._watch_once"] = replacements.pop("stackd.cli.wait.watch._watch_once")
         with ExitStack() as stack:
             self._file = Path(stack.enter_context(TemporaryDirectory()), f"{STACK}.yaml")
             for name, value in replacements.items():

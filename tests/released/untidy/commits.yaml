@@ -1,7 +1,6 @@
 # Ordinary commits, by name. An application of applications.yaml gets those that it lists.
 #
 #   compose    is merged into compose.yaml. A list replaces the one that is there
-#   new_keys   is merged too, but only in this step, and only for a copy that runs 1.5 or later
 #   append     text for the end of files, which need not exist. REGISTRY is the address of a public registry
 #   shows      a line that /about of program.py has once the commit is live
 #   kind       `good`, the default, must go live without a person's help. `broken` must fail. `harmful` may do either
@@ -41,11 +40,11 @@ new-service:
 
 # It lists the port of new-service, so nothing closes. It is the harmless twin of later-port.
 public-ports:
-  new_keys: &public-ports {x-stackd: {public_ports: ["cache:6379"]}}
+  compose: {x-stackd: {public_ports: ["cache:6379"]}}
   append: {README.md: Only the cache is public.}
 
+# After public-ports, which doesn't list this port.
 later-port:
-  new_keys: *public-ports
   compose:
     services:
       web: {environment: {CACHE: queue}}

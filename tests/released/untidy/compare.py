@@ -1,4 +1,4 @@
-"""Decides whether a stack or an application fares worse than on an earlier release. Pure, apart from reading the stacks."""
+"""Decides whether a stack or an application fares worse than on the previous release. Pure, apart from reading the stacks."""
 
 from pathlib import Path
 from typing import NamedTuple
@@ -85,58 +85,23 @@ class Experience(NamedTuple):
 
 
 class WrongResult(NamedTuple):
-    """A result of an earlier release that did `harm`, and the `regressions` that its correction may cause.
+    """A result of the previous release that did `harm`, and the `regressions` that its correction may cause.
 
     `stack` names a stack or an application.
     """
 
-    commit: str
     stack: str
     steps: tuple[str, ...]
     regressions: tuple[str, ...]
     harm: str
 
 
-WRONG_RESULTS = (
-    WrongResult(
-        "9ae75e5",
-        "launched",
-        ("later-port",),
-        ("closes ports",),
-        harm="It had no way to keep a port closed that a later commit added for a laptop, so a cache became public.",
-    ),
-    WrongResult(
-        "b6e8b90",
-        "debugger-opened-once",
-        ("release",),
-        ("waits",),
-        harm="It replaced the second replica before the first had proven the version, so a crash at the start took both down.",
-    ),
-    WrongResult(
-        "b6e8b90",
-        "lock-holder",
-        ("release", "restart"),
-        ("waits",),
-        harm="It stopped the old task for any silent successor. A slow or hung one took the service down, with exit code 0.",
-    ),
-    WrongResult(
-        "b6e8b90",
-        "database-in-a-folder",
-        ("drain", "lost node"),
-        ("stays down", "waiting of shop_db"),
-        harm="It started the database on another node in an empty folder, which then took writes in place of the real data.",
-    ),
-    *(
-        WrongResult(
-            commit,
-            "inner-metrics-switched-off",
-            ("release",),
-            ("waits",),
-            harm="It took a silent successor for ready. One that crashed while loading took the site down, with exit code 0.",
-        )
-        for commit in ("b6e8b90", "af0cc85")
-    ),
-)
+WRONG_RESULTS = ()
+
+
+def with_defaults_line(stack):
+    """Return a stack with the line that makes version 1.6 behave as the checkout does without it."""
+    return stack | {"x-stackd": stack.get("x-stackd", {}) | {"defaults": "1.3"}}
 
 
 def find_regressions(old, new):
@@ -151,6 +116,12 @@ def find_regressions(old, new):
     if old.has_worked or not new.has_worked:  # a warning in place of a failure is no regression
         found |= {problem: text for problem, text in new.problems.items() if problem not in old.problems}
     return found
+
+
+def find_differences(with_line, new):
+    """Return the ways in which the result `new` differs, for better or worse, from that with the `defaults` line."""
+    worse = {f"{name}, but not with the line": text for name, text in find_regressions(with_line, new).items()}
+    return worse | {f"{name}, but only with the line": text for name, text in find_regressions(new, with_line).items()}
 
 
 def compare_experiences(old, new):
@@ -222,16 +193,16 @@ def find_obstacle(old, new, *, must_fail=False, is_last=False):
     return None
 
 
-def find_faults(commit, old, new, wrong_results=WRONG_RESULTS, compare=find_regressions):
+def find_faults(old, new, wrong_results, compare=find_regressions):
     """Yield a line for each regression that isn't listed, and for each listed one that is gone.
 
-    `old` and `new` have the results of the release `commit` and of the checkout, by stack and step.
+    `old` and `new` have the results of the previous release and of the checkout, by stack and step.
     """
     for (stack, step), result in old.items():
         found = compare(result, new[stack, step])
-        entries = (wrong for wrong in wrong_results if (wrong.commit, wrong.stack) == (commit, stack) and step in wrong.steps)
+        entries = (wrong for wrong in wrong_results if wrong.stack == stack and step in wrong.steps)
         listed = {regression for wrong in entries for regression in wrong.regressions}
         for regression in sorted(found.keys() - listed):
-            yield f"{stack}, {step}, compared with {commit}: {regression}: {found[regression]}"
+            yield f"{stack}, {step}: {regression}: {found[regression]}"
         for regression in sorted(listed - found.keys()):
-            yield f"{stack}, {step}, compared with {commit}: '{regression}' is listed, but no longer happens"
+            yield f"{stack}, {step}: '{regression}' is listed, but no longer happens"

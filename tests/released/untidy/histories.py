@@ -24,7 +24,6 @@ class Commit(NamedTuple):
     kind: str = GOOD
     stays_up: bool = False
     drops: list[str] | None = None
-    new_keys: dict | None = None
 
 
 class Application(NamedTuple):
@@ -50,12 +49,6 @@ class Step(NamedTuple):
     kind: str = GOOD
     stays_up: bool = False
     drops: list[str] | None = None
-    new_keys: dict | None = None
-
-    @property
-    def upgraded_files(self):
-        """Return the files for a version that can read the `new_keys`."""
-        return _change(self.files, Commit(compose=self.new_keys))
 
 
 def _read(file, kind):
@@ -88,7 +81,7 @@ def list_steps(application, chosen=COMMITS):
             continue
         commit = COMMITS[name]
         changed = _change(files, commit)
-        steps.append(Step(name, changed, commit.shows, commit.kind, commit.stays_up, commit.drops, commit.new_keys))
+        steps.append(Step(name, changed, commit.shows, commit.kind, commit.stays_up, commit.drops))
         if following == REVERT:
             steps.append(Step(f"{REVERT} of {name}", files, shows=_code_line(files)))
         else:

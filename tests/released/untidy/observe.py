@@ -1,4 +1,4 @@
-"""Takes stacks through each step on the installed stackd, and prints the results as JSON. The arguments name the stacks."""
+"""Takes stacks through each step on the installed stackd, and prints the results as JSON. It reads them by name from stdin."""
 
 import asyncio
 import json
@@ -7,8 +7,8 @@ import sys
 from collections import Counter
 
 from tests.released.untidy.cluster import STACK, Program, ProgramCluster
-from tests.released.untidy.compare import STACKS, STEPS, Result
-from tests.released.untidy.simulator import run
+from tests.released.untidy.compare import STEPS, Result
+from tests.support.simulator.loop import run
 
 PROGRAMS = {
     "web": Program(ports=(80,)),
@@ -98,5 +98,5 @@ async def _until_working(cluster, wanted, leaving, *, release):
 if __name__ == "__main__":
     writer_log = logging.getLogger("stackd.manager.core.writer")
     writer_log.addFilter(lambda record: "raft.outcome_unknown" not in record.getMessage())  # each run ends by killing it
-    results = {name: {step: run(observe(STACKS[name], step)) for step in STEPS} for name in sys.argv[1:]}
+    results = {name: {step: run(observe(stack, step)) for step in STEPS} for name, stack in json.load(sys.stdin).items()}
     json.dump(results, sys.stdout)

@@ -38,7 +38,7 @@ class Replay(NamedTuple):
     errors: list[str]
 
 
-def replay_all(names, commits, programs, report, *, old_reads_new_keys):
+def replay_all(names, commits, programs, report):
     """Replay the applications side by side. `programs` has the old and the new `stackd`, and `report` gets each step."""
     replay = Replay({}, {}, [])
     interrupted = threading.Event()
@@ -51,8 +51,6 @@ def replay_all(names, commits, programs, report, *, old_reads_new_keys):
             with ExitStack() as exits:
                 copies = _set_up(name, programs[0], exits)
                 steps = [Step(UPGRADE, {}), *list_steps(APPLICATIONS[name], commits)]
-                if old_reads_new_keys:
-                    steps = [step._replace(files=step.upgraded_files) for step in steps]
                 for step in steps:
                     if interrupted.is_set():
                         return
@@ -95,8 +93,7 @@ def _take_step(copies, step, new_program):
         began = time.monotonic()
         exit_code = 0
         if step.name != UPGRADE:
-            files = step.upgraded_files if copy is copies[1] else step.files
-            exit_code = copy.push(files, step.name)
+            exit_code = copy.push(step.files, step.name)
         elif copy is copies[1]:
             copy.upgrade(new_program)
         seconds = round(time.monotonic() - began)

@@ -57,8 +57,7 @@ log-folder-replicas:
   services:
     web: {image: "web:RELEASE", volumes: ["/srv/logs:/var/log/nginx"], deploy: {replicas: 4}}
 
-log-folder-with-defaults:
-  x-stackd: {defaults: "1.2"}
+log-folder-with-route:
   services:
     web:
       image: web:RELEASE

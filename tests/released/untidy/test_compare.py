@@ -2,8 +2,16 @@
 
 import pytest
 
-from tests.released.releases import RELEASES
-from tests.released.untidy.compare import STACKS, STEPS, WRONG_RESULTS, Result, WrongResult, find_faults, find_regressions
+from tests.released.untidy.compare import (
+    STACKS,
+    STEPS,
+    WRONG_RESULTS,
+    Result,
+    WrongResult,
+    find_differences,
+    find_faults,
+    find_regressions,
+)
 from tests.released.untidy.histories import APPLICATIONS, UPGRADE, list_steps
 from tests.released.untidy.observe import observe
 from tests.support.simulator.loop import run
@@ -25,15 +33,21 @@ def test_only_a_change_for_the_worse_is_a_regression(new, regression):
     assert find_regressions(new, new) == find_regressions(new, GOOD) == {}
 
 
+def test_a_result_must_be_neither_worse_nor_better_than_with_the_defaults_line():
+    failed = Result(5, 10, {})
+    assert list(find_differences(GOOD, failed)) == ["fails, but not with the line"]
+    assert list(find_differences(failed, GOOD)) == ["fails, but only with the line"]
+    assert find_differences(failed, failed) == {}
+
+
 @pytest.mark.parametrize(("new", "faults"), [(Result(0, 60, {}), 0), (Result(5, 60, {}), 1), (GOOD, 1)])
 def test_a_wrong_result_excuses_exactly_the_regressions_that_it_lists(new, faults):
-    listed = [WrongResult("1234567", "web", ("drain",), ("waits",), harm="It lost requests.")]
-    assert len(list(find_faults("1234567", {("web", "drain"): GOOD}, {("web", "drain"): new}, listed))) == faults
+    listed = [WrongResult("web", ("drain",), ("waits",), harm="It lost requests.")]
+    assert len(list(find_faults({("web", "drain"): GOOD}, {("web", "drain"): new}, listed))) == faults
 
 
 def test_each_wrong_result_names_a_case_that_is_run():
     for wrong in WRONG_RESULTS:
-        assert wrong.commit in RELEASES
         if wrong.stack in STACKS:
             assert set(wrong.steps) <= set(STEPS)
         else:

@@ -94,10 +94,10 @@ def test_a_broken_commit_must_fail_on_at_least_one_version():
 
 
 def test_a_wrong_result_excuses_a_regression_of_an_application():
-    listed = [WrongResult("1234567", "routed", ("code",), ("fails",), harm="It lost the rows.")]
+    listed = [WrongResult("routed", ("code",), ("fails",), harm="It lost the rows.")]
     old = {("routed", "code"): GOOD, ("routed", "readme"): GOOD}
-    [fault] = find_faults("1234567", old, dict.fromkeys(old, STUCK), listed, compare_experiences)
-    assert fault.startswith("routed, readme, compared with 1234567: fails")
+    [fault] = find_faults(old, dict.fromkeys(old, STUCK), listed, compare_experiences)
+    assert fault.startswith("routed, readme: fails")
 
 
 @pytest.mark.parametrize(

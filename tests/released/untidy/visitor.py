@@ -84,9 +84,8 @@ class Visitor:
         for future in sent:
             future.result()
 
-    def is_working(self, step):
-        paths = itertools.islice(itertools.cycle(_PATHS), WORKING_REQUESTS)
-        return not any(self._visit(path, step) for path in paths)
+    def is_working(self, step, paths=_PATHS):
+        return not any(self._visit(path, step) for path in itertools.islice(itertools.cycle(paths), WORKING_REQUESTS))
 
     def sees(self, line):
         try:

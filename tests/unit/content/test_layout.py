@@ -45,12 +45,12 @@ def test_interrupted_layer_is_resumed(tmp_path: Path, arrived: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("archive", "takes_layouts"),
-    [(ARCHIVE, False), (gzip.compress(ARCHIVE, 1), True), (ARCHIVE[:50_000], True), (tar_of({"a": BASE, "b": BASE}), True)],
-    ids=["older managers", "compressed", "truncated", "repeated layer"],
+    "archive",
+    [gzip.compress(ARCHIVE, 1), ARCHIVE[:50_000], tar_of({"a": BASE, "b": BASE})],
+    ids=["compressed", "truncated", "repeated layer"],
 )
-def test_archive_that_cannot_be_shared_is_sent_whole(tmp_path: Path, archive: bytes, takes_layouts: bool) -> None:
-    cluster = LayerCluster(tmp_path, takes_layouts=takes_layouts)
+def test_archive_that_cannot_be_shared_is_sent_whole(tmp_path: Path, archive: bytes) -> None:
+    cluster = LayerCluster(tmp_path)
     assert cluster.store.path(cluster.upload(archive)).read_bytes() == archive
 
 
