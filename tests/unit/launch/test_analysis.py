@@ -8,6 +8,7 @@ from stackd.base.errors import StackdError
 from stackd.gitops.settings.file import read_settings
 from stackd.launch import files
 from stackd.launch.image_contents import Copy, read_stages
+from stackd.launch.yaml_edits import value_at
 from tests.support.builders.launch import DB, DOCKERFILE, FILE, MOUNTED, WEB, Launch, mounts, ports
 
 
@@ -257,6 +258,11 @@ def test_existing_settings_keep_their_keys_and_comments(existing):
     assert text.count("# mine") == existing.count("# mine")
 
 
+def test_new_settings_have_no_key_that_is_the_default():
+    text = files.settings_text("", FILE, "production", is_deployed=False)
+    assert value_at(text, ()).keys() == {"dialect", "build", "environments", "stacks"}
+
+
 def test_dockerfile_with_variables_heredocs_and_windows_line_ends():
     text = 'from a as b\nENV HOME /srv\nRUN <<E\nfrom x import y\nE\nWORKDIR $HOME\nCOPY --link \\\n# why\n ["src", "./app"]\n'
     (stage,) = read_stages(text.replace("\n", "\r\n"))
@@ -276,13 +282,11 @@ def test_bridge_network_stays_as_it_is():
     assert "networks" not in files.overlay_text(Launch({"web": WEB}).findings.values(), ())
 
 
-@pytest.mark.parametrize("line", ["", 'defaults: "1.2"', 'defaults: "1.3"'])
-def test_deployed_program_that_may_run_twice_does_so_whatever_its_defaults_were(line):
-    settings = f"dialect: compose\nbuild: true\nenvironments: {{production: {{}}}}\n{line}\n"
+def test_deployed_program_that_may_run_twice_does_so():
+    settings = "dialect: compose\nbuild: true\nenvironments: {production: {}}\n"
     launch = Launch({"web": WEB | {"volumes": ["files:/app/uploads"]}}, {".stackd.yaml": settings}, is_deployed=True)
     stack = launch.deploy({".stackd.yaml": files.settings_text(settings, FILE, "production", is_deployed=True)})
     assert stack["web"].settings.update.order == "start-first"
-    assert ("defaults" in launch.findings) == ("1.3" not in line)
 
 
 @pytest.mark.parametrize(

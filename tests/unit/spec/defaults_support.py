@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from tests.support.builders.spec import load, service_file
 
-LINE = 'x-stackd: {defaults: "1.2"}\n'
 
-
-def web(settings="", rest="", line=LINE):
-    return next(one for one in load(service_file(settings, "#\n" + rest) + line).spec.services if one.name == "web")
+def web(settings="", rest=""):
+    return next(one for one in load(service_file(settings, "#\n" + rest)).spec.services if one.name == "web")
 
 
 def updates(service):

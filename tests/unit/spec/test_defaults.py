@@ -1,42 +1,48 @@
-"""Tests of the `defaults` line: what it fills in, and where it doesn't."""
+"""Tests of the defaults: what they fill in, and where they don't."""
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
-from msgspec.structs import replace
 
 from stackd.base.errors import SpecErrors
-from stackd.base.levels import required_level
 from stackd.base.time import MILLISECOND, MINUTE, SECOND
 from stackd.gitops.reader import StackReader
-from stackd.gitops.settings.file import read_settings
-from stackd.gitops.settings.partial import load_valid_settings
+from stackd.gitops.settings.file import StackRules, read_settings
 from stackd.gitops.trees.directory import DirectoryTree
 from stackd.spec.files import DictFiles
+from stackd.spec.load import load_document
+from stackd.spec.load_context import LoadContext
 from stackd.spec.named_environment import NamedEnvironment
-from tests.support.builders.spec import problem_of, service_file
+from stackd.spec.render import render
+from stackd.spec.schema_check import stack_editor_warnings
+from tests.support.builders.spec import load, problem_of, service_file
 from tests.unit.spec.defaults_support import updates, web
 
 ROUTE = "x-stackd: {route: 'shop.example.com:80'}\n"
 
 
+def document_of(text):
+    return load_document(text.encode(), LoadContext("stack.yaml", "shop", DictFiles({}), {}))
+
+
 def test_usual_service_gets_exactly_the_keys_of_the_table():
-    written_out = """
-    healthcheck: {test: check, start_interval: 500ms, start_period: 30s}
-    deploy: {update_config: {order: start-first, failure_action: rollback}, rollback_config: {order: start-first}}
-    x-stackd:
-      {route: 'shop.example.com:80', executor: container, pin_image: true, max_restart_delay: 1m,
-      update: {max_crashes: 3, switch_at_once: true}}
-    """
-    expected = replace(web(written_out, line=""), corrections=("switch_at_once",), loose_pins=("pin_image",))
-    assert web(ROUTE + "healthcheck: {test: check}") == expected
-    assert updates(web(ROUTE, line="")) == ("stop-first", "stop-first", "pause")
-
-
-def test_newer_value_fills_in_what_the_older_one_does():
-    newer = web(ROUTE, line='x-stackd: {defaults: "1.3"}\n')
-    assert updates(newer) == ("start-first", "start-first", "rollback")
-    assert read_settings(b"defaults: 1.3").skips_errors
+    loaded = document_of(service_file(ROUTE + "healthcheck: {test: check}"))
+    filled, written = (render(document, "/srv", {})["services"]["web"] for document in (loaded.document, loaded.written))
+    assert (written["healthcheck"].keys(), written["x-stackd"].keys(), "deploy" in written) == ({"test"}, {"route"}, False)
+    assert filled["healthcheck"] == written["healthcheck"] | {"start_interval": "500ms", "start_period": "30s"}
+    assert filled["deploy"] == {
+        "update_config": {"order": "start-first", "failure_action": "rollback"},
+        "rollback_config": {"order": "start-first"},
+    }
+    assert filled["x-stackd"] == written["x-stackd"] | {
+        "executor": "container",
+        "on_failure": "revert-unless-data",
+        "pin_image": True,
+        "max_restart_delay": "1m0s",
+        "update": {"max_crashes": 3, "switch_at_once": True, "finish_time": "1m0s"},
+    }
 
 
 @pytest.mark.parametrize("mounts", ["[]", "[/srv/data:/data]"])
@@ -48,13 +54,35 @@ def test_explicit_keys_win(mounts):
     x-stackd:
       route: shop.example.com:80
       executor: auto
+      on_failure: revert-unless-data
       pin_image: false
       fence: false
       unhealthy: replace
       update: {{max_crashes: 0, group: ""}}
       volumes: {{when_lost: restore, host_folders: synced}}
     """
-    assert web(explicit) == web(explicit, line="")
+    loaded = document_of(service_file(explicit))
+    assert loaded.problems.errors() == ()
+    assert loaded.document == loaded.written
+
+
+@pytest.mark.parametrize("action", ["pause", "continue"])
+def test_written_failure_action_also_keeps_the_service_out_of_its_stacks_revert(action):
+    settings = web(ROUTE + f"deploy: {{update_config: {{failure_action: {action}}}}}").settings
+    assert (settings.update.failure_action, settings.on_failure) == (action, "keep")
+
+
+@pytest.mark.parametrize(
+    ("deploy", "update", "rollback"),
+    [
+        ("{}", (1, 0), (1, 0)),
+        ("{update_config: {parallelism: 0, delay: 9s}}", (0, 9 * SECOND), (1, 0)),
+        ("{update_config: {delay: 1s}, rollback_config: {parallelism: 2, delay: 3s}}", (1, SECOND), (2, 3 * SECOND)),
+    ],
+)
+def test_parallelism_and_delay_are_those_of_swarm(deploy, update, rollback):
+    settings = web(ROUTE + f"deploy: {deploy}").settings
+    assert [(one.parallelism, one.delay_ns) for one in (settings.update, settings.rollback)] == [update, rollback]
 
 
 @pytest.mark.parametrize(
@@ -126,35 +154,55 @@ def test_crashes_are_limited_only_where_the_dependencies_are_known():
 
 
 def test_under_compose_only_the_filled_keys_yield_to_an_images_volume():
-    line = "x-stackd: {defaults: 1.2, dialect: compose}"
-    service = web(ROUTE + "deploy: {update_config: {failure_action: rollback}}", line=line)
+    dialect = "x-stackd: {dialect: compose}"
+    service = web(ROUTE + "deploy: {update_config: {failure_action: rollback}}", dialect)
     assert service.settings.unless_data == ("update_config.order", "rollback_config.order")
     awaits = "  app: {image: app, depends_on: {web: {condition: service_completed_successfully}}}"
-    job = web("volumes: [/srv/db:/data]", awaits, line).settings
+    job = web("volumes: [/srv/db:/data]", f"{awaits}\n{dialect}").settings
     assert (job.mode, job.update_group) == ("replicated-job", "")
 
 
-@pytest.mark.parametrize(
-    ("value", "message"),
-    [('"1.4"', "needs stackd 1.4"), ("1.20", "needs stackd 1.20"), ("1.1", "no defaults"), ("", "no defaults"), ("[]", "1.3")],
-)
-def test_unknown_value_is_refused_in_both_files(value, message):
-    assert message in problem_of(service_file(rest=f"x-stackd:\n  defaults: {value}")).message
-    for text in (f"defaults: {value}", f"stacks:\n  shop:\n    defaults: {value}"):
-        with pytest.raises(SpecErrors) as refused:
-            read_settings(text.encode())
-        assert [message in one.message for one in refused.value.problems] == [True]
-        assert [one.severity for one in load_valid_settings(DictFiles({".stackd.yaml": text.encode()}))[1]] == ["error"]
+@pytest.mark.parametrize("version", ['"1.3"', "1.2", "1.20", '"2.0"', "2.0.0", "7", "latest"])
+def test_defaults_key_takes_any_version_and_changes_nothing(version):
+    loaded = load(service_file(ROUTE, f"x-stackd: {{defaults: {version}}}"))
+    assert (loaded.spec, loaded.warnings) == (load(service_file(ROUTE)).spec, ())
+    assert (loaded.defaults, list(stack_editor_warnings([loaded]))) == ({version.strip('"')}, [])
+    rules = f"{{defaults: {version}}}"
+    text = f"{{defaults: {version}, stacks: {{shop: {rules}}}, folders: {{apps: {rules}}}, environments: {{live: {rules}}}}}"
+    assert replace(read_settings(text.encode()).rules_for("shop", "apps/shop.yaml"), defaults="") == StackRules()
 
 
-def test_line_at_the_top_of_the_settings_lets_stacks_fail_and_pass_alone():
-    texts = (b"defaults: 1.2", b"{defaults: '1.2', on_error: stop}", b"stacks: {shop: {defaults: '1.2'}}")
-    found = [(one.skips_errors, one.promotes_stacks) for one in map(read_settings, texts)]
-    assert found == [(True, True), (False, True), (False, False)]
+@pytest.mark.parametrize("value", ["[]", "true"])
+def test_defaults_key_takes_only_a_version(value):
+    assert "must be a version" in problem_of(service_file(rest=f"x-stackd: {{defaults: {value}}}")).message
+    with pytest.raises(SpecErrors, match="must be a string or a number"):
+        read_settings(f"defaults: {value}".encode())
 
 
-def test_defaults_of_the_settings_are_chosen_after_the_overlay_is_merged(tmp_path):
-    (tmp_path / ".stackd.yaml").write_text("{stacks: {shop: {defaults: 1.2}}, environments: {test: {}, live: {}}}")
+def test_stacks_fail_and_pass_alone_unless_the_settings_say_otherwise():
+    texts = (b"# nothing", b"{}", b"{on_error: stop, promote: commit, revert_group: all}")
+    found = [
+        (one.skips_errors, one.promotes_stacks, one.rules_for("a", "a.yaml").revert_group) for one in map(read_settings, texts)
+    ]
+    assert found == [(True, True, "alone"), (True, True, "alone"), (False, False, "all")]
+
+
+@pytest.mark.parametrize("word", ["off", "none", "no", "false", "Off", '"false"'])
+@pytest.mark.parametrize("text", ["revert_group: %s", "stacks: {shop: {revert_group: %s}}", "folders: {a: {revert_group: %s}}"])
+def test_revert_group_cannot_be_switched_off(text, word):
+    with pytest.raises(SpecErrors) as refused:
+        read_settings((text % word).encode())
+    (problem,) = refused.value.problems
+    assert "revert_group cannot be switched off" in problem.message
+    assert ("`alone`" in problem.hint, "`on_failure: keep`" in problem.hint) == (True, True)
+
+
+def test_revert_group_may_begin_with_such_a_word():
+    assert read_settings(b"revert_group: office").top.revert_group == "office"
+
+
+def test_defaults_are_chosen_after_the_overlay_is_merged(tmp_path):
+    (tmp_path / ".stackd.yaml").write_text("environments: {test: {}, live: {}}")
     (tmp_path / "blog.yaml").write_text(service_file())
     (tmp_path / "store.yaml").write_text(service_file(rest="name: shop"))
     (tmp_path / "store.live.yaml").write_text(service_file("volumes: [/srv/data:/data]"))
@@ -163,48 +211,43 @@ def test_defaults_of_the_settings_are_chosen_after_the_overlay_is_merged(tmp_pat
         read = StackReader({}, named_environment=NamedEnvironment(environment, "")).read(DirectoryTree(tmp_path), "ops")
         return {one.spec.name: one.spec.services[0].settings.update.failure_action for one in read.stacks}
 
-    assert (actions("test"), actions("live")) == ({"blog": "pause", "shop": "rollback"}, {"blog": "pause", "shop": "pause"})
+    assert (actions("test"), actions("live")) == (
+        {"blog": "rollback", "shop": "rollback"},
+        {"blog": "rollback", "shop": "pause"},
+    )
 
 
 @pytest.mark.parametrize(
     ("settings", "logs_and_caches", "members"),
     [
-        ("volumes: [/srv/logs:/var/log/nginx/]", "disposable", "with-data"),
-        ("volumes: [/cache]", None, "with-data"),
+        ("volumes: [/srv/logs:/var/log/nginx/]", "shared", "with-data"),
+        ("volumes: [/cache]", "shared", "with-data"),
         ("volumes: [/srv/logs:/var/log/nginx, /srv/db:/data]", "disposable", None),
         ("volumes: [/srv/db:/data]", None, None),
         ("volumes: [/srv/c:/cache]\nx-stackd: {volumes: {host_folders: local}, update: {group: web}}", "data", None),
     ],
 )
-def test_the_lines_own_pin_and_group_leave_out_logs_and_caches(settings, logs_and_caches, members):
+def test_the_default_pin_and_group_leave_out_logs_and_caches(settings, logs_and_caches, members):
     service = web(settings)
     assert (service.settings.logs_and_caches, service.settings.members) == (logs_and_caches, members)
-    assert updates(service) == ("stop-first", "stop-first", "pause")
-    assert required_level(service.without_corrections(service.settings)).level == 8
+    assert updates(service) == ("stop-first", "stop-first", "rollback" if logs_and_caches == "shared" else "pause")
 
 
 def test_only_the_pins_that_the_file_omits_are_loose():
     folder = "volumes: ['/srv/tmp:/tmp']\n"
-    assert web(folder).loose_pins == ("pin_image", "host_folders")
+    assert web(folder).loose_pins == ("host_folders",)
     assert web(folder + "x-stackd: {pin_image: true, volumes: {host_folders: local}}").loose_pins == ()
 
 
-def test_keys_that_the_file_sets_are_no_corrections():
-    keys = "{volumes: {logs_and_caches: disposable}, update: {members: never}, hold_connections: true}"
-    service = web(f"volumes: [/srv/c:/cache]\nx-stackd: {keys}")
-    assert service.without_corrections(service.settings) == service.settings
-
-
 @pytest.mark.parametrize(
-    ("settings", "version", "expected"),
+    ("settings", "expected"),
     [
-        (ROUTE, "1.3", MINUTE),
-        (ROUTE, "1.2", 0),
-        ("", "1.3", 0),
-        ("volumes: [/srv/data:/data]\ndeploy: {update_config: {order: start-first}}", "1.3", MINUTE),
-        ("x-stackd: {route: 'shop.example.com:80', drain_time: 5s}", "1.3", 0),
-        ("x-stackd: {route: 'shop.example.com:80', update: {finish_time: 0s}}", "1.3", 0),
+        (ROUTE, MINUTE),
+        ("", 0),
+        ("volumes: [/srv/data:/data]\ndeploy: {update_config: {order: start-first}}", MINUTE),
+        ("x-stackd: {route: 'shop.example.com:80', drain_time: 5s}", 0),
+        ("x-stackd: {route: 'shop.example.com:80', update: {finish_time: 0s}}", 0),
     ],
 )
-def test_requests_get_a_minute_with_start_first_unless_the_file_sets_a_time(settings, version, expected):
-    assert web(settings, line=f'x-stackd: {{defaults: "{version}"}}\n').settings.finish_time_ns == expected
+def test_requests_get_a_minute_with_start_first_unless_the_file_sets_a_time(settings, expected):
+    assert web(settings).settings.finish_time_ns == expected

@@ -14,7 +14,7 @@ from tests.support.builders.planned_source import text_tree
 ENCRYPTED = "TOKEN=ENC[AES256_GCM,data:eA==,iv:eA==,tag:eA==,type:str]\nsops_version=3.9.0\n"
 STACK = "services: {web: {build: ../src, x-stackd: {build_env_file: .env}}}"
 FILES = {
-    ".stackd.yaml": '{build: true, defaults: "1.3", on_error: stop}',
+    ".stackd.yaml": "{build: true, on_error: stop}",
     "shop/stack.yaml": STACK,
     "shop/.env.enc": "API=https://api.test\nURL=db://${TOKEN}\n".join(ENCRYPTED.splitlines(keepends=True)),
     "src/Dockerfile": "FROM scratch",

@@ -185,7 +185,7 @@ def test_a_variable_of_the_daemon_is_refused_in_a_build_but_works_beside_it(file
 
 @pytest.mark.parametrize("build", ["args: [TOKEN]", "args: {A: 'x${TOKEN}'}", "labels: {a: '${TOKEN}'}"])
 def test_an_encrypted_variable_never_reaches_a_build(build):
-    files = {".stackd.yaml": '{build: true, defaults: "1.3", on_error: stop}', "shop/.env.enc": ENCRYPTED}
+    files = {".stackd.yaml": "{build: true, on_error: stop}", "shop/.env.enc": ENCRYPTED}
     assert [problem.code for problem in read(files | web(build)).problems] == ["spec.variable.encrypted"]
 
 

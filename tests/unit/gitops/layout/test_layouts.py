@@ -1,4 +1,4 @@
-"""Tests which files of a repository count as stacks, in new sources and in those that an earlier release added."""
+"""Tests which files of a repository count as stacks."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from tests.support.stack_files.repositories import LAYOUTS, STACK, stack
 TREES = {"directory": DirectoryTree, "commit": lambda path: worktree(path, DigestOnlyStore())}
 
 
-def read(path, files=None, *, kind="commit", new_names=True):
+def read(path, files=None, *, kind="commit"):
     write(path, files or {})
-    return StackReader({}, new_names=new_names).read(TREES[kind](path), "repo").snapshot("one")
+    return StackReader({}).read(TREES[kind](path), "repo").snapshot("one")
 
 
 def create(path, name):
@@ -34,38 +34,30 @@ def create(path, name):
 
 @pytest.mark.parametrize("kind", TREES)
 @pytest.mark.parametrize("name", [name for name, layout in LAYOUTS.items() if not layout.needs_settings])
-def test_new_git_source_finds_the_stacks_in_common_repository_layouts_without_settings(tmp_path, name, kind):
+def test_git_source_finds_the_stacks_in_common_repository_layouts_without_settings(tmp_path, name, kind):
     layout = create(tmp_path, name)
     found = read(tmp_path, kind=kind)
     assert (found.problems, found.stack_names()) == ((), set(layout.stacks))
 
 
-@pytest.mark.parametrize("new_names", [True, False])
 @pytest.mark.parametrize("name", LAYOUTS)
-def test_generated_stackd_yaml_makes_new_and_existing_git_sources_find_the_same_stacks(tmp_path, name, new_names):
+def test_generated_stackd_yaml_makes_a_source_find_the_stacks(tmp_path, name):
     layout = create(tmp_path, name)
     settings = yaml_text(settings_document(propose_settings(TREES["commit"](tmp_path), "repo").settings))
-    found = read(tmp_path, {".stackd.yaml": settings}, new_names=new_names)
+    found = read(tmp_path, {".stackd.yaml": settings})
     assert (found.problems, found.broken, found.stack_names()) == ((), (), set(layout.stacks))
 
 
-def test_git_source_from_an_older_release_recognizes_new_file_name_patterns_only_through_include(tmp_path):
-    files = {
-        "apps/wiki.compose.yaml": STACK,
-        "tests/compose.yaml": STACK,
-        "common.yaml": STACK,
-        "web-stack.yaml": "include: [common.yaml]\n",
-    }
-    found = read(tmp_path, files, new_names=False)
-    assert found.stack_names() == {"tests", "common", "web-stack"}
-    assert "under include" in found.skipped["apps/wiki.compose.yaml"]
-    assert "wiki" in read(tmp_path, {".stackd.yaml": "include: ['*.compose.yaml']\n"}, new_names=False).stack_names()
-
-
 @pytest.mark.parametrize("text", ["servces:\n  web: {image: x}\n", "services:\n  web: [\n", "services:\n", ""])
-def test_stack_file_with_a_mistake_is_an_error_and_not_skipped(tmp_path, text):
+def test_stack_file_with_a_mistake_is_broken_and_not_taken_for_another_tools(tmp_path, text):
     found = read(tmp_path, {"shop.yaml": text})
-    assert (bool(found.problems), found.skipped) == (True, {})
+    assert ([one.name for one in found.broken], found.skipped) == (["shop"], {})
+
+
+@pytest.mark.parametrize("settings", ["{approval: manual, prun: manual}", "approval: [", ""])
+def test_invalid_settings_stop_the_whole_commit(tmp_path, settings):
+    found = read(tmp_path, {".stackd.yaml": settings, "shop.yaml": STACK})
+    assert [problem.position.file for problem in found.problems] == [".stackd.yaml"]
 
 
 @pytest.mark.parametrize(
@@ -73,12 +65,12 @@ def test_stack_file_with_a_mistake_is_an_error_and_not_skipped(tmp_path, text):
     [
         ("shop.yaml", {"shop.yaml": "title: Shop\n"}),
         ("shop/compose.yaml", {"shop/compose.yaml": STACK, ".stackd.yaml": "exclude: [shop]\n"}),
-        ("shop/compose.yaml", {"shop/shop.compose.yaml": STACK}),
+        ("shop/compose.yaml", {"shop/shop.yaml": STACK}),
         ("apps/shop.yaml", {"apps/shop.yaml": STACK}),
     ],
 )
 def test_deployed_stack_whose_file_is_no_longer_recognized_is_an_error(tmp_path, file, files):
-    assert hidden_stacks({"shop": file}, read(tmp_path, files, new_names=False))["shop"].code == "source.stack.unrecognized"
+    assert hidden_stacks({"shop": file}, read(tmp_path, files))["shop"].code == "source.stack.unrecognized"
 
 
 def test_git_source_without_a_stack_file_reports_that_it_found_none(tmp_path):

@@ -16,7 +16,6 @@ from tests.support.builders.variables import encrypted, encrypted_earlier, start
 
 AWKWARD = """a  "b" it's $HOME ${PW@.env.enc} {{.Task.ID}} `id` #c\nd"""
 FILES = {".env.enc": encrypted("PW='" + AWKWARD.replace("'", "\\'") + "'\nUID=7\nNONE=''\n", "UID")}
-NEW = 'x-stackd: {defaults: "1.3"}'
 COMPOSE = "x-stackd: {dialect: compose}"
 
 
@@ -27,7 +26,7 @@ def container(settings, rest="", files=FILES, **options):
 def from_source(text, files, daemon=None, environment=""):
     tree = text_tree({"shop.yaml": text} | {path: data.decode() for path, data in files.items()})
     found = StackReader(daemon or {}, named_environment=NamedEnvironment(environment)).read(tree, "ops")
-    assert found.problems == ()
+    assert (found.problems, found.broken) == ((), ())
     return started(found.stacks[0].spec).env, [warning.code for warning in found.warnings]
 
 
@@ -99,36 +98,25 @@ def test_environment_has_its_own_file_which_may_refer_to_the_base():
 
 def test_included_file_has_its_own_variables():
     files = {"db/db.yaml": service_file("environment: [PW]").encode(), "db/.env.enc": encrypted("PW=own")}
-    assert from_source(f"include: [db/db.yaml]\n{NEW}", files, {"PW": "daemon"}) == (("PW=own",), [])
+    assert from_source("include: [db/db.yaml]", files, {"PW": "daemon"}) == (("PW=own",), [])
 
 
 @pytest.mark.parametrize("files", [{".env": b"PW=own"}, {".env.enc": encrypted("PW=own")}])
-def test_own_value_beats_the_daemon_only_with_the_line_and_never_the_shell(files):
+def test_own_value_beats_the_daemon_but_never_the_shell(files):
     uses = "environment: {A: $PW}"
     other = {"PW": "other"}
-    assert from_source(service_file(uses), files, other) == (("A=other",), ["spec.variable.shadowed"])
-    assert from_source(service_file(uses, NEW), files, other) == (("A=own",), [])
-    assert from_source(service_file(uses), files | {".stackd.yaml": b"defaults: 1.3"}, other) == (("A=own",), [])
-    assert from_source(service_file(uses, NEW), {}, other) == (("A=other",), [])
-    assert container(uses, NEW, files, environment=other).env == ("A=other",)
+    assert from_source(service_file(uses), files, other) == (("A=own",), [])
+    assert from_source(service_file(uses), {}, other) == (("A=other",), [])
+    assert container(uses, "", files, environment=other).env == ("A=other",)
 
 
-@pytest.mark.parametrize(
-    ("path", "settings", "rest", "expected"),
-    [
-        (".env.enc", "environment: {A: '${PW:-default}'}", COMPOSE, "default"),
-        (".env.enc", "environment: {A: '${PW:-default}'}", NEW, "own"),
-        (".env.enc", "environment: {A: '${PW:?}'}", "", "own"),
-        (".env.enc", "environment: {A: $PW}\nenv_file: .env", "", "own"),
-        (".env", "environment: {A: '${PW:-default}'}\nenv_file: .env", "", "default"),
-        (".env", "environment: {A: '${PW:-default}'}\nenv_file: .env", COMPOSE, "own"),
-        (".env", "environment: {A: '${PW:-default}'}", "", "own"),
-    ],
-)
-def test_older_file_changes_no_value_of_a_stack_that_deployed_without_it(path, settings, rest, expected):
-    env, warnings = from_source(service_file(settings, rest), {path: encrypted_earlier("PW=own")})
-    assert env[0] == f"A={expected}"
-    assert ("spec.variable.unavailable" in warnings) == (expected == "default")
+@pytest.mark.parametrize("path", [".env", ".env.enc"])
+@pytest.mark.parametrize("env_file", ["", "env_file: .env"])
+@pytest.mark.parametrize("rest", ["", COMPOSE])
+def test_file_that_sops_has_encrypted_supplies_variables(path, env_file, rest):
+    text = service_file("environment: {A: '${PW:-default}'}\n" + env_file, rest)
+    env, warnings = from_source(text, {path: encrypted_earlier("PW=own")})
+    assert (env[0], warnings) == ("A=own", [])
 
 
 @pytest.mark.parametrize(
@@ -150,11 +138,11 @@ def test_name_without_a_value_is_no_plain_secret():
     assert load(service_file("environment: [POSTGRES_PASSWORD]")).warnings == ()
 
 
-def test_unreadable_copy_is_an_error_unless_an_older_release_may_have_ignored_it():
-    quoted = encrypted("PW=own").replace(b"=ENC", b'="ENC')
-    assert problem_of(service_file(), files={".env.enc": quoted}).code == "spec.variable.unavailable"
-    assert problem_of(service_file(rest=NEW), files={".env.enc": b""}).code == "spec.variable.unavailable"
-    assert from_source(service_file(), {".env.enc": b"Salted__"}) == ((), ["spec.variable.unavailable"])
+@pytest.mark.parametrize(
+    "data", [encrypted("PW=own").replace(b"=ENC", b'="ENC'), b"", b"Salted__"], ids=["quoted", "empty", "openssl"]
+)
+def test_unreadable_copy_is_an_error(data):
+    assert problem_of(service_file(), files={".env.enc": data}).code == "spec.variable.unavailable"
 
 
 MOUNTS_COPY = """
@@ -163,12 +151,9 @@ secrets: {env: {file: ./.env.enc}}
 """
 
 
-def test_stack_that_mounts_the_copy_takes_its_tag_from_where_it_did_before():
-    files = {".env": b"MINOR=1\nPW=laptop", ".env.enc": encrypted("MAJOR=2\nMINOR=2\nPW=own")}
-    loaded = load(MOUNTS_COPY, files=files)
-    assert (started(loaded.spec).image, started(loaded.spec).env) == ("app:0.1", ("PW=own",))
-    assert [warning.subject for warning in loaded.warnings if "--plain" in warning.hint] == ["MAJOR", "MINOR"]
-    assert problem_of(MOUNTS_COPY + NEW, files=files).code == "spec.variable.encrypted"
+def test_encrypted_tag_is_an_error_although_the_plain_file_has_one():
+    files = {".env": b"MINOR=1", ".env.enc": encrypted("MINOR=2")}
+    assert problem_of(MOUNTS_COPY, files=files).code == "spec.variable.encrypted"
 
 
 def test_tag_that_only_the_mounted_copy_has_does_not_become_empty():

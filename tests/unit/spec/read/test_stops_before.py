@@ -1,4 +1,4 @@
-"""Tests of `x-stackd.stops_before`, and of what the `defaults` line fills in for it."""
+"""Tests of `x-stackd.stops_before`, and of what the defaults fill in for it."""
 
 import json
 
@@ -14,19 +14,18 @@ OTHERS = {
 }
 
 
-def stack_file(keys, line="1.3", **others):
+def stack_file(keys, **others):
     worker = {"image": "shop", "depends_on": ["api", "jobs"]} | keys
-    return json.dumps({"x-stackd": {"defaults": line}, "services": {"worker": worker} | OTHERS | others})
+    return json.dumps({"services": {"worker": worker} | OTHERS | others})
 
 
-def stops_before(keys, line="1.3", **others):
-    services = load(stack_file(keys, line, **others)).spec.services
+def stops_before(keys, **others):
+    services = load(stack_file(keys, **others)).spec.services
     return next(service for service in services if service.name == "worker").settings.stops_before
 
 
-def test_the_newer_line_names_the_direct_and_indirect_databases():
+def test_the_default_names_the_direct_and_indirect_databases():
     assert stops_before({}) == ("jobs", "store")
-    assert stops_before({}, "1.2") == ()
 
 
 def test_a_service_that_serves_a_route_keeps_running():

@@ -1,18 +1,17 @@
-"""Tests of the mounts that two versions can share: `volumes.shared` as a list, and logs and caches under "1.3"."""
+"""Tests of the mounts that two versions can share: `volumes.shared` as a list, and logs and caches."""
 
 import pytest
 
 from tests.support.builders.spec import load, problem_of, service_file
 from tests.unit.spec.defaults_support import updates, web
 
-LINE = 'x-stackd: {defaults: "1.3"}\n'
 VOLUMES = "volumes: {files: {}, more: {}}\n"
 SAFE = ("start-first", "start-first", "rollback")
 CAREFUL = ("stop-first", "stop-first", "pause")
 
 
-def routed(mounts, volumes="{}", line=LINE, more=""):
-    return web(f"volumes: {mounts}\n{more}x-stackd: {{route: 'shop.example.com:80', volumes: {volumes}}}", VOLUMES, line)
+def routed(mounts, volumes="{}", rest="", more=""):
+    return web(f"volumes: {mounts}\n{more}x-stackd: {{route: 'shop.example.com:80', volumes: {volumes}}}", VOLUMES + rest)
 
 
 @pytest.mark.parametrize(
@@ -27,9 +26,8 @@ def routed(mounts, volumes="{}", line=LINE, more=""):
         ("[/srv/logs:/var/log/nginx]", "{host_folders: local, logs_and_caches: disposable}"),
     ],
 )
-def test_shareable_mounts_prevent_start_first_and_rollback_only_under_the_older_line(mounts, volumes):
+def test_shareable_mounts_allow_start_first_and_rollback(mounts, volumes):
     assert updates(routed(mounts, volumes)) == SAFE
-    assert routed(mounts, volumes, line='x-stackd: {defaults: "1.2"}\n').settings.update.order == "stop-first"
 
 
 @pytest.mark.parametrize(
@@ -58,7 +56,7 @@ def test_listed_folder_stays_pinned_and_other_mounts_still_warn():
 
 @pytest.mark.parametrize(("inherited", "expected"), [("[/a]", ("/a", "/b")), ("true", ("/b",))])
 def test_services_list_adds_to_the_stacks(inherited, expected):
-    service = routed("[]", "{shared: [/b]}", line=f"x-stackd: {{volumes: {{shared: {inherited}}}}}\n")
+    service = routed("[]", "{shared: [/b]}", rest=f"x-stackd: {{volumes: {{shared: {inherited}}}}}\n")
     assert service.settings.shared_mounts == expected
 
 

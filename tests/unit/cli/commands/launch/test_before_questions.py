@@ -45,21 +45,10 @@ def test_busy_port_stops_only_an_application_with_a_host_name(said, monkeypatch)
     assert "first question" in text
 
 
-def test_older_server_is_named(said, monkeypatch):
+def test_server_without_the_safe_defaults_is_named(said, monkeypatch):
     assert "has stackd" not in said()
-    monkeypatch.setattr(NewServer, "version", lambda _: "1.4.0")
-    assert "has stackd 1.4.0" in said()
-
-
-@pytest.mark.parametrize(("version", "closing_key"), [("1.4.0", "omit"), ("1.5.0", "public_ports")])
-def test_ports_are_closed_with_a_key_that_the_server_knows(launch, shop, monkeypatch, version, closing_key):
-    monkeypatch.setattr(NewServer, "version", lambda _: version)
-    compose = "services: {web: {image: web:1, ports: ['80:80']}, cache: {image: redis:7, ports: ['6379:6379']}}"
-    write(shop.path, {"compose.yaml": compose})
-    shop.git("commit", "-am", "Add a cache")
-    done = launch("--dry-run", "--domain", "shop.test")
-    assert done.code == 0, done.err
-    assert [key for key in ("omit", "public_ports") if f" {key}:" in done.out] == [closing_key]
+    monkeypatch.setattr(NewServer, "version", lambda _: "1.6.0")
+    assert "has stackd 1.6.0" in said()
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from stackd.launch.env_files import values_in
 from stackd.launch.yaml_edits import value_at
 from tests.support.builders.sources import write
 from tests.support.stack_files.untidy_shop import COMPOSE, PRODUCTION
-from tests.unit.cli.commands.launch.conftest import ANSWERS, NO_MIGRATION, NewServer
+from tests.unit.cli.commands.launch.conftest import ANSWERS, NO_MIGRATION
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("git")]
 
@@ -100,13 +100,3 @@ def test_public_address_replaces_localhost_in_the_variable_and_not_in_the_overla
     launch("--dry-run", *ANSWERS[:2], *ANSWERS[4:])
     assert values_in(drafts[0].secrets[".env.production.enc"]) == {"API": "https://shop.test/api"}
     assert b"API" not in drafts[0].files["compose.stackd.yaml"]
-
-
-def test_older_server_is_given_no_list_of_public_ports(launch, monkeypatch):
-    monkeypatch.setattr(NewServer, "version", lambda _: "1.4.0")
-    assert "public_ports: the server has stackd 1.4.0" in launch("--yes", *ANSWERS, "--answer", "public_ports=yes").err
-
-
-def test_older_server_is_given_no_job(launch, monkeypatch):
-    monkeypatch.setattr(NewServer, "version", lambda _: "1.5.0")
-    assert "it needs 1.6" in launch("--yes", *ANSWERS, "--answer", "web.migrate=upgrade").err

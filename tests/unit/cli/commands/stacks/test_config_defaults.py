@@ -1,4 +1,4 @@
-"""Tests that `stackd config` prints what the `defaults` line has chosen, as a file that deploys to the same specs."""
+"""Tests that `stackd config` prints what the defaults have filled in, as a file that deploys to the same specs."""
 
 import pytest
 from msgspec.structs import replace
@@ -22,8 +22,8 @@ services:
 
 
 @pytest.mark.parametrize("dialect", ["swarm", "compose"])
-def test_printed_stack_needs_no_defaults_line(stackd, tmp_path, dialect):
-    rules = f"{{defaults: 1.2, dialect: {dialect}}}"
+def test_printed_stack_has_the_defaults(stackd, tmp_path, dialect):
+    rules = f"{{dialect: {dialect}}}"
     (tmp_path / ".stackd.yaml").write_text(rules)
     (tmp_path / "shop.yaml").write_text(STACK)
     printed = stackd("config", "-f", str(tmp_path / "shop.yaml")).out

@@ -8,7 +8,6 @@ import pytest
 
 from tests.support.builders.planned_source import app
 from tests.support.builders.sources import write
-from tests.support.fakes.control_service import a_plan
 
 
 @pytest.fixture(autouse=True)
@@ -74,22 +73,9 @@ def test_leaving_out_the_environment_gets_a_warning(stackd):
     assert "add --environment with one of staging, production" in stackd("config", "-f", "shop").err
 
 
-@pytest.mark.parametrize("options", [("--preview", "3d"), ("--environment", "staging")])
-def test_apply_deploys_nothing_if_an_older_manager_would_ignore_the_environment_options(stackd, options):
-    done = stackd("apply", "-f", "shop", *options)
-    assert (done.code, "the manager runs an older stackd" in done.err) == (3, True)
-
-
 def test_unused_environment_override_file_is_reported_with_the_option_that_applies_it(stackd, tmp_path):
     (tmp_path / ".stackd.yaml").unlink()
     write(tmp_path, {"shop/stack.yaml": app(), "shop/compose.other.yaml": app()})
     out = stackd("validate", "-f", "shop").out
     assert "shop/stack.staging.yaml: is an environment's override file, which applies only with --environment staging" in out
     assert "shop/compose.other.yaml: counts as a stack only if" in out
-
-
-def test_apply_deploys_nothing_if_an_older_manager_would_ignore_the_dialect(stackd, tmp_path):
-    stackd.control.planned = a_plan(known_level=6)
-    (tmp_path / "new.yaml").write_text("name: new\nx-stackd: {dialect: compose}\nservices: {web: {image: 'web:1'}}")
-    done = stackd("apply", "-f", str(tmp_path / "new.yaml"))
-    assert (done.code, "cannot deploy web: the manager runs an older stackd" in done.err) == (3, True)

@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from stackd.gitops.settings.file import read_settings
 from stackd.spec.schema import schema_text
 from tests.support.fakes.cli_runner import CliRunner
 
@@ -29,13 +28,14 @@ def test_new_writes_a_valid_stack_file_that_refers_to_its_schema(stackd: CliRunn
     assert (folder / "shop/stack.yaml").read_text().startswith("# yaml-language-server: $schema=./stack.schema.json\n")
     assert (folder / "shop/stack.schema.json").read_text() == schema_text()
     assert stackd("validate", "-f", "shop").out == "1 file, no errors\n"
-    assert 'defaults: "1.3"' in (folder / "shop/stack.yaml").read_text()
+    assert "x-stackd" not in (folder / "shop/stack.yaml").read_text()
+    assert {path.name for path in (folder / "shop").iterdir()} == {"stack.yaml", "stack.schema.json"}
 
 
-def test_starter_stack_serves_http_without_docker_or_root(stackd: CliRunner, folder: Path) -> None:
+def test_starter_stack_serves_http_from_its_image_and_needs_no_root(stackd: CliRunner, folder: Path) -> None:
     stackd("new", "shop")
     (web,) = json.loads(stackd("config", "-f", "shop", "-o", "json").out)["services"].values()
-    assert "resources" not in web["deploy"]
+    assert (web["x-stackd"]["executor"], "resources" in web["deploy"]) == ("container", False)
     assert {(port["published"], port["target"]) for port in web["ports"]} == {(8080, 8080)}
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
@@ -94,23 +94,9 @@ def test_schema_prints_the_bundled_json_schema(stackd: CliRunner, folder: Path) 
     assert json.loads(ended.out)["$schema"] == "http://json-schema.org/draft-07/schema#"
 
 
-@pytest.mark.parametrize("existing", ["", "shop/.git"])
-def test_a_new_project_lets_its_stacks_fail_alone(stackd: CliRunner, folder: Path, existing: str) -> None:
-    (folder / existing).mkdir(parents=True, exist_ok=True)
-    assert "revert_group" not in stackd("new", "shop").err
-    assert read_settings((folder / "shop/.stackd.yaml").read_bytes()).top.revert_group == "alone"
-
-
-def test_the_new_settings_do_not_hide_those_that_are_later_written_around_them(stackd: CliRunner, folder: Path) -> None:
+def test_the_settings_that_new_wrote_up_to_1_6_do_not_hide_those_around_them(stackd: CliRunner, folder: Path) -> None:
     stackd("new", "shop")
+    (folder / "shop/.stackd.yaml").write_text("# Settings for the stacks in this directory.\nrevert_group: alone\n")
     (folder / ".stackd.yaml").write_text("stacks: {shop: {files: [shop/stack.yaml, shop/live.yaml]}}")
     (folder / "shop/live.yaml").write_text("services: {web: {environment: {MODE: live}}}")
     assert "MODE: live" in stackd("config", "-f", "shop").out
-
-
-@pytest.mark.parametrize("existing", [".git", ".stackd.yaml", "shop/blog.yaml"])
-def test_new_only_names_the_setting_in_an_existing_project(stackd: CliRunner, folder: Path, existing: str) -> None:
-    (folder / "shop").mkdir()
-    (folder / existing).write_text("{}")
-    assert "set `revert_group: alone`" in stackd("new", "shop").err
-    assert not (folder / "shop/.stackd.yaml").exists()
