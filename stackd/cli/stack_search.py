@@ -16,7 +16,7 @@ from stackd.cli.piped_file import STDIN, PipedFiles
 from stackd.cli.stack_loading import Candidate, StackFile, load_candidate, named_environment, read_variable_files
 from stackd.cli.stack_selection import SelectionError, StackSelection
 from stackd.gitops.layout import discovery
-from stackd.gitops.layout.candidates import derived_name, find_candidates, is_variant, with_settings
+from stackd.gitops.layout.candidates import derived_name, exclusion_reason, find_candidates, is_variant, with_settings
 from stackd.gitops.layout.discovery import (
     is_conventional,
 )
@@ -167,12 +167,26 @@ def _in_directory(root: Path, selection: StackSelection, environment: Mapping[st
         if not outcomes[file].is_stack:
             ignored[file.path] = problems
     skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: _text(candidates[file]))}
+    if is_inside:
+        stacks = {file.path: one for file, one in candidates.items() if file.path not in skipped and file.path not in ignored}
+        skipped |= _excluded_from_above(stacks)
     return FoundStacks(
         [candidate for file, candidate in candidates.items() if file.path not in skipped and file.path not in ignored],
         [*(relative_to_root(root, one) for one in found.problems), *(one for each in ignored.values() for one in each)],
         {display_path(root / path): reason for path, reason in sorted(skipped.items())},
         {},
     )
+
+
+def _excluded_from_above(stacks: Mapping[str, Candidate]) -> dict[str, str]:
+    """Return the reason to skip each file that the `.stackd.yaml` above its directory excludes, by path.
+
+    If that leaves no stack, the user has selected an excluded directory on purpose, and nothing is skipped.
+    """
+    reasons = {path: exclusion_reason(one.in_source.path, one.settings) for path, one in stacks.items()}
+    if all(reasons.values()):
+        return {}
+    return {path: reason for path, reason in reasons.items() if reason}
 
 
 class _RecordingFiles(DirectoryFiles):

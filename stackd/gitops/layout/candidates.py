@@ -72,8 +72,8 @@ def find_candidates(
     kept: list[str] = []
     for path in every:
         is_included = _is_included(path, settings)
-        if (pattern := next((one for one in settings.exclude if matches(one, path)), None)) is not None:
-            reason = f"matches {pattern} under exclude"
+        if excluded := exclusion_reason(path, settings):
+            reason = excluded
         elif path in linked and not is_included and path not in repeated:
             reason = f"is the same file as {linked[path]}; it {NEEDS_INCLUDE}"
         elif not is_included and path in templates:
@@ -112,6 +112,11 @@ def find_candidates(
     problems = drop_used_override_warnings(problems, lambda: merged)
     stacks = (*declared, *(file for file in chosen if file.path not in merged))
     return Candidates(tuple(sorted(stacks, key=lambda file: file.path)), skipped, problems)
+
+
+def exclusion_reason(path: str, settings: SourceSettings) -> str:
+    """Return which pattern under `exclude` a path matches, or "" if none does."""
+    return next((f"matches {pattern} under exclude" for pattern in settings.exclude if matches(pattern, path)), "")
 
 
 def derived_name(path: str, root_name: str) -> str:

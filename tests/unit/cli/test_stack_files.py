@@ -8,6 +8,9 @@ from typing import Any
 
 import pytest
 
+from stackd.api.control.service import ApplyRequest
+from stackd.gitops.reader import StackReader
+from stackd.gitops.trees.directory import DirectoryTree
 from tests.support.fakes.cli_runner import CliRunner, CommandResult
 
 WEB = "services:\n  web:\n    image: nginx:${TAG:-none}\n"
@@ -87,6 +90,7 @@ def test_project_directory_sets_the_base_for_relative_paths(stackd: CliRunner, f
     write(files, {"a/stack.yaml": text, "b/.env": "TAG=3", "b/web.env": "A=1", "b/base.yml": "services: {app: {user: u}}"})
     command = ("config", "-f", "a/stack.yaml", "--project-directory", "b")
     web = long_form(stackd(*command, "-o", "json"))["services"]["web"]
+    del web["x-stackd"]  # the defaults
     assert web == {
         "env_file": ["web.env"],
         "environment": {"A": "1"},
@@ -164,3 +168,46 @@ def test_files_that_a_source_does_not_take_for_stacks_are_not_counted_or_merged(
     write(files / "shop", {"stack.yaml": WEB, **other})
     assert image(stackd("config", "-f", "shop", "-p", "copy", "-o", "json")) == "nginx:none"
     assert "1 file, no errors" in stackd("validate", "-f", "shop").out
+
+
+def applied(stackd: CliRunner, path: str) -> set[str]:
+    ended = stackd("apply", "-f", path, "--detach")
+    assert ended.code == 0, ended.err
+    (request,) = (one for one in stackd.control.requests if isinstance(one, ApplyRequest))
+    return {stack.name for stack in request.stacks}
+
+
+def test_apply_deploys_the_stacks_that_a_source_finds_and_nothing_else(stackd: CliRunner, files: Path) -> None:
+    stacks = {"shop/compose.yaml": WEB, "apps/wiki.compose.yaml": WEB, "blog/docker-compose.prod.yml": WEB}
+    others = {
+        "shop/docker-compose.dev.yml": WEB,
+        "apps/test.docker-compose.yml": WEB,
+        "tests/compose.yaml": WEB,
+        "node_modules/tool/tool.compose.yaml": WEB,
+        "aws/network-stack.yaml": "Resources: {Vpc: {Type: 'AWS::EC2::VPC'}}\n",
+        "common.yaml": WEB,
+    }
+    write(files, stacks | others | {"mail.yaml": "include: [common.yaml]\n"})
+    found = StackReader({}).read(DirectoryTree(files), "ops").stacks
+    assert applied(stackd, ".") == {one.spec.name for one in found} == {"shop", "wiki", "blog", "mail"}
+
+
+@pytest.mark.parametrize(("path", "expected"), [("apps", {"shop"}), ("apps/old", {"wiki"})])
+def test_apply_obeys_exclude_above_the_directory_unless_that_is_excluded_itself(stackd, files, path, expected):
+    write(files, {".stackd.yaml": "exclude: [apps/old]", "apps/shop/compose.yaml": WEB, "apps/old/wiki.compose.yaml": WEB})
+    assert applied(stackd, path) == expected
+
+
+def test_apply_deploys_nothing_if_one_file_is_invalid(stackd: CliRunner, files: Path) -> None:
+    write(files, {".stackd.yaml": "on_error: skip-stack", "shop.yaml": WEB, "blog.yaml": "services: {web: {imag: blog}}\n"})
+    ended = stackd("apply", "-f", ".", "--detach")
+    assert (ended.code, stackd.control.requests) == (1, [])
+    assert "blog.yaml:1:18: error[spec.key.unknown]" in ended.err
+
+
+def test_stack_deploy_sends_the_defaults(stackd: CliRunner, files: Path) -> None:
+    write(files, {"shop.yaml": WEB})
+    assert stackd("stack", "deploy", "-c", "shop.yaml", "shop", "--detach").code == 0
+    (request,) = (one for one in stackd.control.requests if isinstance(one, ApplyRequest))
+    (web,) = request.stacks[0].services
+    assert (web.settings.update.failure_action, web.task.executor) == ("rollback", "container")

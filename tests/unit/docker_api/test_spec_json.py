@@ -14,7 +14,7 @@ from stackd.docker_api.spec_merge import merge_spec
 from stackd.docker_api.spec_to_json import service_spec
 from stackd.docker_api.validation import validation_errors
 from stackd.http.messages import HttpError
-from stackd.spec.stack import CONTAINER, ContainerSpec, Device, Mount, MountType, Pool, TaskSpec
+from stackd.spec.stack import CONTAINER, ContainerSpec, Device, Mount, MountType, Pool, ServiceSettings, TaskSpec
 from tests.unit.docker_api.spec_json_support import VIEW, WEB, shown, with_container
 
 
@@ -67,6 +67,19 @@ def test_service_spec_field_names_are_case_insensitive() -> None:
     wanted = parse_service_spec(VIEW, data)
     assert (wanted.settings.replicas, wanted.spec.container.env) == (3, ("A=1",))
     assert wanted.spec.container.labels == (("Key", "Value"),)
+
+
+def test_service_from_a_docker_client_keeps_swarms_defaults_and_not_those_of_stack_files() -> None:
+    labels = {"traefik.http.routers.a.rule": "Host(`a.example.com`)", "traefik.http.services.a.loadbalancer.server.port": "80"}
+    wanted = parse_service_spec(VIEW, {**with_container(Healthcheck={"Test": ["CMD", "check"]}), "Labels": labels})
+    settings = wanted.settings
+    assert (settings.update.order, settings.rollback.order, settings.update.failure_action) == (
+        "stop-first",
+        "stop-first",
+        "pause",
+    )
+    assert msgspec.structs.replace(settings, labels=()) == ServiceSettings()
+    assert wanted.spec.container.healthcheck.start_interval_ns == 0
 
 
 def test_omitted_service_spec_fields_get_their_defaults() -> None:
