@@ -14,10 +14,13 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.releases.definitions import is_same_spec
 from stackd.engine.state.values import IgnoredKey
 from stackd.engine.state.view import View
-from stackd.spec.stack import KeyEffect, Mount, ServiceSettings, TaskSpec
+from stackd.manager.deploy.new_defaults import without_new_defaults
+from stackd.spec.stack import KeyEffect, Mount, ServiceSettings, ServiceSpec, TaskSpec
 
 
-def keep_seeds(view: View, present: Service, task: TaskSpec, settings: ServiceSettings) -> tuple[TaskSpec, list[IgnoredKey]]:
+def keep_seeds(
+    view: View, present: Service, service: ServiceSpec, task: TaskSpec, settings: ServiceSettings
+) -> tuple[TaskSpec, list[IgnoredKey]]:
     """Return the task spec to deploy for the existing service `present`, and a record for each changed git directory that only
     provided a volume's initial content.
     """
@@ -35,7 +38,7 @@ def keep_seeds(view: View, present: Service, task: TaskSpec, settings: ServiceSe
     # More tasks or other constraints may create the volume on a node, where it must start with this commit's files.
     earlier = present.submitted.settings
     adds_tasks = settings.replicas > earlier.replicas or settings.mode is not earlier.mode
-    if is_same_spec(row.spec, kept) and not adds_tasks:
+    if is_same_spec(row.spec, without_new_defaults(view, present, service, kept)) and not adds_tasks:
         return kept, records
     return task, records
 
