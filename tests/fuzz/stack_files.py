@@ -136,7 +136,7 @@ def _check_canonical_form(loaded: LoadedDocument, expected: StackSpec) -> None:
             return  # as in the Docker CLI, merging two files can duplicate a list item
         raise FuzzFailure(f"the canonical form is rejected: {error}") from error
     # The canonical form has the keys that the defaults filled in, so none of them is a correction there.
-    services = tuple(structs.replace(service, corrections=(), loose_pins=()) for service in expected.services)
+    services = tuple(structs.replace(service, filled_fields=(), loose_pins=()) for service in expected.services)
     expected = structs.replace(expected, services=services)
     if again != expected:
         raise FuzzFailure(f"the canonical form is not equivalent: {_first_difference(expected, again)}")
