@@ -42,9 +42,9 @@ class NetworkMember(Record):
     is_cut_off: bool = False
     """The path between this node and the task's is blocked, so virtual IPs lead to it only while they have no other."""
     relieves: TaskId | None = None
-    """The predecessor to which virtual IPs don't lead while they lead to this task. An older node uses both."""
+    """The predecessor to which virtual IPs don't lead while they lead to this task."""
     also_relieves: TaskId | None = None
-    """A second predecessor, if the replica was moving to another node. A node with stackd 1.4 ignores this."""
+    """A second predecessor, if the replica was moving to another node."""
 
     @property
     def is_in_dns(self) -> bool:

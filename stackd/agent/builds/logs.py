@@ -98,7 +98,7 @@ class BuildLogs:
 
     @asynccontextmanager
     async def recording(self, label: BuildLabel | None) -> AsyncIterator[None]:
-        """Keep the lines that are added during the block, and how it ends. A leader with 1.3 sends no `label`."""
+        """Keep the lines that are added during the block, and how it ends. Without a `label`, nothing is kept."""
         if label is None:
             yield
             return

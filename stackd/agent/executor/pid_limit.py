@@ -30,10 +30,10 @@ _PID_MAX, _THREADS_MAX = Path("/proc/sys/kernel/pid_max"), Path("/proc/sys/kerne
 _HIGHEST = 1 << 22
 
 
-def default_process_limit(running: int = 0) -> int:
-    """Return the limit of a task that sets none. One that already has `running` threads keeps room to double them."""
+def default_process_limit() -> int:
+    """Return the limit of a task that sets none."""
     share = min(_lowest(_THREADS_MAX) * TASK_THREADS_PERCENT, _lowest(_PID_MAX) * TASK_PIDS_PERCENT) // 100
-    return max(share, TASK_MIN, 2 * running)
+    return max(share, TASK_MIN)
 
 
 def host_process_limit() -> int:
@@ -43,7 +43,7 @@ def host_process_limit() -> int:
 def lift_process_limit(cgroup: Path) -> None:
     """Remove the limit of a task's cgroup, unless the task has none or has ended."""
     with contextlib.suppress(OSError):
-        (cgroup / "pids.max").write_text(str(host_process_limit()))  # not "max", which marks a task of an older release
+        (cgroup / "pids.max").write_text(str(host_process_limit()))  # after a downgrade, 1.6 would limit a task with "max"
 
 
 def workload_process_limit(cgroup: Path) -> int:

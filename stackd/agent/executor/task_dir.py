@@ -77,11 +77,10 @@ class TaskRecord(Record):
     """The on-disk record of the addresses, ports and DNS names set up for a task, from which a restarted daemon restores them.
 
     `address` is "" if the task has no network namespace, and `hosts` is the static part of its hosts file. `attachments` are
-    its overlay addresses, and `init` identifies its init process by PID, start time and boot ID; older versions recorded
-    neither. Without `resolver`, the task finds other tasks only through its hosts file.
+    its overlay addresses, and `init` identifies its init process by PID, start time and boot ID.
+    Without `resolver`, the task finds other tasks only through its hosts file.
 
-    `relayed` are the ports that go through a userspace proxy, or None for a task from an older version, whose supervising
-    process is that proxy. `engine` is set only for Docker containers.
+    `relayed` are the ports that go through a userspace proxy, or None for a Docker container. Only those have `engine`.
     """
 
     name: str
@@ -100,9 +99,9 @@ class TaskRecord(Record):
     relayed: tuple[PortRecord, ...] | None = None
     engine: EngineRecord | None = None
     is_confined: bool = False
-    """False for a task from before 1.2, until `process.older_tasks` has given it a cgroup and its rank."""
+    """Only the previous release reads this. After a downgrade, it would move a task without it into a new cgroup."""
     version: str = ""
-    """The version of stackd whose code the task's monitor runs, or "" before 1.2."""
+    """The version of stackd whose code the task's monitor runs, or "" if it is unknown."""
 
 
 _decode_record = decoder(TaskRecord).decode

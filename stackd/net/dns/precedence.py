@@ -40,11 +40,11 @@ def best_claim(claims: Sequence[Claim]) -> Claim | None:
 
 
 def format_claim(claim: Claim) -> str:
-    """Return a claim as a word for a table file. The fallback server of an earlier release takes it for an unused name."""
+    """Return a claim as a word for a table file. The `!` keeps it from being taken for a name."""
     return ",".join((f"!{claim[0]}", *claim[1]))
 
 
 def parse_claim(word: str) -> Claim:
-    """Read the last word of a line in a table file. The files of earlier releases have no claims."""
+    """Read the last word of a line in a table file."""
     rank, *users = word[1:].split(",")
-    return (int(rank), tuple(users)) if word.startswith("!") else (SHORT_NAME, ())
+    return int(rank), tuple(users)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shlex
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -23,9 +22,6 @@ _VERDICTS = {
     "RETURN": PacketVerdict.RETURN,
 }
 _MAY_ACCEPT = ("NFQUEUE", "QUEUE")
-
-_OLD_RULE = re.compile(r"-[io] (stackd\d+|stackd-mesh) -j ACCEPT")
-"""The rules that earlier versions inserted at the top of DOCKER-USER or FORWARD, one for each direction."""
 
 
 class IptablesFilter:
@@ -55,15 +51,6 @@ class IptablesFilter:
                 commands += [f"-D {chain.name} {line}" for line in lines if _comment(line).startswith(COMMENT_PREFIX)]
                 commands += [f"-A {chain.name} {rule.for_iptables()}" for rule in wanted]
         return commands
-
-    def plan_upgrade(self) -> list[str]:
-        """Return the iptables commands that delete the rules which earlier versions put before the administrator's."""
-        return [
-            f"-D {chain} {line}"
-            for chain in ("DOCKER-USER", "FORWARD")
-            for line in self._lines.get(chain, ())
-            if _OLD_RULE.fullmatch(line) and {f"-i{line[2:]}", f"-o{line[2:]}"} <= set(self._lines[chain])
-        ]
 
     def apply(self, commands: Sequence[str]) -> None:
         """Run iptables commands in one transaction. Raises OSError."""

@@ -79,7 +79,6 @@ class FirewallReconciler:
         """The host's packet filters, as the last `sync` has left them."""
         self._synced: object = None
         self._retry_at = math.inf
-        self._is_first = True
         self._last_error = ""
 
     def sync(self, host: HostInterfaces, *, uses_docker: bool) -> bool:
@@ -96,7 +95,7 @@ class FirewallReconciler:
         try:
             with _lock:
                 self.ruleset = read_ruleset()
-                has_changed = _extend(self.ruleset, host, bridges, remove_old_rules=self._is_first)
+                has_changed = _extend(self.ruleset, host, bridges)
                 if has_changed:
                     self.ruleset = read_ruleset()
         except (OSError, NftFailed) as error:
@@ -105,7 +104,7 @@ class FirewallReconciler:
                 self._last_error = str(error)
                 log.warning("failed to add stackd's rules to the host's firewall: error=%s", error)
             return False
-        self._is_first, self._last_error = False, ""
+        self._last_error = ""
         return has_changed
 
 
@@ -114,7 +113,7 @@ def sync_firewall() -> None:
     try:
         with _lock:
             host = HostInterfaces.read()
-            _extend(read_ruleset(), host, host.task_bridges, remove_old_rules=False)
+            _extend(read_ruleset(), host, host.task_bridges)
     except (OSError, NftFailed) as error:
         log.warning("failed to add stackd's rules to the host's firewall: error=%s", error)
 
@@ -138,11 +137,11 @@ def read_ruleset() -> HostRuleset:
     return HostRuleset((*filter(None, filters), *readable.values()), tables)
 
 
-def _extend(ruleset: HostRuleset, host: HostInterfaces, bridges: Sequence[str], *, remove_old_rules: bool) -> bool:
+def _extend(ruleset: HostRuleset, host: HostInterfaces, bridges: Sequence[str]) -> bool:
     """Add, move and delete stackd's accept rules in the host's packet filters, and return True if any was changed."""
     needed, has_changed = needed_rules(host), False
     for table in ruleset.iptables:
-        if changes := table.plan(needed) + (table.plan_upgrade() if remove_old_rules else []):
+        if changes := table.plan(needed):
             table.apply(changes)
             has_changed = True
     for native in ruleset.nftables:

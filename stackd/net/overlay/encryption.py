@@ -55,7 +55,7 @@ class NodeEncryption:
         self.desired = self._saved = read_desired(owner)
         self._applied_stage = self._saved.stage
         self._is_known = self._saved != NO_ENCRYPTION
-        """False until a manager has spoken. A device that an earlier version has made is left alone until then."""
+        """False until a manager has spoken. Until then the device and the key are left alone: the round is unknown."""
         self._obstacle = ""
         self._error = ""
 

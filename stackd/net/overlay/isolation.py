@@ -2,7 +2,7 @@
 
 Every task has an address on that bridge, for outbound traffic, published ports and access from the host. Tasks should reach
 each other only over networks that they share. They may use the bridge only if one of them has no address on the shared network,
-like tasks started by earlier versions.
+like a task that was started while the overlay was unavailable.
 
 Isolated bridge ports wouldn't work, because they also block published ports: with br_netfilter loaded, that traffic goes from
 task to task without being routed by the host.

@@ -128,8 +128,8 @@ def _member_with_status(network: NetworkId, member: NetworkMember, status: Local
     """Correct the managers' record of a task on a network with the health and interfaces that this node observes. Tasks on
     other nodes are returned unchanged.
 
-    A task without an interface on the network, like one started by an earlier version of stackd, is reached over the node-local
-    bridge.
+    A task without an interface on the network, like one that was started while the overlay was unavailable, is reached over
+    the node-local bridge.
     """
     if member.host:
         return member

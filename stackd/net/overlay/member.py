@@ -16,7 +16,7 @@ class OverlayMember:
     """The network settings of a task on this node, as needed to connect it to overlay networks.
 
     - `name`: the name of its veths on the networks' bridges.
-    - `veths`: its interfaces. A task started by an earlier version of stackd has none.
+    - `veths`: its interfaces. A task that was started while the overlay was unavailable has none.
     - `address`: its address on the node-local bridge.
     - `is_alive`: returns True while its network namespace exists.
     - `isolation`: its firewall settings against other tasks on the node-local bridge, or None if it needs none.

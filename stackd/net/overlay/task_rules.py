@@ -20,9 +20,6 @@ from stackd.net.overlay.endpoint import GATEWAY_INTERFACE
 from stackd.net.overlay.load_balancer import VipBackends
 from stackd.net.overlay.load_balancer_netlink import encode_backend_update
 
-_HOLD_TABLE = "inet stackd-hold"
-"""The table with which an earlier release queued packets for the daemon."""
-
 
 @dataclass(frozen=True, slots=True)
 class Ruleset:
@@ -106,17 +103,17 @@ class TaskRules:
         """Delete stackd's nftables tables for load balancing and DNS from a container's network namespace. Errors are ignored,
         because leftover rules are harmless once the container has left its networks.
         """
-        for table in (load_balancer.TABLE, _HOLD_TABLE, sockets.TABLE):
+        for table in (load_balancer.TABLE, sockets.TABLE):
             with suppress(NftFailed):
                 self._run(_deletion(table))
 
     def _replace(self, wanted: Ruleset) -> None:
-        """Replace the task's tables in one transaction.
+        """Replace the task's table in one transaction.
 
-        Only those that exist are deleted: after any deletion, the kernel may delay the next transaction by 10 ms or more.
+        It is deleted only if it exists: after any deletion, the kernel may delay the next transaction by 10 ms or more.
         """
-        deletions = "".join(_deletion(one) for one in (load_balancer.TABLE, _HOLD_TABLE) if self._watcher.has_table(one))
-        self._run(deletions + _render(wanted))
+        deletion = _deletion(load_balancer.TABLE) if self._watcher.has_table(load_balancer.TABLE) else ""
+        self._run(deletion + _render(wanted))
 
     def _change(self, before: Ruleset, wanted: Ruleset) -> bool:
         """Apply an incremental change to the task's rules. Return False if they need a full reload, because the change adds or

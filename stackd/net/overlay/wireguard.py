@@ -282,7 +282,7 @@ class WireGuard:
         try:
             text = self._round_file.read_text()
         except FileNotFoundError:
-            return 0  # the key was created by an earlier version
+            return 0  # the key was stored without its round
         return int(text) if text.isdecimal() else 0
 
     def _start(self, netlink: Netlink) -> None:

@@ -96,7 +96,7 @@ class SizeTracker:
             self._peers[host].arrived.append(size)
 
     def probes_for(self, host: str, full_size_of: Callable[[str], int]) -> Iterator[SizeProbe]:
-        """Yield this round's probes for a peer. One that has sent none, such as an older node, gets no large ones."""
+        """Yield this round's probes for a peer. One that has sent none gets no large ones."""
         probe = SizeProbe(host=self._here, round=self._round)
         if (peer := self._peers.get(host)) is None:
             yield probe

@@ -41,7 +41,7 @@ class NodeMeshPorts(Record, tag="node-entrances"):
     lists all ports; otherwise only the changed ones.
 
     `senders` are all addresses from which VXLAN is accepted; they are sent only with `complete`. Without any, for example while
-    a node or the leader runs an earlier version, VXLAN is accepted from everywhere.
+    a node hasn't reported its addresses, VXLAN is accepted from everywhere.
     """
 
     here: str

@@ -177,9 +177,7 @@ def test_load_balancing_works_beside_a_tasks_own_firewall_rules_and_leaves_them_
     assert reconciler.repairs == 0
 
 
-def test_restarted_daemon_deletes_the_packet_queue_of_an_earlier_release_and_moves_an_existing_udp_flow_to_a_new_backend(
-    testbed: OverlayTestbed,
-) -> None:
+def test_restarted_daemon_moves_an_existing_udp_flow_to_a_new_backend(testbed: OverlayTestbed) -> None:
     first = a_node(testbed, 1)
     for name in SERVERS:
         testbed.run(name, UDP_SERVER, name)
@@ -187,12 +185,10 @@ def test_restarted_daemon_deletes_the_packet_queue_of_an_earlier_release_and_mov
     print("ask", file=client.stdin, flush=True)
     assert client.stdout.readline() == "a\n"
     first.close()
-    testbed.inside("c0", "nft", "add table inet stackd-hold")
     second = testbed.reconciler()
     second.submit(a_service(VIP, **SERVERS))
     second.open([(member, f"/proc/{testbed.tasks[id].pid}/ns/net") for id, member in first._members.items()])
     second.barrier().result()
     replace_a_with_b(second)
-    assert "hold" not in testbed.inside("c0", "nft", "list tables")
     print("ask", file=client.stdin, flush=True)
     assert client.stdout.readline() == "b\n"

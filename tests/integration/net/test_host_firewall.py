@@ -136,7 +136,6 @@ def test_accept_rules_stay_behind_the_administrators_iptables_rules(site: Site, 
         return site.node.run("sh", "-ec", commands.replace("iptables", iptables))
 
     shell("iptables -P FORWARD DROP; iptables -N DOCKER-USER; iptables -A FORWARD -j DOCKER-USER")
-    shell("iptables -I DOCKER-USER -i stackd0 -j ACCEPT; iptables -I DOCKER-USER -o stackd0 -j ACCEPT")  # an earlier version's
     site.assert_works()
     assert "-A" not in shell("iptables -S DOCKER-USER")
 

@@ -5,12 +5,9 @@ import signal
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.agent.executor.pid_limit import default_process_limit
 from stackd.agent.executor.proc_stats import ProcessTable, container_cgroups
-from stackd.agent.executor.process.cgroups import TaskCgroup
-from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.task_dir import TaskDirectory
 from tests.support.hosts.process_host import assert_no_leaks, drive, sh, until_logged
 
@@ -28,17 +25,11 @@ def score(pid):
     return int(Path(f"/proc/{pid}/oom_score_adj").read_text())
 
 
-@pytest.mark.parametrize("is_older", [False, True])
-def test_task_without_limits_is_confined_and_its_kill_is_named(tmp_path, monkeypatch, is_older):
+def test_task_without_limits_is_confined_and_its_kill_is_named(tmp_path):
     async def scenario(bench):
         task = sh(GROWS_AT_USR1)
         directory = TaskDirectory(tmp_path / "tasks" / task.id)
-        with monkeypatch.context() as patch:
-            if is_older:
-                patch.setattr(ProcessHost, "create_cgroup", lambda *_: TaskCgroup(()))
-                patch.setattr("stackd.agent.executor.process.plan.privileges.workload_score", lambda: score("self"))
-            await until_logged(await bench.running(task), "up")
-        directory.write_record(replace(directory.record(), is_confined=not is_older))
+        await until_logged(await bench.running(task), "up")
         await bench.restart_daemon()
         controller = bench.controller(task)
         pid = (await controller.adopt()).handle.pid

@@ -12,7 +12,7 @@ import pytest
 from stackd.agent.networking import NodeNetworking
 from stackd.agent.session.handler import ROUTING_SECONDS
 from stackd.agent.tasks.state_store import StoredTask
-from stackd.api.agent.logs import LOG_WINDOW, LogChunk, LogRequest
+from stackd.api.agent.logs import LOG_WINDOW, LogBlock, LogChunk, LogRequest
 from stackd.api.agent.messages import Goodbye, Heartbeat
 from stackd.api.rpc.stream import StreamClosed
 from stackd.base.ids import TaskId
@@ -345,6 +345,9 @@ def test_agent_retries_connecting_forever_with_bounded_backoff() -> None:
 
 
 def test_log_stream_respects_its_flow_control_window_and_can_be_cancelled() -> None:
+    def lines_sent(manager: ScriptedManager, request: int) -> int:
+        return sum(len(block.lines) for block in manager.others if isinstance(block, LogBlock) and block.request == request)
+
     async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
@@ -353,15 +356,15 @@ def test_log_stream_respects_its_flow_control_window_and_can_be_cancelled() -> N
             host.containers[T1].lines = [(Instant(n + 1), b"line") for n in range(2 * LOG_WINDOW)]
             await manager.send(LogRequest(request=4, task_id=T1, follow=True))
             await asyncio.sleep(1)
-            assert len(manager.others) == LOG_WINDOW
+            assert lines_sent(manager, 4) == LOG_WINDOW
             await manager.send(LogRequest(request=4, task_id=T1, more=10))
             await asyncio.sleep(1)
-            assert len(manager.others) == LOG_WINDOW + 10
+            assert lines_sent(manager, 4) == LOG_WINDOW + 10
             await manager.send(LogRequest(request=4, task_id=T1, cancel=True))
             await manager.send(LogRequest(request=5, task_id=T1, tail=2))
             await asyncio.sleep(1)
-            chunks = [chunk for chunk in manager.others if isinstance(chunk, LogChunk) and chunk.request == 5]
-            assert [chunk.end for chunk in chunks] == [False, False, True]
+            assert (lines_sent(manager, 4), lines_sent(manager, 5)) == (LOG_WINDOW + 10, 2)
+            assert manager.others[-1] == LogChunk(request=5, end=True)
             listener.cancel()
 
     scenario(main)

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 from pathlib import Path
 
 from stackd.agent.executor.docker.engine.container_config import Body
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.events import ContainerWatch
 from stackd.agent.executor.docker.engine.parent_cgroup import ParentCgroup
-from stackd.agent.executor.docker.engine.records import ContainerEvent, ContainerInfo
+from stackd.agent.executor.docker.engine.records import ContainerEvent
 from stackd.agent.executor.exit_status import KILLED_CODE
 from stackd.agent.executor.memory_reserve import reserve_memory
 from stackd.agent.executor.monitor.files import oom_kills
@@ -23,8 +22,6 @@ from stackd.agent.executor.pid_limit import (
 )
 from stackd.agent.executor.proc_stats import container_cgroups, read_kernel_file
 from stackd.util import oom_score
-
-log = logging.getLogger(__name__)
 
 
 def with_default_limits(body: Body, parent: ParentCgroup | None, *, unlimited_pids: bool = False) -> Body:
@@ -64,23 +61,6 @@ class CgroupLimits:
         for container_id in self._unlimited:
             if group := _pids_cgroup(container_id, self._watch.containers[container_id].pid):
                 lift_process_limit(Path(group))
-
-
-def confine_running(container: ContainerInfo, *, has_score: bool) -> None:
-    """Give the default process limit and score to a running container that has no limit, as those from before 1.2.
-
-    This writes to its cgroup, because `docker update` also resets the device rules, which takes a container's GPUs away.
-    """
-    group = _pids_cgroup(container.id, container.pid)
-    if not group or read_kernel_file(f"{group}/pids.max").strip() != "max":
-        return
-    try:
-        running = int(Path(group, "pids.current").read_text())
-        Path(group, "pids.max").write_text(str(default_process_limit(running)))
-    except OSError as error:
-        log.warning("failed to limit the processes of a running container: container=%s error=%s", container.id, error)
-    for pid in () if has_score else read_kernel_file(f"{group}/cgroup.procs").split():
-        oom_score.expose(int(pid))
 
 
 class HostOomKills:

@@ -67,5 +67,5 @@ def _addresses(record: TaskRecord) -> set[_Address]:
 
 
 def _start_time(record: TaskRecord) -> int:
-    """Return the clock tick at which a task's first process started, or 0 if an older version didn't record it."""
+    """Return the clock tick at which a task's first process started, or 0 if its stored record doesn't say."""
     return int(record.init.split()[1]) if record.init else 0

@@ -1,7 +1,7 @@
 """Service discovery without DNS: each process task has a hosts file that is updated while it runs.
 
-This is used on hosts without nftables, and for tasks from older stackd versions. Other tasks use stackd's DNS server (see
-`dns`), and have a static hosts file with only their own name.
+This is used on hosts without nftables. Other tasks use stackd's DNS server (see `dns`), and have a static hosts file with only
+their own name.
 
 The file is in the task's directory and is mounted at /etc/hosts. It lists the local tasks that share a network with the task,
 from when they are running and healthy until they exit. Tasks on other nodes are never listed.

@@ -333,7 +333,7 @@ def endpoint_name(task_id: TaskId) -> str:
 
 
 def _is_alive(record: TaskRecord) -> bool:
-    """Return True if the task's init process is alive. Records from older versions name no process, and count as alive."""
+    """Return True if the task's init process is alive. A stored record may name none, and then counts as alive."""
     try:
         return not record.init or process_identity(int(record.init.split()[0])) == record.init
     except OSError:

@@ -38,12 +38,6 @@ class TaskCgroup:
     join_files: tuple[str, ...]
     oom_counter: str = ""
 
-    def add(self, pid: int) -> None:
-        """Move a process into the cgroup, unless it has exited. Raises OSError."""
-        with contextlib.suppress(ProcessLookupError):
-            for file in self.join_files:
-                _write(Path(file), pid)
-
 
 class CgroupDriver(Protocol):
     """Creates and removes the cgroups of this daemon's tasks, all under one parent cgroup. All operations are idempotent."""

@@ -47,7 +47,6 @@ from stackd.agent.executor.process.freezer import freeze, thaw
 from stackd.agent.executor.process.host import ProcessHost, port_fault
 from stackd.agent.executor.process.logs import read_log
 from stackd.agent.executor.process.monitor_client import MonitorClient, MonitorGone, ended_within
-from stackd.agent.executor.process.older_tasks import confine_older_task
 from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
 from stackd.agent.executor.process.plan.rootless import check_rootless, image_support_error, with_host_network
 from stackd.agent.executor.process.plan.unsupported import (
@@ -115,7 +114,6 @@ class ProcessController:
         if state == "gone":
             return await self.adopt()
         self._oom_kills = self._host.oom_kills(self._context.id)  # an earlier daemon may have reported them
-        await confine_older_task(self._host, self._context, pid)
         return AdoptedTask(self._handle(pid), running=state == "running")
 
     def _handle(self, pid: int = 0) -> TaskHandle:
@@ -184,7 +182,6 @@ class ProcessController:
             with before_program():
                 await in_thread(lambda: self._host.networks.finish_joining(self._context.id))
                 pid = await self._start_process(monitor)
-            await confine_older_task(self._host, self._context, pid)
         image = self._host.images.claimed(self._directory.path)
         handle = TaskHandle(pid=pid, image_port=image.settings.port if image else 0)
         if self._check is not None:

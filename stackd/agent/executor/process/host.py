@@ -128,9 +128,7 @@ class ProcessHost:
             return ()
         if self._network.publishing.nft is not None:
             return (SHARES_PORTS,)
-        # A monitor from an older release binds its task's ports exclusively.
-        shares = all(record.relayed is not None for _, record in self._live_tasks())
-        return (RELAY_FEATURE, SHARES_PORTS) if shares else (RELAY_FEATURE,)
+        return (RELAY_FEATURE, SHARES_PORTS)
 
     def directory(self, task_id: TaskId) -> TaskDirectory:
         return TaskDirectory(self.tasks / task_id)
@@ -364,7 +362,7 @@ class ProcessHost:
     def create_cgroup(self, task_id: TaskId, limits: Resources) -> TaskCgroup:
         """Create a task's cgroup. Raises TaskFault if it can't enforce `limits`."""
         if limits == Resources():
-            return self.try_cgroup(task_id, limits)
+            return self._try_cgroup(task_id, limits)
         unsupported = self._groups.unsupported_limits(limits) if self._groups and self.isolated else "cpus, memory and pids"
         if self._groups is None or unsupported:
             raise TaskFault(
@@ -385,7 +383,7 @@ class ProcessHost:
             return ("memswap_limit",)
         return ()
 
-    def try_cgroup(self, task_id: TaskId, limits: Resources) -> TaskCgroup:
+    def _try_cgroup(self, task_id: TaskId, limits: Resources) -> TaskCgroup:
         """Create the cgroup of a task that may also run without one, or return an empty one if the host doesn't allow it."""
         try:
             return self._groups.create(task_id, limits) if self._groups is not None else TaskCgroup(())

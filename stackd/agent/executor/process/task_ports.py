@@ -82,7 +82,7 @@ class TaskPorts:
             return
         name, number = rest
         if name in shared and int(number) == errno.EADDRINUSE:
-            return  # a monitor from an older release holds the shared port, and those bind it exclusively
+            return  # the relay of replicas from before nftables was there holds the shared port, and binds it exclusively
         await self.withdraw()
         raise port_fault(
             next(port for port in self._context.spec.ports if f"{port.published}/{port.protocol}" == name), int(number)

@@ -30,11 +30,11 @@ def test_process_limit_probe_detects_an_exhausted_rlimit_nproc() -> None:
 
 
 @pytest.mark.parametrize(
-    ("pid_max", "threads_max", "running", "limit"),
-    [(4_194_304, 8000, 0, 2000), (32_768, 512_000, 0, 22_937), (32_768, 3000, 0, 1024), (32_768, 8000, 1500, 3000)],
+    ("pid_max", "threads_max", "limit"),
+    [(4_194_304, 8000, 2000), (32_768, 512_000, 22_937), (32_768, 3000, 1024)],
 )
-def test_default_process_limit_follows_the_size_of_the_host(tmp_path, monkeypatch, pid_max, threads_max, running, limit):
+def test_default_process_limit_follows_the_size_of_the_host(tmp_path, monkeypatch, pid_max, threads_max, limit):
     for name, value in {"_PID_MAX": pid_max, "_THREADS_MAX": threads_max}.items():
         (tmp_path / name).write_text(f"{value}\n")
         monkeypatch.setattr(pid_limit, name, tmp_path / name)
-    assert pid_limit.default_process_limit(running) == limit
+    assert pid_limit.default_process_limit() == limit

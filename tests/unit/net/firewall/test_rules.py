@@ -32,10 +32,3 @@ def test_chain_drops_a_packet_only_if_no_address_or_port_could_pass(policy: str,
     listing = "\n".join([f"-P FORWARD {policy}", "-N own", *(f"-A {rule}" for rule in rules)])
     (chain,) = IptablesFilter("iptables", 4, listing).base_chains
     assert chain.drops(OUTBOUND) is drops
-
-
-def test_upgrade_deletes_only_the_rule_pairs_of_earlier_versions() -> None:
-    own = ["-i stackd0 -j ACCEPT", "-i stackd+ -j ACCEPT", "-o stackd+ -j ACCEPT"]
-    old = ["-i stackd-mesh -j ACCEPT", "-o stackd-mesh -j ACCEPT"]
-    listing = "\n".join(["-P FORWARD DROP", *(f"-A FORWARD {rule}" for rule in own + old)])
-    assert IptablesFilter("iptables", 4, listing).plan_upgrade() == [f"-D FORWARD {rule}" for rule in old]

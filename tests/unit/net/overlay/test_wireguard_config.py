@@ -48,7 +48,7 @@ def test_a_peer_behind_nat_keeps_its_endpoint_through_a_key_rotation() -> None:
     assert endpoints(render_peers([a_peer("192.0.2.1", key="new")], [], live, NOW)) == ["192.0.2.1:40000"]
 
 
-def test_a_peer_of_an_encrypted_network_alone_has_the_address_that_older_nodes_derive() -> None:
+def test_a_peer_of_an_encrypted_network_alone_has_an_address_that_is_derived_from_its_host() -> None:
     text = render_peers([WireGuardPeer(host="192.0.2.2", key="key")], [], {}, NOW)
     assert "Endpoint = 192.0.2.2:2378\nAllowedIPs = fd53:7461:636b:6400::c000:202\nPersistentKeepalive = 0\n" in text
 

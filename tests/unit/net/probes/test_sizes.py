@@ -59,7 +59,7 @@ def test_ordinary_loss_is_no_narrow_path():
     assert not any(link.run(1) for _ in range(2000))
 
 
-def test_working_path_costs_one_large_probe_in_several_rounds_and_an_older_peer_none():
+def test_working_path_costs_one_large_probe_in_several_rounds_and_a_silent_peer_none():
     link = Link()
     link.run(10)
     link.large_probes = 0

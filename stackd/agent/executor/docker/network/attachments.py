@@ -6,7 +6,6 @@ The functions are pure, except that they read the identity of the container's pr
 
 from __future__ import annotations
 
-from dataclasses import replace
 from ipaddress import IPv4Interface
 
 import msgspec
@@ -21,8 +20,6 @@ from stackd.agent.executor.task_dir import EngineRecord, NetworkRecord, Resolver
 from stackd.base.errors import TaskFault
 from stackd.engine.state.model import AttachedContainer
 from stackd.engine.state.networks.properties import PREDEFINED, has_managed_addresses
-from stackd.engine.state.values import Attachment
-from stackd.net.desired_state import NodeNetworks
 from stackd.spec.stack import NetworkAttachment, TaskSpec
 
 
@@ -38,24 +35,6 @@ def needs_docker_names(context: TaskContext) -> bool:
     """Return True if a task is on a network whose names only Docker's resolver knows, such as a user's bridge."""
     overlays = overlay_attachments(context)
     return any(attachment not in overlays and attachment.network not in PREDEFINED for attachment in context.spec.networks)
-
-
-def with_addresses(context: TaskContext, message: NodeNetworks) -> TaskContext | None:
-    """Return the task with the overlay addresses that the manager's network update `message` gives it, or None if any is
-    missing.
-    """
-    networks = {network.name: network for network in message.networks}
-    attachments = []
-    for one in overlay_attachments(context):
-        network = networks.get(one.network)
-        members = [member for service in network.services for member in service.members] if network is not None else []
-        member = next((member for member in members if member.task_id == context.id), None)
-        if network is None or member is None:
-            return None
-        lengths = {":" in subnet.subnet: subnet.subnet.partition("/")[2] for subnet in network.subnets}
-        v4, v6 = (f"{text}/{lengths[':' in text]}" if text else "" for text in (member.v4, member.v6))
-        attachments.append(Attachment(network=network.id, v4=v4, v6=v6))
-    return replace(context, assignment=msgspec.structs.replace(context.assignment, attachments=tuple(attachments)))
 
 
 def has_egress(context: TaskContext) -> bool:

@@ -13,15 +13,12 @@ import pytest
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.engine.records import ContainerInfo
-from stackd.agent.executor.docker.network.attachments import spec_for_docker, with_addresses
+from stackd.agent.executor.docker.network.attachments import spec_for_docker
 from stackd.agent.executor.docker.network.etc_files import rewrite_hosts, upstream_servers
 from stackd.agent.executor.docker.network.overlay import ContainerNetworks
 from stackd.agent.executor.docker.start_gate import abort_gate, create_gate, exec_error_message, open_gate, with_start_gate
 from stackd.base.errors import TaskFault
-from stackd.base.ids import NetworkId, NodeId, ServiceId
 from stackd.engine.state.model import AttachedContainer
-from stackd.engine.state.values import Attachment
-from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService, NodeNetworks, Subnet
 from stackd.spec.stack import NetworkAttachment, NetworkSpec, Port
 from tests.support.builders.docker import a_context
 
@@ -150,16 +147,3 @@ def test_docker_gets_only_the_networks_that_stackd_does_not_implement() -> None:
     assert names(on(back, front)) == []
     assert names(on(back, ports=(Port(target=80, published=8080),))) == []
     assert names(on(front, options=(("com.docker.network.endpoint.ifname", "lan0"),))) == ["front"]
-
-
-def test_task_without_overlay_addresses_gets_them_from_a_later_network_update() -> None:
-    context = on(NetworkSpec(name="front"))
-    member = NetworkMember(task_id=context.id, node_id=NodeId("n"), slot=1, v4="10.0.16.5")
-    web = NetworkService(id=ServiceId("web"), name="shop_web", stack="shop", members=(member,))
-    subnets = (Subnet(subnet="10.0.16.0/20", gateway="10.0.16.1"),)
-    front = DesiredNetwork(id=NetworkId("f1"), name="front", subnets=subnets, services=(web,))
-    addressed = with_addresses(context, NodeNetworks(generation=1, complete=True, networks=(front,)))
-    assert addressed is not None
-    assert addressed.assignment.attachments == (Attachment(network=NetworkId("f1"), v4="10.0.16.5/20"),)
-    assert with_addresses(on(NetworkSpec(name="front")), NodeNetworks(generation=1, complete=True, networks=(front,))) is None
-    assert with_addresses(context, NodeNetworks(generation=1, complete=True)) is None

@@ -85,7 +85,7 @@ def test_service_name_shared_by_two_stacks_resolves_to_the_callers_own_stack(nod
 def test_hosts_file_of_a_task_that_uses_dns_lists_only_the_task_itself(node: Node) -> None:
     node.run("shop-db", "10.0.0.2")
     node.enter("shop-web", "10.0.0.3")
-    node.enter("shop-old", "10.0.0.4", asks=False)  # prepared by an older version
+    node.enter("shop-old", "10.0.0.4", asks=False)  # prepared before nftables was there
     line = "10.0.0.2\tdb shop_db tasks.db tasks.shop_db shop_db.1.shop-db\n"
     assert (node.root / "shop-web" / "hosts").read_text() == "own\n"
     assert (node.root / "shop-old" / "hosts").read_text() == f"own\n{line}"
