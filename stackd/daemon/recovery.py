@@ -34,8 +34,9 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import drafting
-from stackd.engine.state.store import Store, Tables, encode_transaction
+from stackd.engine.state.store import Store, encode_transaction
 from stackd.engine.state.values import Role
+from stackd.engine.upgrade.slices import conversion_slices
 from stackd.manager.auth.issuer import Issuer, with_extended_roots
 from stackd.manager.core.reply import accepted
 from stackd.raft.backup import BackupReader, content_of, open_backup, read_embedded_key_file, write_backup
@@ -116,12 +117,13 @@ def restore_node(
             raise Refused("daemon.restore.not_empty", f"{options.data_dir} already contains a node", hint=hint)
         old_keys = NodeKeys.parse(read_embedded_key_file(backup), directory.key, unlock_key)
         with open_backup(backup, old_keys.cluster.sealer(Purpose.BACKUP)) as opened:
-            cluster, view = opened.identity.cluster, _state_in(opened)
+            cluster, store = opened.identity.cluster, _state_in(opened)
+        view = store.view
         addresses = resolve_addresses(listen, advertise) if view.authority is not None else None
         port = view.cluster.data_path_port if view.cluster is not None else 0
         identity = msgspec.structs.replace(_new_identity(options, cluster, addresses), data_path_port=port)
         try:
-            _write_manager_state(directory, backup, old_keys, identity, addresses, view)
+            _write_manager_state(directory, backup, old_keys, identity, addresses, store)
         except BaseException:
             directory.reset()
             raise
@@ -135,11 +137,11 @@ def _write_manager_state(
     old_keys: NodeKeys,
     identity: Identity,
     addresses: Addresses | None,
-    view: Tables,
+    store: Store,
 ) -> None:
     """Write a manager's keys, identity, certificate and, last of all, its Raft log."""
     keys = old_keys.copy_to(directory.key)
-    authority = view.authority
+    authority = store.view.authority
     if authority is None:
         directory.save(identity)
     else:
@@ -149,7 +151,7 @@ def _write_manager_state(
         issuer = Issuer(lambda: with_extended_roots(authority, roots, clock.now()), sealer, clock)
         certificate = issuer.issue_node(key.request(), identity.node_id, Role.MANAGER)
         directory.save_membership(identity, certificate, key, roots, clock.now())
-    entry = restore_entry(view, SystemClock().now(), random.SystemRandom())
+    entries = restore_entries(store, SystemClock().now(), random.SystemRandom())
     raft_address = addresses.advertise.consensus if addresses is not None else ""
     restore(
         backup,
@@ -158,17 +160,28 @@ def _write_manager_state(
         keys.cluster.sealer(Purpose.BACKUP),
         identity.node_id,
         raft_address,
-        entry,
+        entries,
     )
 
 
-def restore_entry(state: Tables, now: Instant, entropy: Entropy) -> bytes:
-    """Return the log entry that records the restore. The new manager is the only one, so it can raise the feature level."""
-    with drafting(state, max(state.now, now), entropy) as draft:
+def restore_entries(backed_up: Store, now: Instant, entropy: Entropy) -> list[bytes]:
+    """Return the log entries that convert a backup's old records, and record the restore.
+
+    The new manager is the only one, so it can raise the feature level. No leader converts anything after that.
+    """
+    store = backed_up.fork()
+    entries = []
+    for decision in conversion_slices(store.view, now, entropy):
+        assert decision.transaction is not None
+        entries.append(encode_transaction(decision.transaction))
+        store.apply(store.index + 1, entries[-1])
+    with drafting(store.view, max(store.view.now, now), entropy) as draft:
         for given in (RaiseLevel(level=FEATURE_LEVEL), ReportClusterRestore()):
             accepted(admit(draft, Dirty(), given))
         transaction = draft.transaction()
-    return b"" if transaction is None else encode_transaction(transaction)
+    if transaction is not None:
+        entries.append(encode_transaction(transaction))
+    return entries
 
 
 def _new_identity(options: UpOptions, cluster: str, addresses: Addresses | None) -> Identity:
@@ -185,14 +198,14 @@ def _new_identity(options: UpOptions, cluster: str, addresses: Addresses | None)
     )
 
 
-def _state_in(backup: BackupReader) -> Tables:
+def _state_in(backup: BackupReader) -> Store:
     """Return the cluster state in a backup, including its trailing log entries. This reads the whole backup."""
     snapshot = b"".join(backup.chunks())
     store = Store.restore(snapshot) if snapshot else Store()
     for entry in backup.entries():
         if entry.kind is Kind.ENTRY:
             store.apply(entry.index, entry.body)
-    return store.view
+    return store
 
 
 def _first_membership(identity: Identity) -> Membership:

@@ -7,6 +7,7 @@ is still running: the result would be two clusters.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 from stackd.base.errors import StackdError
@@ -25,12 +26,12 @@ from stackd.raft.wal import WriteAheadLog
 
 
 def restore(
-    backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member: str, address: str = "", entry: bytes = b""
+    backup_path: Path, path: Path, keys: Keyring, sealer: Sealer, member: str, address: str = "", entries: Sequence[bytes] = ()
 ) -> RaftIdentity:
     """Create the Raft directory `path` from a backup file, with `member` as the cluster's only member, and return the cluster
     ID and node ID.
 
-    `entry` is appended to the log, if there is one. `sealer` decrypts the backup, and `keys` encrypt the new files. Raises
+    `entries` are appended to the log. `sealer` decrypts the backup, and `keys` encrypt the new files. Raises
     StackdError("raft.restore.not_empty") if `path` is not empty, StackdError if the backup cannot be read (see `open_backup`),
     or StorageFailed. A failed restore leaves nothing behind.
     """
@@ -41,7 +42,7 @@ def restore(
         )
     with open_backup(backup_path, sealer) as backup:
         identity = RaftIdentity(backup.identity.cluster, member)
-        create_directory(path, identity, lambda disk: _write_from_backup(disk, keys, identity, backup, address, entry))
+        create_directory(path, identity, lambda disk: _write_from_backup(disk, keys, identity, backup, address, entries))
     return identity
 
 
@@ -73,7 +74,7 @@ def recover_disk(disk: Disk, keys: Keyring, identity: RaftIdentity, initial: Mem
 
 
 def _write_from_backup(
-    disk: Disk, keys: Keyring, identity: RaftIdentity, backup: BackupReader, address: str, last_entry: bytes
+    disk: Disk, keys: Keyring, identity: RaftIdentity, backup: BackupReader, address: str, last_entries: Sequence[bytes]
 ) -> None:
     """Write the backup's snapshot and entries to `disk`, followed by a single-member membership entry."""
     WriteAheadLog.create(disk, keys, identity)
@@ -92,8 +93,8 @@ def _write_from_backup(
             if entry.kind is Kind.MEMBERS:
                 membership = decode_membership(entry.body)
         _append_sole_membership(log, identity.member, membership, address)
-        if last_entry:
-            log.append([FileRecord(Kind.ENTRY, log.state.last.index + 1, log.state.last.term, last_entry)])
+        for body in last_entries:
+            log.append([FileRecord(Kind.ENTRY, log.state.last.index + 1, log.state.last.term, body)])
     finally:
         log.close()
 

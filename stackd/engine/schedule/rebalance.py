@@ -72,9 +72,9 @@ def _can_rebalance(draft: Draft, service: Service) -> bool:
     never run two copies of a task, is being updated or removed, or was halted by an internal error.
     """
     row = draft.specs.get(service.spec)
-    if row is None or draft.cluster is None:
+    if row is None:
         return False
-    if row.spec.lifecycle and not (draft.cluster.rebalances_compose and may_spread(draft, service, row.spec)):
+    if row.spec.lifecycle and not may_spread(draft, service, row.spec):
         return False
     return (
         not row.spec.fence

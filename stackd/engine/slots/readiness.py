@@ -146,9 +146,9 @@ def proves(view: View, service: Service, rollout: Rollout, started: Sequence[tup
     return 0 < min(update_config_of(service, rollout).parallelism or len(started), len(started)) <= passed
 
 
-def has_proof(view: View, rollout: Rollout) -> bool:
-    """Return True if an update has recorded its proof. Version 1.1 stored the time in advance."""
-    return 0 < rollout.proven_at <= view.now
+def has_proof(rollout: Rollout) -> bool:
+    """Return True if an update has recorded its proof."""
+    return rollout.proven_at > 0
 
 
 def is_proven(view: View, service: Service, task: Task) -> bool:
@@ -156,7 +156,7 @@ def is_proven(view: View, service: Service, task: Task) -> bool:
     if task.spec != service.spec:
         return any(one and one.spec == task.spec and not one.is_unproven for one in (*service.outgoing, service.previous))
     if (rollout := active_rollout(view, service)) is not None:
-        return has_proof(view, rollout)
+        return has_proof(rollout)
     return service.has_worked or has_converged(view, service)
 
 

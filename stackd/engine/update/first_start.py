@@ -131,7 +131,7 @@ def _is_on_trial(view: View, service: Service) -> bool:
     if _is_untried(view, service):
         return True
     rollout = active_rollout(view, service)
-    return rollout is not None and not has_proof(view, rollout)
+    return rollout is not None and not has_proof(rollout)
 
 
 def _is_untried(view: View, service: Service) -> bool:

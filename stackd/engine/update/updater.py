@@ -90,7 +90,7 @@ def _load_slots(slots: SlotSet) -> None:
         parallelism = update_config_of(slots.service, rollout).parallelism or REPLICAS_MAX
         batch = min(parallelism, REPLICAS_MAX)
         updated_sample = batch
-        if readiness.has_proof(slots.draft, rollout):
+        if readiness.has_proof(rollout):
             updated_sample = 1
         load_replicas(slots, rollout, outdated=batch + LOOKAHEAD_MAX, updated=updated_sample)
     else:
@@ -125,7 +125,7 @@ def _advance(slots: SlotSet, rollout: Rollout, replicas: list[Replica]) -> None:
         rollout = _retry_broken(slots, rollout, replicas)
         replicas = read_replicas(slots)
 
-    is_proven = readiness.has_proof(draft, rollout)
+    is_proven = readiness.has_proof(rollout)
     if not is_proven and _new_tasks_prove_version(slots, rollout, replicas):
         is_proven = True
         rollout = put_rollout(draft, rollout, proven_at=draft.now)

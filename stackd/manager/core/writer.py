@@ -27,6 +27,7 @@ from stackd.engine.state.status import NetworkStatus
 from stackd.engine.state.store import Changes, Store, Tables, View, encode_transaction
 from stackd.engine.state.values.time_jumps import TimeJump
 from stackd.engine.step import Decision, step
+from stackd.engine.upgrade.slices import conversion_slices
 from stackd.manager.core.cluster_time import ClusterTime, is_fencing
 from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.inbox import Inbox, Submission, fail
@@ -254,11 +255,12 @@ class Writer:
             current = group.create_task(self._lead(change.term), name="lead") if change.is_leader else None
 
     async def _lead(self, term: int) -> None:
-        """Process batches of commands and reports as the leader of `term`. Start by reconciling the whole state, once all
-        earlier log entries are applied.
+        """Process batches of commands and reports as the leader of `term`. Once all earlier log entries are applied, start by
+        converting old records and reconciling the whole state.
         """
         try:
             await self.applied.wait_for(await self._consensus.read_barrier())
+            await self._convert_records(term)
             self._start_over()
             self._leading = True
             while True:
@@ -271,6 +273,27 @@ class Writer:
             self._leading = False
             self._ready.clear()
             self._inbox.fail_all(NotLeader())
+
+    async def _convert_records(self, term: int) -> None:
+        """Commit the conversion of the records of earlier releases, and keep trying while the log can't be written.
+
+        Raises NotLeader.
+        """
+        while True:
+            try:
+                for decision in conversion_slices(self.store.view, self.cluster_time(), self._entropy):
+                    await self._commit(decision, term)
+                    self._record_faults(decision)
+                return
+            except NotLeader:
+                raise
+            except StackdError as error:
+                log.error("failed to store converted records: error=%s", error)
+                if self._meter is not None:
+                    self._meter.not_stored(error.code)
+                await asyncio.sleep(STORAGE_RETRY_SECONDS)
+                if isinstance(error, OutcomeUnknown):
+                    await self._commit_barrier(term)
 
     def _start_over(self) -> None:
         """Have the whole state reconciled, which sets all timers again."""

@@ -10,7 +10,7 @@ from unittest import mock
 from stackd.api.cluster import JOIN_TOKEN, JoinTokenResponse
 from stackd.api.node import LOCAL_NODE
 from stackd.base.ids import new_id
-from stackd.daemon.recovery import restore_entry
+from stackd.daemon.recovery import restore_entries
 from stackd.engine.admit.inputs import LeaveCluster
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import Principal, PrincipalKind
@@ -137,7 +137,7 @@ class DataWorld(SimulatedWorld):
         for index, data in enumerate(self.saved_log, 1):
             store.apply(index, data)
         entropy = self.cluster.make_rng(f"restore {self.target.era}")
-        await self._replace_manager([*self.saved_log, restore_entry(store.view, self._manager.clock.now(), entropy)])
+        await self._replace_manager([*self.saved_log, *restore_entries(store, self._manager.clock.now(), entropy)])
 
     async def rebuild(self, *, keeps_disks):
         """Replace the manager with an empty one, and give every host a new node identity."""

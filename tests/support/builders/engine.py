@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from stackd import __version__
 from stackd.base.ids import NodeId, ServiceId
 from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.base.records import encode
@@ -35,13 +36,14 @@ from stackd.engine.admit.inputs import (
 from stackd.engine.slots.health import ServiceHealth, service_health
 from stackd.engine.state.model import Node, Row, Service, SpecRow, Task
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
-from stackd.engine.state.nodes.features import MIXED_NETWORKS, SPEC_FEATURES
+from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.task_state import Step, TaskState, fault_state, next_step
 from stackd.engine.state.values import Availability, NodeCondition, NodeDescription, NodeState, Owner, Principal, PrincipalKind
 from stackd.engine.state.view import View
 from stackd.engine.step import Decision, step
+from stackd.engine.upgrade.slices import conversion_slices
 from stackd.spec.stack import (
     ContainerSpec,
     Placement,
@@ -100,7 +102,7 @@ def a_description(number: int, *, cpus: int = 8) -> NodeDescription:
         os="linux",
         resources=Resources(nano_cpus=cpus * 10**9, memory_bytes=32 << 30),
         executors=("fake",),
-        features=("ports-map", MIXED_NETWORKS, *SPEC_FEATURES.values()),
+        features=("ports-map", *SPEC_FEATURES.values()),
     )
 
 
@@ -259,7 +261,11 @@ class ToyCluster:
     def join(self, number: int, *, cpus: int = 8, labels: dict[str, str] | None = None, address: str = "") -> NodeId:
         node = a_node(number, labels=labels)
         self.alive.add(node.id)
-        self.submit(RegisterNode(id=node.id, description=a_description(number, cpus=cpus), node=node, address=address))
+        self.submit(
+            RegisterNode(
+                id=node.id, description=a_description(number, cpus=cpus), node=node, address=address, version=__version__
+            )
+        )
         return node.id
 
     def crash(self, number: int) -> None:
@@ -288,7 +294,17 @@ class ToyCluster:
     def restore(self) -> None:
         """Simulate a new leader that restores the state from a snapshot."""
         self.store = Store.restore(b"".join(self.store.freeze().chunks()))
+        self.convert()
         self.submit(FullPass())
+
+    def convert(self) -> int:
+        """Convert the records of earlier releases, as a new leader does first. Return the number of log entries."""
+        first = self.entries
+        for decision in conversion_slices(self.view, self.now, self.entropy):
+            assert decision.faults == ()
+            self.entries += 1
+            self.history.append(self.store.apply(self.store.index + 1, encode(decision.transaction)))
+        return self.entries - first
 
     def put(self, *rows: Row) -> None:
         """Write rows directly to the store, for settings that no command can change."""

@@ -13,7 +13,7 @@ from stackd.base.ids import NodeId
 from stackd.base.records import Pairs
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.cluster_file import Declaration, DeclaredNode
-from stackd.engine.state.values import PrincipalKind, SourceKind
+from stackd.engine.state.values import SourceKind
 from stackd.engine.state.view import View
 
 
@@ -80,12 +80,10 @@ def drifted_entries(view: View) -> list[str]:
     return [path for path, digest in fingerprints(view, owned) if digest != owned[path] or path not in stored]
 
 
-def declared_commit(view: View, source: str) -> str:
-    """Return the commit whose cluster file was applied last, or "". Below feature level 8, only the history tells."""
-    if not (declared := declaration(view)).owned:
-        return ""
-    own = (row for row in view.revisions.values() if row.source == source and row.principal.kind is PrincipalKind.SOURCE)
-    return declared.commit or max(((row.created_at, row.label) for row in own if not row.kind.is_rollback), default=(0, ""))[1]
+def declared_commit(view: View) -> str:
+    """Return the commit whose cluster file was applied last, or ""."""
+    declared = declaration(view)
+    return declared.commit if declared.owned else ""
 
 
 def unbound_nodes(view: View) -> list[DeclaredNode]:

@@ -12,7 +12,7 @@ async def is_unapproved_rewrite(view: View, name: str, snapshot: SourceSnapshot)
     source = view.sources.get(name)
     if source is None or not source.manages_cluster or not declaration(view).owned:
         return False
-    deployed = declared_commit(view, name)
+    deployed = declared_commit(view)
     if snapshot.label in (deployed, source.approval and source.approval.commit):
         return False
     return snapshot.descends_from is None or not await snapshot.descends_from(deployed)

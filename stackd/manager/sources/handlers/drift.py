@@ -57,7 +57,7 @@ class DriftHandlers:
         state, commit, file = self._writer.store.fork(), snapshot.label, snapshot.cluster_file
         if file is None:
             raise SpecErrors(snapshot.problems)
-        if commit != declared_commit(state.view, source.name):
+        if commit != declared_commit(state.view):
             message = f"cannot undo the changes by hand: the newest commit of {source.name} is not deployed"
             raise Refused("source.waits", message, hint=f"run `stackd source inspect {source.name}` for the reason")
         draft = await self._off_loop(lambda: draft_cluster(state, self._sealer, source, commit, file, undoes_drift=True))

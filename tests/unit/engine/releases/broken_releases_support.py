@@ -21,8 +21,8 @@ class Shop(ToyCluster):
     and `crash*` exit as soon as they run.
     """
 
-    def __init__(self, replicas=3, *, nodes=3, level=7, spec=None, extra=None, **update):
-        super().__init__(nodes, level=level)
+    def __init__(self, replicas=3, *, nodes=3, spec=None, extra=None, **update):
+        super().__init__(nodes)
         self.spec = spec or a_spec()
         self.wanted = settings(replicas, update=UpdateConfig(monitor_ns=SECOND, **update), **extra or {})
         self.lowest = 0

@@ -14,8 +14,8 @@ class Site(ToyCluster):
     ready, and every task takes `stop_seconds` to stop.
     """
 
-    def __init__(self, replicas=3, *, level=7, container=None, nodes=2, **update):
-        super().__init__(nodes, level=level)
+    def __init__(self, replicas=3, *, container=None, nodes=2, **update):
+        super().__init__(nodes)
         self.container, self.wanted = container or {}, settings(replicas, update=UpdateConfig(**update))
         self.stop_seconds, self._stopping = 0, {}
         self.release("v1")

@@ -65,7 +65,7 @@ def configure_cluster(
 def undo_drift(draft: Draft, dirty: Dirty, given: UndoDrift, apply: Callable[[Input], object]) -> Applied:
     """Apply the deployed cluster file again. `apply` admits one command with the rights of an admin."""
     source = managing_source(draft)
-    if source is None or declared_commit(draft, source.name) != given.commit:
+    if source is None or declared_commit(draft) != given.commit:
         raise Refusal("plan.stale", "another cluster file was deployed meanwhile", "repeat the command")
     for path in dict.fromkeys(one.service for one in given.changes.history):
         draft.event("source.sync", source.name, f"{path} reset to the cluster file", principal=given.principal)

@@ -6,7 +6,6 @@ A *revert* is an automatic rollback. A *group* is the stacks that one push has c
 
 In the code, `given` is the command, and a `label` is a commit ID or a digest of the deployed files. `service.next` is a queued
 version, and `service.submitted` is the service with that version applied. `service.iteration` is above 0 only for a job.
-`draft.supports(LEVEL)` is False until all managers are new enough to store the records of that feature level.
 
 Read the modules in this order:
 
@@ -19,5 +18,4 @@ Read the modules in this order:
 5. `retries` and `empty_commits` try a failed deployment again.
 6. `previews` and `pull_requests` manage temporary stacks.
 7. `data_rollback` and `rehearsals` deploy stacks on restored backups.
-8. `legacy` converts the records of earlier stackd versions.
 """

@@ -125,9 +125,7 @@ def forget_health(draft: Draft, name: str) -> None:
 
 
 def report_candidate(draft: Draft, given: ReportCandidate) -> Applied:
-    """Stop the promotion clock of a source's latest revision, or let it start again. Below feature level 7, the problem isn't
-    stored, and each report of it resets the clock instead.
-    """
+    """Stop the promotion clock of a source's latest revision, or let it start again."""
     revision = draft.revisions.get(given.revision)
     if revision is None or revision.problem == given.problem or latest_revision(draft, revision.source) != revision:
         return Applied(changed=False)

@@ -48,7 +48,6 @@ from stackd.engine.state.volumes.restore_history import (
     undecided_volumes,
 )
 from stackd.engine.state.volumes.slot_volumes import (
-    expand_recorded_templates,
     with_slot,
 )
 from stackd.engine.state.volumes.task_data import data_of_slot, data_of_task
@@ -116,7 +115,7 @@ def _copies_to_release(view: View, name: str, node: str) -> list[Volume]:
 
 
 def _copies_of_template(view: View, name: str) -> list[Volume]:
-    """Return the replicas' copies for a slot template, which was their common name until version 1.2."""
+    """Return the replicas' copies for a slot template, by which a stack file names them all."""
     copies = sorted(view.volumes.values(), key=lambda copy: copy.key) if "{{" in name else ()
     return [copy for copy in copies if any(with_slot(name, one.service, one.slot) == copy.name for one in copy.holders)]
 
@@ -203,15 +202,15 @@ def record_volume_locations(draft: Draft, locations: Collection[VolumeLocation])
     Replicas that are already pinned to a node for that volume are skipped.
     """
     for location in locations:
-        holder, copies = Holder(service=location.service, slot=location.slot), draft.copies_of(location.volume)
+        name = location.volume if is_folder(location.volume) else with_slot(location.volume, location.service, location.slot)
+        holder = Holder(service=location.service, slot=location.slot)
+        copies = draft.copies_of(name)
         if location.node_id not in draft.nodes or any(holder in copy.holders or copy.removing for copy in copies):
             continue
-        copy = copy_on(draft, location.volume, location.node_id)
+        copy = copy_on(draft, name, location.node_id)
         if copy.since and not copy.holders:
             copy = as_next_generation(draft, copy, lineage_on_disk(copy, draft.now))
         draft.put(msgspec.structs.replace(copy, holders=(*copy.holders, holder), since=copy.since or draft.now))
-    if locations:
-        expand_recorded_templates(draft)
 
 
 def remove_volume(draft: Draft, dirty: Dirty, given: RemoveVolume) -> Applied:

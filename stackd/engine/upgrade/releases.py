@@ -2,56 +2,53 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from functools import partial
 
 from msgspec.structs import replace
 
 from stackd.engine.admit.commands.services.stack_objects import objects_of
-from stackd.engine.admit.upgrade.implied_releases import implied_releases
 from stackd.engine.outcome.causes import current_rollback
-from stackd.engine.outcome.revisions import keep_manifests
-from stackd.engine.slots.releases.manifest_retention import entry_has_space
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Config, Network, Revision, Secret, Stack
-from stackd.engine.state.model.manifest import FileManifest, ServiceManifest, StackManifest
-from stackd.engine.state.model.releases import Release, StackHold
-from stackd.engine.state.releases.history import definition_of, release_histories
+from stackd.engine.state.model.manifest import FileManifest, ServiceManifest, StackManifest, manifest_of
+from stackd.engine.state.model.releases import StackHold
+from stackd.engine.state.releases.history import definition_of
 from stackd.engine.state.releases.holds import hold_after_failure_action
 from stackd.engine.state.releases.records import next_release
 from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import Hold
 from stackd.engine.state.view import View
+from stackd.engine.upgrade.conversion import Conversion, is_below, storing
+from stackd.engine.upgrade.implied_releases import implied_releases
 from stackd.spec.stack import ExternalKind
 
-
-def migrate_legacy_releases(draft: Draft) -> None:
-    """Store the releases of the stacks that have none yet, over as many log entries as that takes."""
-    known = {release.stack for release in draft.releases.values()}
-    stacks = {stack.name: stack for stack in draft.stacks.values() if stack.name not in known}
-    for name, implied in implied_releases(draft, stacks.keys()).items():
-        if not entry_has_space(draft):  # the call also schedules another garbage collection, which calls this function again
-            return
-        history = implied or _running_release(draft, stacks[name])
-        for release in history:
-            draft.put(release)
-        if history and not history[-1].has_worked:
-            # An implied release has the result of its whole revision, so `shop` may count as failed only because `api`
-            # failed. Queue one service for the next step (`draft.unfilled`), which then computes the stack's own result.
-            draft.unfilled.update((service.id, None) for service in draft.services_of_stack(name)[:1])
+_RELEASES_LEVEL = 8
+_STORED_HOLDS_LEVEL = 9
 
 
-def _running_release(draft: Draft, stack: Stack) -> list[Release]:
+def store_implied_releases(view: View) -> Iterator[Conversion]:
+    """Store the releases of the stacks that have none.
+
+    An implied release has the result of its whole revision. The leader's first step corrects that of a stack's current one.
+    """
+    stacks = {stack.name: stack for stack in view.stacks.values() if not view.stored_releases(stack.name)}
+    if not stacks:
+        return
+    for name, implied in implied_releases(view, stacks.keys()).items():
+        yield storing(*implied) if implied else partial(_store_running_release, stacks[name])
+
+
+def _store_running_release(stack: Stack, draft: Draft) -> None:
     """Rebuild the release of a stack from what it runs, if its revision has lost its definitions."""
     if (revision := draft.revisions.get(stack.revision)) is None:
-        return []
-    running = _running_manifest(draft, stack)
-    if not running.services:
-        return []
-    kept = keep_manifests(draft, [running])
-    if not kept:  # the Raft log entry is full
-        return []
-    release = next_release(draft, (), stack.name, kept[0], revision)
-    return [replace(release, state=revision.state, finished_at=revision.finished_at, cause=revision.cause)]
+        return
+    manifest = manifest_of(_running_manifest(draft, stack))
+    if not manifest.stack.services:
+        return
+    draft.put(manifest)
+    release = next_release(draft, (), stack.name, manifest.digest, revision)
+    draft.put(replace(release, state=revision.state, finished_at=revision.finished_at, cause=revision.cause))
 
 
 def _running_manifest(view: View, stack: Stack) -> StackManifest:
@@ -78,16 +75,17 @@ def _file_manifest(file: Config | Secret) -> FileManifest:
     return manifest
 
 
-def hold_stacks_of_held_sources(draft: Draft) -> None:
-    """Extend each hold from below `RELEASES_LEVEL`, which names only a commit, to the stacks that its rollback has changed."""
-    for source in list(draft.sources.values()):
-        if source.hold is None:
+def hold_stacks_of_held_sources(view: View) -> Iterator[Conversion]:
+    """Extend each hold that names only a commit to the stacks that its rollback has changed."""
+    if not is_below(view, _RELEASES_LEVEL):
+        return
+    for source in view.sources.values():
+        if source.hold is None or source.held_stacks:
             continue
-        history = revisions_of(draft, source.name)
+        history = revisions_of(view, source.name)
         rejected = next((revision for revision in reversed(history) if not revision.kind.is_rollback), None)
         if rejected is not None and rejected.manifests:
-            holds = _holds_between(draft, source.hold, rejected, history[-1])
-            draft.put(replace(source, held_stacks=tuple(holds)))
+            yield storing(replace(source, held_stacks=tuple(_holds_between(view, source.hold, rejected, history[-1]))))
 
 
 def _holds_between(view: View, hold: Hold, rejected: Revision, restored: Revision) -> Iterable[StackHold]:
@@ -95,7 +93,8 @@ def _holds_between(view: View, hold: Hold, rejected: Revision, restored: Revisio
     before = dict(zip(rejected.stacks, rejected.manifests, strict=False))
     after = dict(zip(restored.stacks, restored.manifests, strict=False))
     changed = sorted(name for name in before | after if before.get(name) != after.get(name))
-    for name, history in release_histories(view, changed).items():
+    for name in changed:
+        history = view.stored_releases(name)
         manifest = view.manifests.get(before.get(name, ""))
         yield StackHold(
             stack=name,
@@ -107,13 +106,11 @@ def _holds_between(view: View, hold: Hold, rejected: Revision, restored: Revisio
         )
 
 
-def store_implied_holds(draft: Draft) -> None:
-    """Store the holds of the services that have rolled back by their `failure_action`.
-
-    A leader from before `GROUPS_LEVEL` (stackd 1.2) only derives these holds from the rollouts. So while the cluster is below
-    that level, this function runs after each change of leader, and when the level rises.
-    """
-    for service in list(draft.services.values()):
-        rollback = current_rollback(draft, service)
+def store_implied_holds(view: View) -> Iterator[Conversion]:
+    """Store the holds of the services that have rolled back by their `failure_action`, which 1.2 derived from the updates."""
+    if not is_below(view, _STORED_HOLDS_LEVEL):
+        return
+    for service in view.services.values():
+        rollback = current_rollback(view, service)
         if rollback is not None and not service.removing:
-            hold_after_failure_action(draft, service, rollback.started_at)
+            yield partial(hold_after_failure_action, service=service, at=rollback.started_at)
