@@ -175,9 +175,9 @@ def invalid_labels(labels: Mapping[str, str]) -> Iterator[InvalidValue]:
     """Yield the Traefik and Caddy labels that would define a route to a port above 65535."""
     if not labels:
         return
-    from stackd.spec.routing.basic_labels import routes_in  # imported lazily: most services have no labels
+    from stackd.spec.routing.labels import labels_with_bad_ports  # imported lazily: most services have no labels
 
-    for name in routes_in(labels).bad_ports:
+    for name in labels_with_bad_ports(labels):
         message = f'the port in the label {name} must be between 1 and {LARGEST_PORT}: "{shortened(labels[name])}"'
         yield InvalidValue(RANGE, message, name)
 

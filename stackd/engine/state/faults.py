@@ -9,11 +9,9 @@ from collections.abc import Callable
 import msgspec
 
 from stackd.base.ids import ServiceId
-from stackd.base.records import Pairs, encode
 from stackd.base.truncation import truncate_middle
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.status import NetworkStatus
-from stackd.spec.routing.basic_labels import LabelRoutes
 
 FAULT = "engine.fault"
 """Error code and event kind of an internal error."""
@@ -22,8 +20,6 @@ Guard = Callable[[ServiceId, Callable[[], None]], None]
 """Runs work for one service. If the work raises, its writes are undone, and only that service is frozen."""
 
 _ERROR_LENGTH = 300
-
-_FAILED = "internal error: "
 
 
 def describe_fault(error: BaseException) -> str:
@@ -44,20 +40,3 @@ def allocate_contained(draft: Draft, status: NetworkStatus, allocate: Callable[[
         draft.rollback(savepoint)
         draft.put(msgspec.structs.replace(status, reason=FAULT, error=describe_fault(error)))
         return False
-
-
-def parse_contained(parse: Callable[[dict[str, str]], LabelRoutes], labels: Pairs) -> LabelRoutes:
-    """Parse a service's reverse proxy labels, such as Traefik's, into HTTP routes. If `parse` raises, or the routes cannot be
-    encoded for sending to nodes, return no routes and the error.
-    """
-    try:
-        found = parse(dict(labels))
-        encode(found.routes)
-    except Exception as error:  # every reader of routes goes through all services
-        return LabelRoutes(unread=(_FAILED + describe_fault(error),))
-    return found
-
-
-def label_fault(found: LabelRoutes) -> str:
-    """Return the internal error that was caught while parsing a service's reverse proxy labels into HTTP routes, or ""."""
-    return next((text.removeprefix(_FAILED) for text in found.unread if text.startswith(_FAILED)), "")

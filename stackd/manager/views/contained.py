@@ -32,9 +32,9 @@ from stackd.base.ids import NodeId
 from stackd.base.records import encode
 from stackd.base.time import Instant
 from stackd.engine.slots.health import DEGRADED, ConditionKind, ServiceCondition, service_condition
-from stackd.engine.state.faults import FAULT, label_fault
+from stackd.engine.state.faults import FAULT
 from stackd.engine.state.model import Config, Event, Network, Node, Revision, Row, Secret, Service, Source, Stack, Task
-from stackd.engine.state.routes.lookups import routes_from_labels
+from stackd.engine.state.routes.lookups import label_fault
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.manager.core.faults import FaultLog, Work
@@ -285,7 +285,7 @@ class ContainedViews:
         """
         for service in self.view.services.values() if services is None else services:
             work = Work("labels", f"read the routing labels of service {service.name}", service.name, (Service, service.id))
-            if error := label_fault(routes_from_labels(self.view, service)):
+            if error := label_fault(self.view, service):
                 self._faults.record(work, error)
             else:
                 self._faults.clear(work)

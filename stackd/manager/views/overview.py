@@ -8,9 +8,8 @@ from stackd.api.views import StackView
 from stackd.base.ids import ServiceId
 from stackd.base.records import encode
 from stackd.engine.slots.health import ServiceCondition, service_condition
-from stackd.engine.state.faults import label_fault
 from stackd.engine.state.model import Service, Stack
-from stackd.engine.state.routes.lookups import label_routing, routes_from_labels
+from stackd.engine.state.routes.lookups import label_fault, label_routing
 from stackd.engine.state.sources.ownership import volume_claims
 from stackd.engine.state.view import View
 from stackd.manager.ingress.resolve import RouteResolver
@@ -20,7 +19,6 @@ from stackd.manager.views.services.ports import unserved_ports
 from stackd.manager.views.services.problems import Troubles, service_problem
 from stackd.manager.views.stacks.listing import stack_view
 from stackd.manager.views.stacks.sharing import sharing_warnings
-from stackd.spec.routing.basic_labels import LabelRoutes
 from stackd.spec.routing.router import Routing
 
 
@@ -76,18 +74,13 @@ def _summarize(view: View, stack: Stack) -> _Summary | None:
         shown = stack_view(view, stack, list(troubles.values()), behind={}, alone=True)
         encode((shown, troubles))
         has_problem = any(troubles.values()) or any(
-            service_problem(view, row, None) or unserved_ports(view, row) or label_fault(routes_from_labels(view, row))
-            for row in services
+            service_problem(view, row, None) or unserved_ports(view, row) or label_fault(view, row) for row in services
         )
-        has_routes = any(row.settings.routes or _has_proxy_labels(view, row) for row in services)
+        has_routes = any(row.settings.routes or label_routing(view, row) != Routing() for row in services)
         has_volumes = any(volume_claims(view, row) for row in services)
     except Exception:
         return None
     return _Summary(shown, troubles, is_quiet=not (has_problem or has_routes), is_alone=not (has_routes or has_volumes))
-
-
-def _has_proxy_labels(view: View, service: Service) -> bool:
-    return label_routing(view, service) != Routing() or routes_from_labels(view, service) != LabelRoutes()
 
 
 def _affected_stacks(view: View, stacks: tuple[Stack, ...]) -> set[str]:

@@ -97,6 +97,15 @@ def read_caddy(labels: Mapping[str, str]) -> Routing:
     return Routing(tuple(routers), tuple(snippets))
 
 
+def caddy_port_labels(labels: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield each label that gives a site its port with `{{upstreams PORT}}`, with that port as it is written."""
+    proxies = (proxy for site in _parse(labels) if site.words for proxy in site.find("reverse_proxy"))
+    for proxy in proxies:
+        for match in filter(None, map(_UPSTREAMS.fullmatch, proxy.words)):
+            if match[3]:
+                yield proxy.label, match[3]
+
+
 def _parse(labels: Mapping[str, str]) -> list[_Directive]:
     root = _Directive("", "")
     for label, value in sorted(labels.items()):

@@ -56,8 +56,9 @@ class Middleware(NamedTuple):
     """A named, reusable set of rules for HTTP routes, like a Traefik middleware. `chain` names further middlewares.
 
     A route that uses a middleware with a `problem` is not served. `skipped` lists settings that stackd ignores, none of which
-    restricts access. `unenforced` is a problem that earlier releases overlooked, so it blocks only the routes of changed
-    services. So do `allowed_hosts` and `reads_forwarded_for`, depending on the route (`traefik_differences`).
+    restricts access. `unenforced` is a setting with which Traefik may refuse requests. It blocks a route too, but the other
+    rules still count when routers are compared. `allowed_hosts` and `reads_forwarded_for` block only some routes
+    (`traefik_differences`).
     """
 
     rules: Rules = NO_RULES
@@ -109,13 +110,23 @@ class Router(NamedTuple):
         """Return the priority by which Traefik orders routers. A router whose rule is missing may have any."""
         return self.priority or self.rule_length or sys.maxsize
 
+    @property
+    def is_plain(self) -> bool:
+        """Return True if the router only sends a host name and a path prefix to a given port, without any rule."""
+        has_rules = self.inline != Middleware() or self.of_service != Middleware()
+        has_conditions = self.match is not PathMatch.SEGMENTS or bool(self.excluded or self.priority)
+        return bool(self.route.port) and not (has_rules or has_conditions or self.https or self.backend_host)
+
 
 class Routing(NamedTuple):
-    """The routers of a service, the middlewares that it defines, and its routing labels that have no effect."""
+    """The routers of a service, the middlewares that it defines, and its routing labels that have no effect. `fault` is the
+    internal error that kept the labels from being read.
+    """
 
     routers: tuple[Router, ...] = ()
     middlewares: tuple[tuple[str, Middleware], ...] = ()
     skipped: tuple[Unsupported, ...] = ()
+    fault: str = ""
 
     @property
     def routes(self) -> tuple[Route, ...]:

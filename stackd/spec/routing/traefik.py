@@ -89,6 +89,24 @@ def read_traefik(labels: Mapping[str, str]) -> Routing:
     return Routing(tuple(found), tuple(middlewares.items()), tuple(skipped))
 
 
+def traefik_port_labels(labels: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yield each label that gives a router its port, with that port as it is written.
+
+    A router with middlewares may answer by itself, so its port is often a placeholder, and is left out.
+    """
+    routers: dict[str, dict[str, str]] = {}
+    port_labels: dict[str, str] = {}
+    for label, value in labels.items():
+        if match := ROUTER_LABEL.fullmatch(label.lower()):
+            routers.setdefault(match[1], {})[match[2]] = value.strip()
+        elif (match := _SERVICE.fullmatch(label.lower())) and match[2] == "loadbalancer.server.port":
+            port_labels[match[1]] = label
+    for router, options in routers.items():
+        service = _service_name(router, options.get("service", ""), port_labels)
+        if service in port_labels and "rule" in options and "middlewares" not in options:
+            yield port_labels[service], labels[port_labels[service]]
+
+
 def wants_default_router(labels: Mapping[str, str]) -> bool:
     """Return True if labels ask for Traefik, but define neither a router nor only middlewares for other services."""
     names = [name.lower() for name in labels]

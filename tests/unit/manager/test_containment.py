@@ -31,7 +31,6 @@ from stackd.base.time import Instant
 from stackd.engine.admit.inputs import PutSource, ScaleService
 from stackd.engine.allocate import networks
 from stackd.engine.state.model import Source
-from stackd.engine.state.routes import lookups as routes
 from stackd.engine.state.status import Volume
 from stackd.engine.state.store import Changes, Store, Transaction
 from stackd.engine.state.values import SYSTEM, SourceKind
@@ -44,7 +43,7 @@ from stackd.manager.dispatcher.dispatcher import Dispatcher
 from stackd.manager.dispatcher.feeds import IngressFeed
 from stackd.manager.ingress.host_plan import resolve_all
 from stackd.manager.leader import LeaderRole
-from stackd.spec.routing.basic_labels import LabelRoutes
+from stackd.spec.routing.router import Router, Routing
 from stackd.spec.stack import NetworkSpec, Route
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, first, play
@@ -135,11 +134,10 @@ def test_service_that_cannot_be_serialized_is_listed_as_a_placeholder_until_it_i
     play(story)
 
 
-@pytest.mark.parametrize("parse", [fail, lambda _labels: LabelRoutes(routes=(Route(host="b.test", port=10**21),))])
+@pytest.mark.parametrize("parse", [fail, lambda _labels: Routing((Router(Route(host="b.test", port=10**21)),))])
 def test_exception_in_one_services_routing_labels_drops_only_that_services_routes(
-    parse: Callable[..., LabelRoutes], monkeypatch: pytest.MonkeyPatch
+    parse: Callable[..., Routing], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(routes, "routes_in", parse)
     monkeypatch.setattr("stackd.spec.routing.labels.routing_in", parse)
     cluster = ToyCluster()
     good = ("good", a_spec(), settings(routes=(Route(host="a.test", port=80),)))

@@ -47,7 +47,7 @@ def _obstacle_in(network: Network) -> RouteObstacle:
     key = f"driver: {spec.driver}" if spec.driver in NODE_LOCAL else f"ipam.driver: {spec.ipam_driver}"
     hint = "add a network without a driver to the service's `networks`"
     if spec.driver == BRIDGE_DRIVER:
-        hint = f"deploy any change to its stack file once all nodes run stackd 1.4, or {hint}"
+        hint = f"deploy any change to its stack file, or {hint}"
     return RouteObstacle(f"`{key}` on its network {network.name}", hint)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.spec.routing.basic_labels import routes_in
+from stackd.spec.routing.labels import labels_with_bad_ports, routing_in
 from stackd.spec.stack import Route
 from tests.support.builders.spec import a_service, problem_of, service_file
 
@@ -90,21 +90,44 @@ RULE = "traefik.http.routers.shop.rule"
     ],
 )
 def test_simple_traefik_and_caddy_labels_become_routes(labels: dict[str, str], expected: list[Route]) -> None:
-    found = routes_in(labels)
-    assert (list(found.routes), found.unread) == (expected, ())
+    found = routing_in(labels)
+    assert (list(found.routes), found.skipped) == (expected, ())
 
 
 @pytest.mark.parametrize(
     ("labels", "named"),
     [
-        ({**TRAEFIK, "traefik.http.routers.shop.middlewares": "login"}, "traefik.http.routers.shop.middlewares"),
         ({**TRAEFIK, RULE: "Host(`a.test`) && Header(`x`, `y`)"}, RULE),
         ({**TRAEFIK, RULE: "HostRegexp(`.*`)"}, RULE),
         ({"traefik.tcp.routers.db.rule": "HostSNI(`*`)"}, "traefik.tcp.routers.db.rule"),
-        ({"caddy": "a.test", "caddy.reverse_proxy": "{{upstreams 80}}", "caddy.basic_auth": "x"}, "caddy.basic_auth"),
     ],
 )
 def test_host_with_an_unsupported_proxy_label_is_not_routed(labels: dict[str, str], named: str) -> None:
-    found = routes_in(labels)
+    found = routing_in(labels)
+    reasons = (*found.skipped, *(router.unusable for router in found.routers))
     assert found.routes == ()
-    assert named in found.unread
+    assert any(named in reason.message for reason in reasons)
+
+
+def test_caddy_site_with_an_unreadable_access_rule_is_blocked() -> None:
+    (router,) = routing_in({"caddy": "a.test", "caddy.reverse_proxy": "{{upstreams 80}}", "caddy.basic_auth": "x"}).routers
+    assert "caddy.basic_auth" in router.inline.problem.message
+
+
+PORT = "traefik.http.services.shop.loadbalancer.server.port"
+
+
+@pytest.mark.parametrize(
+    ("labels", "expected"),
+    [
+        ({**TRAEFIK, PORT: "65536"}, [PORT]),
+        ({"caddy": "a.test", "caddy.reverse_proxy": "{{upstreams 65536}}"}, ["caddy.reverse_proxy"]),
+        ({**TRAEFIK, PORT: "65535"}, []),
+        ({**TRAEFIK, PORT: "0"}, []),
+        ({**TRAEFIK, PORT: "99999", "traefik.enable": "false"}, []),
+        ({**TRAEFIK, PORT: "99999", "traefik.http.routers.shop.service": "api@internal"}, []),
+        ({**TRAEFIK, PORT: "99999", "traefik.http.routers.shop.middlewares": "to-https"}, []),
+    ],
+)
+def test_port_above_65535_is_bad_unless_it_may_be_a_placeholder(labels: dict[str, str], expected: list[str]) -> None:
+    assert labels_with_bad_ports(labels) == expected
