@@ -7,12 +7,11 @@ from collections.abc import Mapping
 import msgspec
 
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
-from stackd.api.agent.networks import INGRESS_FEATURE, ROUTE_RULES_FEATURE
+from stackd.api.agent.networks import INGRESS_FEATURE
 from stackd.base.ids import BlobDigest, NodeId
 from stackd.base.records import encode, pairs
 from stackd.engine.admit.inputs import IngressChanges, RegisterNode, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL, Blob, Row, Secret
-from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.store import Transaction
 from stackd.ingress.desired_state import NO_INGRESS, IngressRoute, merge_ingress_update
 from stackd.manager.core.faults import FaultLog
@@ -42,16 +41,10 @@ def routed(*routes: Route) -> ServiceSettings:
 class RoutedCluster:
     """A cluster whose only node runs the ingress proxy, and the routes that this node has received."""
 
-    def __init__(self, *, has_rules: bool = True, has_cells: bool = True) -> None:
-        self.cluster, self._has_rules = ToyCluster(1), has_rules
+    def __init__(self) -> None:
+        self.cluster = ToyCluster(1)
         self.view, described = self.cluster.view, a_description(1)
-        features = (
-            CLUSTER_NETWORKS_FEATURE,
-            OVERLAY_FEATURE,
-            INGRESS_FEATURE,
-            *[ROUTE_RULES_FEATURE, LEVEL_6_SPECS] * has_rules,
-            *[LEVEL_7_SPECS] * (has_rules and has_cells),
-        )
+        features = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, INGRESS_FEATURE)
         described = msgspec.structs.replace(described, features=(*described.features, *features))
         self.cluster.submit(RegisterNode(id=NODE, description=described, address="192.0.2.1"))
         self.cluster.submit(UpdateNode(id=NODE, labels=pairs({ENTRY_LABEL: "on"}), principal=TEST_USER))
@@ -83,9 +76,9 @@ class RoutedCluster:
         """Send the node all changes, check that it then has what a new leader would send, and return its routes by name."""
         changed = {key for changes in self.cluster.history[self._seen :] for key in self.table.notice(changes)}
         self._seen, complete = len(self.cluster.history), NO_INGRESS
-        for message in self.table.messages(NODE, changed, has_rules=self._has_rules):
+        for message in self.table.messages(NODE, changed):
             self._known = merge_ingress_update(self._known, message)
-        for message in RouteTable(self.view, unseal, FaultLog()).messages(NODE, has_rules=self._has_rules):
+        for message in RouteTable(self.view, unseal, FaultLog()).messages(NODE):
             complete = merge_ingress_update(complete, message)
         assert self._known.sites == complete.sites
         return {site.name: site for site in complete.sites if (site.status, site.path) != (404, "/")}

@@ -55,14 +55,6 @@ def test_name_of_a_stack_is_refused_and_a_claim_that_escaped_admission_gets_no_r
     assert routes.routes() == before
 
 
-def test_older_entry_node_blocks_the_setting_and_is_reported_if_it_comes_later():
-    routes = RoutedCluster(has_rules=False)
-    assert serve(routes).code == "cluster.upgrading"
-    routes.put(replace(routes.view.cluster, dashboard="ui.test"))
-    assert not routes.routes()["ui.test"].servers
-    assert [one.why for one in dashboard_problems(routes.view)] == ["it runs an older stackd"]
-
-
 @pytest.mark.parametrize(
     ("entry", "port", "lacking"), [("on", "", "certificate"), ("8080:8443", ":8443", "certificate"), ("off", "", "entry node")]
 )

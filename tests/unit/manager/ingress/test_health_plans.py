@@ -12,7 +12,6 @@ from stackd.spec.stack import Dependency, Route, ServiceMode
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, on, settings
 from tests.support.builders.manager import unseal
 from tests.support.builders.network import FRONT, a_spec_on, address_of
-from tests.support.builders.routes import RoutedCluster
 
 ENTRIES = ("node1", "node2")
 EVERYWHERE = 0
@@ -136,8 +135,3 @@ def test_drained_node_probes_only_active_entry_nodes():
 @pytest.mark.parametrize("path", ["up", "/", "/a b", "/a\n", "/a}", "/a?b", "/a/../b", "/ü", "/.stackd/hooks/a", "/a" * 101])
 def test_unusable_path_is_refused(path):
     assert set_path(ToyCluster(), path).code == "cluster.setting"
-
-
-def test_older_manager_or_entry_node_blocks_the_setting():
-    assert set_path(ToyCluster(level=10)).code == "cluster.upgrading"
-    assert set_path(RoutedCluster().cluster).code == "cluster.upgrading"

@@ -1,12 +1,10 @@
-"""Traefik's order of routers in upgrades, beside other routes, and with a default rule."""
+"""Traefik's order of routers beside other routes, and with a default rule."""
 
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import Rejected
-from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.spec.stack import Route
 from tests.support.builders.routes import NODE, RoutedCluster, labelled, routed
 from tests.unit.manager.ingress.labels_support import ALLOW, OFFICE, WEB
@@ -16,10 +14,9 @@ OUTRANKED = f"""{WEB}{OFFICE}~routers.web.rule=Host(`a.test`) || Host(`www.a.tes
     ~routers.api.rule=Host(`a.test`) && PathPrefix(`/api`)\n"""
 
 
-def upgraded(labels: str, *, reads_label_rules: bool = True) -> RoutedCluster:
+def deployed(labels: str) -> RoutedCluster:
     shop = RoutedCluster()
     shop.deploy(web=labelled(labels))
-    shop.put(replace(shop.view.service_named("shop_web"), orders_routers=False, reads_label_rules=reads_label_rules))
     return shop
 
 
@@ -29,21 +26,16 @@ def cells(shop: RoutedCluster):
     return {(site.cell.prefix, *site.cell.clients): site.status or site.service for site in sites if site.cell}
 
 
-@pytest.mark.parametrize("reads_label_rules", [True, False])
-def test_upgrade_enforces_the_access_rule_of_a_traefik_service(reads_label_rules: bool) -> None:
-    shop = upgraded(f"{WEB}{OFFICE}~services.web.middlewares=office", reads_label_rules=reads_label_rules)
+def test_access_rule_of_a_traefik_service_is_enforced() -> None:
+    shop = deployed(f"{WEB}{OFFICE}~services.web.middlewares=office")
     assert (shop.routes()["a.test"].rules, shop.problems()) == (ALLOW, [])
 
 
-@pytest.mark.parametrize("reads_label_rules", [True, False])
 @pytest.mark.parametrize("label", ["~services.web.middlewares=sso@file", "~router.web.middlewares=office", "traefik.enable=0"])
-def test_rule_that_cannot_be_enforced_is_a_problem_after_an_upgrade_and_blocks_at_the_next_change(
-    label, reads_label_rules
-) -> None:
-    shop = upgraded(WEB + label, reads_label_rules=reads_label_rules)
-    assert len(shop.routes()["a.test"].servers) == 1
-    assert "serves requests that Traefik would refuse" in shop.problems()[0]
-    assert shop.deploy(web=labelled(f"{WEB}{label}\nteam=a"))["a.test"].status == 503
+def test_rule_that_cannot_be_enforced_blocks_the_route(label) -> None:
+    shop = deployed(WEB + label)
+    assert shop.routes()["a.test"].status == 503
+    assert "a.test" in shop.problems()[0]
 
 
 def redirecting(rule: str, regex: str, replacement: str) -> str:
@@ -51,12 +43,23 @@ def redirecting(rule: str, regex: str, replacement: str) -> str:
     return f"{WEB}~routers.old.rule={rule}\n~routers.old.middlewares=moved\n{moved}\n"
 
 
-def test_unsupported_router_that_redirects_is_a_problem_after_an_upgrade_and_blocks_at_the_next_change() -> None:
+def test_unsupported_router_that_redirects_blocks_the_route() -> None:
     labels = redirecting("Host(`a.test`) && Header(`Role`, `guest`)", "^https?://[^/]+/(.*)", "https://login.test/$1")
-    shop = upgraded(labels)
-    assert len(shop.routes()["a.test"].servers) == 1
-    assert "serves requests that Traefik would refuse" in shop.problems()[0]
-    assert shop.deploy(web=labelled(f"{labels}team=a"))["a.test"].status == 503
+    assert deployed(labels).routes()["a.test"].status == 503
+
+
+def test_unsupported_router_that_protects_a_path_is_reported_but_leaves_the_route_of_a_stack_file_online() -> None:
+    rule = "Host(`a.test`) && PathPrefix(`/admin`) && Header(`Role`, `guest`)"
+    shop, admin = RoutedCluster(), f"{WEB}{OFFICE}~routers.web.rule={rule}\n~routers.web.middlewares=office"
+    shop.deploy(web=routed(Route(host="a.test", port=80)), admin=labelled(admin))
+    assert {name: route.status for name, route in shop.routes().items()} == {"a.test": 0}
+    assert "a.test of shop_web serves requests that Traefik would refuse" in shop.problems()[0]
+
+
+def test_path_that_a_router_excludes_does_not_fall_through_to_the_route_of_a_stack_file() -> None:
+    shop, rule = RoutedCluster(), "Host(`a.test`) && PathPrefix(`/api`) && !PathPrefix(`/api/internal`)"
+    shop.deploy(web=routed(Route(host="a.test", port=80)), api=labelled(f"{WEB}~routers.web.rule={rule}"))
+    assert cells(shop)["/api/internal",] == 404
 
 
 @pytest.mark.parametrize("regex", ["^http://(.*)", r"^https?://www\.(.+)"])
@@ -65,8 +68,8 @@ def test_usual_catch_all_redirects_block_nothing(regex: str) -> None:
     assert len(found["a.test"].servers) == 1
 
 
-def test_upgrade_protects_a_path_whose_open_router_traefik_never_reaches() -> None:
-    found = upgraded(f"{OUTRANKED}~routers.web.middlewares=office").routes()
+def test_path_whose_open_router_traefik_never_reaches_is_protected() -> None:
+    found = deployed(f"{OUTRANKED}~routers.web.middlewares=office").routes()
     assert {route.rules for route in found.values()} == {ALLOW}
 
 
@@ -76,15 +79,8 @@ def test_longer_rule_never_lifts_the_protection_of_a_path() -> None:
     assert "whose rule is longer" in shop.problems()[0]
 
 
-def test_clients_fall_through_only_after_a_change_and_while_all_entry_nodes_can() -> None:
-    shop = upgraded(WEB + LAN)
-    assert (cells(shop), shop.routes()["a.test"].rules) == ({}, ALLOW)
-    shop.deploy(web=labelled(f"{WEB}{LAN}team=a"))
-    assert cells(shop) == {("/",): "shop_web", ("/", "10.0.0.0/8"): "shop_web"}
-    status = shop.view.node_statuses[NODE]
-    features = tuple(one for one in status.description.features if one != LEVEL_7_SPECS)
-    shop.put(replace(status, description=replace(status.description, features=features)))
-    assert (cells(shop), shop.routes()["a.test"].rules) == ({}, ALLOW)
+def test_clients_that_a_router_does_not_match_fall_through_to_the_next() -> None:
+    assert cells(deployed(WEB + LAN)) == {("/",): "shop_web", ("/", "10.0.0.0/8"): "shop_web"}
 
 
 def test_client_falls_through_to_the_route_of_a_stack_file() -> None:

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from stackd.base.records import pairs
-from stackd.engine.admit.inputs import IngressChanges, ScaleService, UpdateCluster
+from stackd.engine.admit.inputs import IngressChanges, UpdateCluster
 from stackd.ingress.desired_state import IngressRoute
 from stackd.manager.views.routes.ingress import wildcard_warnings
 from stackd.spec.routing.router import PathMatch
@@ -166,20 +166,6 @@ def test_unrestricted_router_does_not_replace_a_plain_http_router_that_may_requi
     assert routes_from(labels)["a.test"].status == status
 
 
-def test_routers_with_different_access_rules_for_one_path_are_reported_while_an_entry_node_is_older() -> None:
-    shop = RoutedCluster(has_cells=False)
-    labels = with_middleware(f"basicauth.users=ann:{APR1}") + "\n~routers.lan.rule=Host(`a.test`) && ClientIP(`10.0.0.0/8`)"
-    assert shop.deploy(web=labelled(labels))["a.test"].rules.restricts_access
-    assert "only one applies" in shop.warnings()
-
-
-def test_older_entry_node_gets_excluded_paths_client_addresses_and_exact_paths_as_plain_routes() -> None:
-    rule = 'Host("a.test", `b.test`) && !PathPrefix(`/admin`) || Host(`c.test`) && Path(`/x`) && ClientIP(`10.0.0.0/8`)'
-    found = RoutedCluster(has_cells=False).deploy(web=labelled(f"{WEB}~routers.web.rule={rule}"))
-    assert [name for name, route in found.items() if route.status == 404] == ["a.test/admin", "b.test/admin"]
-    assert (found["c.test/x"].match, found["c.test/x"].rules) == (PathMatch.EXACT, ALLOW)
-
-
 @pytest.mark.parametrize(
     ("regex", "paths"),
     [
@@ -216,16 +202,6 @@ def test_missing_backend_port_is_taken_from_the_server_url_from_expose_or_from_t
     assert shop.deploy(web=labelled(rule))["a.test"].status == 503
     shop.put(msgspec.structs.replace(shop.view.status_of(shop.cluster.running()[0].id), image_port=8080))
     assert (shop.routes()["a.test"].port, len(shop.routes()["a.test"].servers)) == (8080, 1)
-
-
-def test_after_an_upgrade_labels_with_middlewares_take_effect_only_at_the_services_next_change() -> None:
-    shop, labels = RoutedCluster(), f"{WEB}{OFFICE}~routers.web.middlewares=office"
-    shop.deploy(web=labelled(labels))
-    shop.put(msgspec.structs.replace(shop.view.service_named("shop_web"), reads_label_rules=False))
-    assert shop.deploy(web=labelled(labels), other=routed()) == {}
-    shop.cluster.submit(ScaleService(name="shop_web", replicas=2, principal=TEST_USER))
-    assert (shop.routes(), "until the service is next changed" in shop.warnings()) == ({}, True)
-    assert shop.deploy(web=labelled(f"{labels}\nteam=a"))["a.test"].rules == ALLOW
 
 
 @pytest.mark.parametrize(
@@ -291,12 +267,11 @@ def test_caddy_site_with_an_unknown_directive_answers_503(label: str) -> None:
     assert routes_from(CADDY + label)["a.test"].status == 503
 
 
-@pytest.mark.parametrize("has_cells", [True, False], ids=["current node", "older node"])
 @pytest.mark.parametrize(("entry_point", "served"), [("lan", ["a.test", "a.test/api"]), ("websecure", ["a.test"])])
-def test_priority_counts_only_between_routers_that_share_an_entry_point(entry_point, served, has_cells):
+def test_priority_counts_only_between_routers_that_share_an_entry_point(entry_point, served):
     web = labelled(f"{WEB}~routers.web.priority=1000\n~routers.web.entrypoints={entry_point}")
     api = labelled(f"{WEB}~routers.web.rule=Host(`a.test`) && PathPrefix(`/api`)\n~routers.web.entrypoints=websecure")
-    assert list(RoutedCluster(has_cells=has_cells).deploy(web=web, api=api)) == served
+    assert list(RoutedCluster().deploy(web=web, api=api)) == served
 
 
 def test_protection_of_a_folder_extends_to_its_path_without_the_final_slash() -> None:

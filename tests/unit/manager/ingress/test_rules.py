@@ -37,17 +37,6 @@ def test_route_answers_503_until_its_secret_has_valid_users_and_nodes_never_get_
     assert b"hunter2" not in encode(admin)
 
 
-def test_node_too_old_for_route_rules_gets_no_backends_for_any_path_of_a_host_name_that_uses_one() -> None:
-    shop = RoutedCluster(has_rules=False)
-    assert shop.deploy(web=routed(OPEN, OTHER))["a.test"].servers
-    guarded = Route(host="c.test", path="/x", port=80, hsts=True)
-    found = shop.deploy(web=routed(OPEN, Route(host="a.test", path="/admin", port=80, allow=("10.0.0.0/8",)), OTHER, guarded))
-    assert {name: bool(site.servers) for name, site in found.items() if site.service == "shop_web"} == {"b.test": True}
-    assert sorted(found) == ["a.test", "a.test/admin", "b.test", "c.test", "c.test/x"], "no path falls through to a wildcard"
-    assert "does not serve a.test and 1 more" in shop.problems()[0]
-    assert [bool(site.servers) for site in shop.deploy(web=routed(OPEN, OTHER)).values()] == [True, True]
-
-
 def test_forward_auth_follows_the_tasks_of_the_named_service() -> None:
     shop = RoutedCluster()
     web = routed(Route(host="a.test", port=80, forward_auth=ForwardAuth(url="http://sso:9091/verify")))

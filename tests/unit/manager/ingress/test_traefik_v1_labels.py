@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import msgspec
 import pytest
 
 from stackd.spec.routing.rules import BasicAuth, RateLimit, Redirect, Rules
@@ -80,10 +79,3 @@ def test_traefik_v2_routers_take_precedence_over_v1_frontends() -> None:
     labels = f"{frontend()}\n~routers.web.rule=Host(`b.test`)\n~services.web.loadbalancer.server.port=80"
     assert list(shop.deploy(web=labelled(labels))) == ["b.test"]
     assert "Traefik 1 are ignored: traefik.frontend.rule, traefik.port" in shop.warnings()
-
-
-def test_upgrading_stackd_does_not_start_serving_traefik_v1_frontends() -> None:
-    shop = RoutedCluster()
-    shop.deploy(web=labelled(frontend()))
-    shop.put(msgspec.structs.replace(shop.view.service_named("shop_web"), reads_label_rules=False))
-    assert (shop.deploy(web=labelled(frontend())), "until the service is next changed" in shop.warnings()) == ({}, True)

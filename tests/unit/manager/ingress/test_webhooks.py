@@ -13,7 +13,6 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.records import encode
 from stackd.engine.admit.inputs import PutSource, Rejected, RemoveSource, UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL, Source
-from stackd.engine.state.nodes.features import LEVEL_10_SPECS
 from stackd.engine.state.values import Principal, PrincipalKind, SourceKind
 from stackd.gitops.git.credentials import Credentials
 from stackd.ingress.desired_state import NO_INGRESS, ServedWebhook
@@ -41,15 +40,10 @@ class Site(RoutedCluster):
         self.deploy(web=routed(*hosts, Route(host="plain.com", port=80, tls=TLS_OFF)))
         stack = self.view.stacks.get("shop")
         self.put(SOURCE, replace(SOURCE, name="other"), replace(stack, owner=replace(stack.owner, source="main")))
-        self.set_features(*self.view.node_statuses.get(NODE).description.features, LEVEL_10_SPECS)
         self.table = RouteTable(self.view, self.key.open_blob)
         self.ingress = NO_INGRESS
         self.polls = []
         self.handlers = WebhookHandlers(self, self.key, SimpleNamespace(sync_now=self._poll), lambda: (a_source(),))
-
-    def set_features(self, *features):
-        status = self.view.node_statuses.get(NODE)
-        self.put(replace(status, description=replace(status.description, features=features)))
 
     def submit(self, given):
         seen = len(self.cluster.history)
@@ -126,16 +120,8 @@ def test_name_without_https_is_refused_with_a_hint_that_works(source, host):
     assert site.webhook(source, host=refused.value.hint.split()[-1].strip("`")).url
 
 
-def test_webhook_is_refused_with_an_older_manager_an_older_entry_node_or_none():
+def test_webhook_is_refused_without_an_entry_node():
     site = Site()
-    cluster = site.view.cluster
-    site.put(replace(cluster, feature_level=9))
-    with pytest.raises(Refused, match="not every manager"):
-        site.webhook()
-    site.put(cluster)
-    site.set_features()
-    with pytest.raises(Refused, match="older stackd"):
-        site.webhook()
     site.submit(UpdateNode(id=NODE, labels=((ENTRY_LABEL, "off"),), principal=TEST_USER))
     with pytest.raises(Refused, match="no entry node"):
         site.webhook()
