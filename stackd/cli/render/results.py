@@ -10,9 +10,10 @@ import click
 
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.core.options import output_option
-from stackd.cli.render.formats import list_document
+from stackd.cli.render.formats import document
 
 _ITEMS = "stackd.results"
+_SUMMARY = "stackd.results.summary"
 
 
 def result_option(command: Callable[..., None]) -> Callable[..., None]:
@@ -30,8 +31,9 @@ def result_option(command: Callable[..., None]) -> Callable[..., None]:
             command(*args, **given)
             has_ended = True
         finally:
-            if items or has_ended:
-                click.echo(list_document("ResultList", items))
+            summary = ctx.meta.get(_SUMMARY, {})
+            if items or summary or has_ended:
+                click.echo(document("ResultList", {"items": items, **summary}))
 
     return output_option("table", "json")(wrapper)
 
@@ -43,3 +45,8 @@ def report(name: str, message: str = "", **details: object) -> None:
         click.echo(message or name)
     else:
         items.append({"name": name, "message": message, **details})
+
+
+def report_summary(**fields: object) -> None:
+    """Add fields that concern no single object to the document of `-o json`."""
+    click.get_current_context().meta.setdefault(_SUMMARY, {}).update(fields)
