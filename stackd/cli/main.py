@@ -120,7 +120,6 @@ EVERYDAY = {
         "info": "stackd.cli.commands.cluster.cluster:info",
         "ls": "stackd.cli.commands.stacks.stack:ls",
         "inspect": "stackd.cli.commands.services.service:inspect",
-        "release": "stackd.cli.commands.takeover.hand_back:hand_back",
         "swarm": "stackd.cli.commands.cluster.cluster:cluster",
     },
     context_settings={"help_option_names": ["-h", "--help"]},

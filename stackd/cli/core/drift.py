@@ -32,7 +32,7 @@ class DriftReportingClient(Client):
             before = super().call(DRIFT, Empty())
         except Unavailable:
             raise
-        except StackdError:  # an older manager, or a refusal that the call itself explains better
+        except StackdError:  # a refusal that the call itself explains better
             before = DriftView()
         response = super().call(method, request)
         with suppress(StackdError):  # the command has succeeded, even if it has removed its own user

@@ -43,7 +43,6 @@ class RolloutExpectation:
     wait began.
 
     After a failure, the command also waits for the ending of `deployments`, and of `commits`, which are given by source.
-    `reverts` is True if it has asked for their revert.
     """
 
     services: tuple[str, ...]
@@ -59,7 +58,6 @@ class RolloutExpectation:
     undone: frozenset[str] = frozenset()
     deployments: tuple[str, ...] = ()
     commits: Mapping[str, str] = field(default_factory=dict)
-    reverts: bool = False
 
 
 @dataclass(frozen=True, slots=True)

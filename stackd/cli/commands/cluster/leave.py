@@ -21,8 +21,7 @@ from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.util.threads import run_detached
 
 _UNCHECKED = (
-    "warning: cannot check whether this node has the only copy of a volume: the managers don't answer, "
-    "or they or this node run an older stackd",
+    "warning: cannot check whether this node has the only copy of a volume: the managers don't answer",
     "  hint: on a manager, run `stackd volume ls`, and move this node's volumes with `stackd volume move`",
 )
 
@@ -63,7 +62,7 @@ def _data_warnings(daemon: Daemon, request: LeaveClusterRequest) -> list[str]:
     except StackdError as error:
         if request.force:
             return []
-        if error.code in ("api.method.unknown", "daemon.leave.unchecked"):
+        if error.code == "daemon.leave.unchecked":
             return list(_UNCHECKED)
         raise
     lines = []

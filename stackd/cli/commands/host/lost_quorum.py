@@ -32,7 +32,7 @@ def explain_lost_quorum(daemon: Daemon) -> Iterator[None]:
 def _ask_manager(daemon: Daemon) -> str:
     try:
         return _describe_loss(daemon.call(QUORUM, Empty()))
-    except StackdError:  # the manager is older, or the user is limited to some stacks
+    except StackdError:  # the user is limited to some stacks
         return ""
 
 

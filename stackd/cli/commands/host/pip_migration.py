@@ -24,13 +24,6 @@ _PROGRAM = re.compile(
 )
 """Matches the command that starts a stackd installation in a unit, in each form that `service-unit install` writes."""
 
-_EARLIER_SETTINGS = (
-    "Description=stackd: runs what a git repository says on a cluster of container hosts",
-    "Wants=network-online.target",
-    "After=network-online.target docker.service time-sync.target",
-)
-"""Lines that the units of earlier releases had, and today's don't."""
-
 
 def migrate(root: Path) -> Iterator[str]:
     """Switch the system under `root` from a pip installation of stackd to the Debian package, and yield a message for each
@@ -59,7 +52,7 @@ def _migrate_unit_file(path: Path, *, is_drop_in: bool) -> Iterator[str]:
     if new == old:
         return
     backup = shutil.copy2(path, f"{path}.dpkg-old")
-    generated = _settings(unit_text([PACKAGED_PROGRAM]) + shutdown_unit_text([PACKAGED_PROGRAM])) | set(_EARLIER_SETTINGS)
+    generated = _settings(unit_text([PACKAGED_PROGRAM]) + shutdown_unit_text([PACKAGED_PROGRAM]))
     if not is_drop_in and _settings(new) <= generated:
         path.unlink()
         yield f"the Debian package's systemd unit replaces {path}, which was saved as {backup}."

@@ -24,7 +24,6 @@ _TRY_DOCKER_CODES = (
     "image.needs_root",
     "daemon.no_cluster",
     "api.no_daemon",
-    "api.method.unknown",
 )
 """Error codes which mean that the local stackd daemon can't supply the image to push, so `docker save` is tried instead."""
 

@@ -156,6 +156,6 @@ class DeploymentSteps:
             request = replace(request, allowed=(*facts.allowed, *entries))
         with session.invocation.daemon() as daemon:
             if self.release.stack.source_builds and not (session.source and session.source.builder):
-                request = with_first_builder(daemon, request, facts.main_node)
+                request = with_first_builder(request, facts.main_node)
             put_source(daemon, request)
         forget_access(session)

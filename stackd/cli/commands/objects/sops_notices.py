@@ -82,7 +82,7 @@ def _env_file_notices(target: Path, text: str) -> Iterator[str]:
     if not target.name.endswith(".env"):
         yield "To open it with sops, add `--input-type dotenv --output-type dotenv`."
     if names := names_with_several_lines(text):
-        yield f"sops, and managers before stackd 1.4, write \\n for the line breaks in {_listed(names)}."
+        yield f"sops writes \\n for the line breaks in {_listed(names)}."
 
 
 def warn_of_plain_file(source: Path, *, in_place: bool) -> None:

@@ -238,9 +238,7 @@ def _describe_commit(daemon: Daemon, source: SourceView, commit: str) -> str:
 
 
 def _find_promoting_source(daemon: Daemon, name: str) -> SourceView:
-    """Return the source that promotes single stacks, after it has read its upstream's newest commit. An older manager has none,
-    and would approve all stacks.
-    """
+    """Return the source that promotes single stacks, after it has read its upstream's newest commit."""
     named = [one for one in daemon.call(SOURCES, Empty()).items if name in ("", one.name)]
     if name and not named:
         raise NotFound("source.not_found", f'there is no source "{name}"', hint="run `stackd source ls` to list sources")

@@ -142,7 +142,7 @@ def _with_refusals(stacks: Sequence[StackNeeds], now: Instant) -> list[StackNeed
 
 
 def _with_wrong_dialect(one: StackNeeds, choice: DialectChoice) -> StackNeeds:
-    """Report it if existing settings give a Swarm stack Compose's life cycle, as those that stackd 1.1 proposed do."""
+    """Report it if existing settings give a Swarm stack Compose's life cycle."""
     if choice.is_guess or (choice.dialect, one.stack.dialect) != (SWARM_DIALECT, COMPOSE_DIALECT):
         return one
     difference = "with `dialect: compose`, services without a restart policy are not restarted; set `dialect: swarm`"
