@@ -14,7 +14,6 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ACT
 from stackd.backup.repository import Repository
 from stackd.engine.state.values import RevisionState
-from tests.explore.shapes import LINE
 
 BUSY, QUIET = ("shop", "blog"), "wiki"
 STACKS = (*BUSY, QUIET)
@@ -23,7 +22,7 @@ NIGHT, NIGHTLY = 3, "0 3 * * *"
 
 
 def _stack(services, **others):
-    return json.dumps({"x-stackd": {"defaults": LINE}, "services": services, **others})
+    return json.dumps({"services": services, **others})
 
 
 def _application(name, build):
@@ -98,7 +97,7 @@ class Life:
 
     def _commit(self):
         stacks = {f"{name}/stack.yaml": _application(name, build) for name, build in self._builds.items()}
-        self._world.push(stacks | {".stackd.yaml": json.dumps({"defaults": LINE})})
+        self._world.push(stacks)
 
     async def _release(self, name):
         world = self._world

@@ -21,13 +21,12 @@ from tests.explore import twins
 from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicable
 from tests.explore.processes import reports_of
 from tests.explore.search import Result, Search, parse_scenario, replay, violation_for
-from tests.explore.shapes import MAIN_SHAPES, OLDER_SHAPES, SHAPES, TWIN_SHAPES, shape_named
+from tests.explore.shapes import MAIN_SHAPES, SHAPES, TWIN_SHAPES, shape_named
 
 GROUPS = {
     "generated": [name for name, shape in SHAPES.items() if shape.is_generated],
     "features": [name for name, shape in SHAPES.items() if not shape.is_generated and not shape.triples],
     "triples": [name for name, shape in SHAPES.items() if shape.triples],
-    "older": OLDER_SHAPES,
     "twins": list(TWIN_SHAPES),
 }
 

@@ -1,4 +1,4 @@
-"""The file of a whole application, whose only stackd settings are the `defaults` line, the route and a short deadline."""
+"""The file of a whole application, whose only stackd settings are the route and a short deadline."""
 
 PROXY_PORT = 8000
 DATABASE_PORT = 5432

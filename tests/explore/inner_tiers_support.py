@@ -18,13 +18,13 @@ PROGRAMS = {
 }
 
 
-def stack(image, line="", keys=None, **extension):
+def stack(image, keys=None, **extension):
     update = {"progress_deadline": "30s"} | extension.pop("update", {})
     services = {
         "proxy": {"image": "nginx:1", "depends_on": ["app"], "x-stackd": {"route": "shop.example.com:80"}},
         "app": {"image": image, "x-stackd": {"update": update, **extension}, **(keys or {})},
     }
-    return json.dumps({"x-stackd": {"defaults": line} if line else {}, "services": services})
+    return json.dumps({"services": services})
 
 
 def play(first, story):

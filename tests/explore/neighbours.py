@@ -16,7 +16,7 @@ EVENTS = []
 """The names of this module's operations."""
 
 JOINING_EVENTS = []
-"""Those that change `blog` in the next commit of `app`. They are harmless only with `revert_group`."""
+"""Those that change `blog` in the next commit of `app`. With `revert_group: all`, they may harm it."""
 
 
 def event(name, when=lambda run: True):

@@ -323,9 +323,9 @@ async def approve(run):
     await _approve(run, waiting)
 
 
-@operation("approve-older", lambda run: run.shape.has_staging and not run.shape.line and len(run.commits) > 1)
+@operation("approve-older", lambda run: run.shape.promotes_commits and len(run.commits) > 1)
 async def approve_older(run):
-    """Promote the commit before the one that waits. With the line, stacks are promoted instead of commits."""
+    """Promote the commit before the one that waits."""
     older = list(run.commits)[-2]
     has_passed = any((one.commit, one.result) == (older, "converged") for one in await run.history(STAGING))
     if not has_passed or not await _waiting_commit(run) or any(one.commit == older for one in await run.history(SOURCE)):

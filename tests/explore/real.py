@@ -35,7 +35,7 @@ _WRITE = f"test -d /dev/shm/data && date >> {_DATABASE}"
 
 
 def _without_images(text):
-    """Return a stack file whose tasks may run on the host's filesystem, which the `defaults` line rules out."""
+    """Return a stack file whose tasks may run on the host's filesystem."""
     stack = json.loads(text)
     stack.setdefault("x-stackd", {})["executor"] = "auto"
     return json.dumps(stack)

@@ -47,7 +47,7 @@ class Push(NamedTuple):
     """When a commit was pushed, the stacks that it changed, and whether a service had been changed by hand or stopped.
 
     `overlays` are the stacks of which it changed only another environment's files. `late` are those that waited for a build,
-    and so were deployed after the others.
+    and so were deployed after the others. `is_group` is true with `revert_group: all`.
     """
 
     at: float
@@ -56,9 +56,12 @@ class Push(NamedTuple):
     met_stop: bool
     overlays: tuple[str, ...] = ()
     late: tuple[str, ...] = ()
+    is_group: bool = False
 
-    def deployed_with(self, stack):
-        """Return the changed stacks that are deployed, and therefore reverted, together with this one."""
+    def reverted_with(self, stack):
+        """Return the stacks that are reverted if this one fails: itself, and those of its group that are deployed with it."""
+        if not self.is_group:
+            return (stack,)
         return tuple(other for other in self.stacks if (other in self.late) == (stack in self.late))
 
 
@@ -129,7 +132,7 @@ class Run:
         return self.applied.get(revision.commit) or self.commits.get(revision.commit)
 
     def group_of(self, stack):
-        """Return the stacks that were deployed together with this one's last change, or with those still waiting then."""
+        """Return the stacks that share the fate of this one's last change, or of those still waiting then."""
         started = {process.build for process in self.world.processes() if process.stack == stack}
         group = set()
         for commit, push in reversed(self.pushes.items()):
@@ -137,7 +140,7 @@ class Run:
                 continue
             if group and self.commits[commit].build_of(stack) in started:
                 break
-            group.update(push.deployed_with(stack))
+            group.update(push.reverted_with(stack))
         return group
 
     def has_done(self, *names, until):
@@ -212,7 +215,9 @@ class Run:
             stacks = tuple(stack for stack in stacks if release.part(stack) != self.release.part(stack))
         late = (STACK,) if self._needs_build(release.build) else ()
         self.commits[commit] = release
-        self.pushes[commit] = Push(self.world.now(), stacks, self.has_drift, self.is_stopped, late=late)
+        self.pushes[commit] = Push(
+            self.world.now(), stacks, self.has_drift, self.is_stopped, late=late, is_group=self.shape.reverts_together
+        )
         for stack in stacks:
             self.rejected.pop(stack, None)
         if STACK in stacks:
@@ -298,12 +303,12 @@ class Run:
         return until
 
     def _restarts_end_at(self):
-        """Return when each good program that was killed will run again. With the line, each crash doubles the delay."""
+        """Return when each good program that was killed will run again. Each crash doubles the delay."""
         crashes = Counter()
         due = {}
         for process in self.world.processes():
             due.pop(process.slot, None)
-            if self.shape.line and process.exit_code == KILLED and process.build.is_good:
+            if process.exit_code == KILLED and process.build.is_good:
                 delay = min(RESTART_SECONDS * 2 ** crashes[process.slot], 60)
                 due[process.slot] = process.ended_at + delay + REPORT_SECONDS
                 crashes[process.slot] += 1

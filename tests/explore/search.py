@@ -25,7 +25,7 @@ from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicab
 from tests.explore.paths import PATH_OPERATIONS, PathWorld
 from tests.explore.processes import call_in_copy, reports_of
 from tests.explore.run import MID_FLIGHT_SECONDS, Run, Step
-from tests.explore.shapes import LINE, MAIN_SHAPES, NAMED, SHAPES, STACK, TWIN_SHAPES, shape_named
+from tests.explore.shapes import MAIN_SHAPES, NAMED, SHAPES, STACK, TWIN_SHAPES, shape_named
 from tests.explore.simulated import SimulatedWorld
 from tests.support.simulator.loop import VirtualLoop
 
@@ -179,7 +179,7 @@ class Search:
             return self.draws(shape, steps, PATH_SPREAD)
         if shape.has_proxy:
             return self.draws(shape, steps, APPLICATION_SPREAD)
-        if names <= set(RELEASE_OPERATIONS) and not shape.is_usual and shape.line == LINE:
+        if names <= set(RELEASE_OPERATIONS) and not shape.is_usual:
             return shape.name in MAIN_SHAPES or self.draws(shape, steps, RELEASE_SPREAD)
         return self.draws(shape, steps, SPREAD)
 

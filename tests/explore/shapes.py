@@ -27,12 +27,6 @@ DEFAULT_MONITOR_SECONDS = 5
 DEADLINE_SECONDS = 25
 HEAL_SECONDS = 25
 
-LINE = "1.3"
-"""The value of `defaults` that the guarantees assume."""
-
-OLDER_LINES = {"1.2": "1.2", "none": ""}
-"""What can follow the name of any shape, as in `pipeline@none`, and the value of `defaults` that it selects."""
-
 
 class Build(NamedTuple):
     """One version of the application. `kind` says what is wrong with it, and `port` is where it listens."""
@@ -117,7 +111,8 @@ class Shape:
     spans_nodes: bool = False
     """The networks reach all nodes, so that replicas in Compose's dialect may spread."""
     has_neighbour: bool = False
-    revert_group: str = ""
+    reverts_together: bool = False
+    """`.stackd.yaml` has `revert_group: all`."""
     has_partner: bool = False
     """The second stack is part of each release, whereas a neighbour is somebody else's."""
     is_applied: bool = False
@@ -143,6 +138,8 @@ class Shape:
     has_smoke_test: bool = False
     has_schedule: bool = False
     has_staging: bool = False
+    promotes_commits: bool = False
+    """`.stackd.yaml` has `promote: commit`."""
     has_rows: bool = False
     task_history: int = 0
     """If set, the number of task records that the cluster keeps for each replica."""
@@ -156,8 +153,6 @@ class Shape:
     when_lost: str = ""
     is_usual: bool = False
     """The file has no update settings, so `order` and `failure_action` say what is expected of the defaults."""
-    line: str = LINE
-    """The value of `defaults` in `.stackd.yaml` or in the applied file, or "" for none."""
     members: str = ""
     """The form of a replicated database: `slots` or `group`."""
     on_docker: bool = False
@@ -180,15 +175,13 @@ class Shape:
 
     @property
     def is_generated(self):
-        return self.name.partition("@")[0].split(".")[0] == "web"
+        return self.name.split(".")[0] == "web"
 
     @property
     def on_failure(self):
         """Return the `on_failure` that the user has to set, or "" if the defaults do what `reverts` says."""
         if self.is_usual:
             return ""
-        if self.line != LINE:
-            return "revert" if self.reverts else ""
         if not self.reverts:
             return "keep"
         return "revert" if self.has_data or self.failure_action != "rollback" else ""
@@ -213,8 +206,6 @@ class Shape:
         if self.dialect != "swarm":
             stack["x-stackd"] = {"dialect": self.dialect}
             stack["services"] = {name: _restarted(one) for name, one in stack["services"].items()}
-        if self.line and self.is_applied:
-            stack["x-stackd"] = stack.get("x-stackd", {}) | {"defaults": self.line}
         if self.lists_ports:
             ports = (release.build.port, *range(9000, 9000 + release.build.number))
             stack["services"]["web"]["ports"] = [f"{port}:{port}" for port in ports]
@@ -319,18 +310,16 @@ class Shape:
             rules = {"windows": [{"from": f"00:{minute:02}", "to": f"00:{minute + 1:02}"} for minute in minutes]}
         if self.has_staging:
             rules = {"environments": {STAGING: {}, SOURCE: rules}}
-        if self.line:
-            rules |= {"defaults": self.line}
-        elif self.has_neighbour or self.has_partner:
-            rules |= {"on_error": "skip-stack"} | ({"promote": "stack"} if self.has_staging else {})
+        if self.promotes_commits:
+            rules |= {"promote": "commit"}
         if self.heals:
             rules |= {"self_heal": f"{HEAL_SECONDS}s"}
         if self.is_built:
             rules |= {"build": True}
         if self.on_failure:
             rules |= {"on_failure": self.on_failure}
-        if self.revert_group:
-            rules |= {"revert_group": self.revert_group}
+        if self.reverts_together:
+            rules |= {"revert_group": "all"}
         return rules
 
 
@@ -432,10 +421,10 @@ def _with_declared_request():
 
 
 def _with_other_mounts():
-    """Yield a service with files on each kind of mount that doesn't tie it to its node."""
+    """Yield a service with files on each kind of mount other than a local volume."""
     operations = "crash unplaceable unpullable scale-up"
     yield _small("files-nfs", operations, is_usual=True, has_volume=True, on_file_server=True)
-    yield _small("files-folder", operations, is_usual=True, has_volume=True, data_mount=FOLDER, line="")
+    yield _small("files-folder", operations, is_usual=True, has_volume=True, data_mount=FOLDER)
 
 
 def _with_released_database():
@@ -464,22 +453,24 @@ def _pair(name, operations, **options):
     return _small(name, operations, has_partner=True, names_commit=True, **_RETURNS, **options)
 
 
-def _with_older_line(shape, word):
-    shape = replace(shape, name=f"{shape.name}@{word}", line=OLDER_LINES[word])
-    if shape.is_usual:
-        shape = replace(shape, reverts=False)
-    if shape.is_usual and (shape.has_proxy or not shape.line):
-        shape = replace(shape, order="stop-first")
-    if not shape.line and (shape.is_usual or (shape.reverts and not shape.is_generated)):
-        shape = replace(shape, failure_action="pause")
-    return shape
+def _pairs():
+    """Yield each kind of pair with `revert_group: all`, and as NAME-alone without that setting."""
+    built = {"is_built": True, "has_partner": True, "names_commit": True, **_RETURNS}
+    releases = "crash both-crash broken-build partner-good stack-rollback"
+    for shape in (
+        _small("built", f"{releases} only-partner-crash registry-outage git-revert retry", has_migration=True, **built),
+        _small("built-staged", f"{releases} partner-crash", has_staging=True, **built),
+        _pair("pair", "both-good git-revert empty retry partner-rollback"),
+        _pair("pair-window", "open-window", gate="window"),
+        _pair("pair-approval", "approve retry", gate="approval"),
+        _pair("pair-staged", "staging-only", has_staging=True),
+    ):
+        yield replace(shape, reverts_together=True)
+        yield replace(shape, name=f"{shape.name}-alone")
 
 
 def shape_named(name):
-    """Return a listed shape, or `web` with any options, and with an older line after `@`. Raises ValueError."""
-    base, _, word = name.partition("@")
-    if word in OLDER_LINES:
-        return _with_older_line(shape_named(base), word)
+    """Return a listed shape, or `web` with any options. Raises ValueError."""
     if listed := SHAPES.get(name) or TWIN_SHAPES.get(name):
         return listed
     first, *words = name.split(".")
@@ -490,12 +481,14 @@ def shape_named(name):
 
 
 _RETURNS = {"failure_action": "rollback", "reverts": True}
-"""What the line chooses for a service without data."""
+"""What stackd chooses for a service without data."""
 
 _USUAL_DATABASE = {"is_usual": True, "has_volume": True, "data_mount": DATABASE}
 _COMPOSE_DATABASE = {"replicas": 1, "has_rows": True, "dialect": "compose", "prelude": ("add-target", "save-cluster")}
 
 _COMPOSE_REPLICAS = {"replicas": 3, "dialect": "compose", "on_docker": True, "order": "start-first", **_RETURNS}
+
+_APPROVED = {"replicas": 1, "has_migration": True, "has_staging": True, "gate": "approval", "prelude": ("good", "approve")}
 
 _PROBED = {"replicas": 1, "has_route": True, "has_probes": True, "failure_action": "rollback", "reverts": True}
 
@@ -511,7 +504,8 @@ SHAPES = {
         Shape("pipeline", replicas=2, has_database=True, has_migration=True, has_smoke_test=True, **_RETURNS),
         Shape("scheduled", replicas=1, has_schedule=True),
         Shape("canary", replicas=2, order="start-first", has_route=True, has_canary=True),
-        Shape("approval", replicas=1, has_migration=True, has_staging=True, gate="approval", prelude=("good", "approve")),
+        Shape("approval", **_APPROVED),
+        Shape("approval-commits", promotes_commits=True, **_APPROVED),
         Shape("window", replicas=1, has_migration=True, gate="window", prelude=("good", "open-window")),
         Shape("data", replicas=1, has_rows=True, prelude=("add-target", "back-up", "save-cluster")),
         Shape("declared", replicas=1, has_rows=True, is_declared=True, prelude=("add-target", "back-up", "export")),
@@ -558,15 +552,6 @@ SHAPES = {
             has_migration=True,
             **_RETURNS,
         ),
-        _small(
-            "built",
-            "crash both-crash only-partner-crash broken-build registry-outage git-revert partner-good retry stack-rollback",
-            is_built=True,
-            has_migration=True,
-            has_partner=True,
-            **_RETURNS,
-            names_commit=True,
-        ),
         _small("applying", "crash git-revert redeploy stack-rollback service-rollback", is_applied=True, **_RETURNS),
         _small("retrying", "unlucky redeploy retry stack-rollback", replicas=2, is_applied=True),
         _small(
@@ -575,19 +560,7 @@ SHAPES = {
             is_directory=True,
             **_RETURNS,
         ),
-        _pair("pair", "both-good git-revert empty retry partner-rollback"),
-        _pair("pair-window", "open-window", gate="window"),
-        _pair("pair-approval", "approve retry", gate="approval"),
-        _pair("pair-staged", "staging-only", has_staging=True),
-        _small(
-            "built-staged",
-            "crash both-crash broken-build partner-good partner-crash stack-rollback",
-            is_built=True,
-            has_staging=True,
-            has_partner=True,
-            **_RETURNS,
-            names_commit=True,
-        ),
+        *_pairs(),
         _small(
             "builders",
             "lose-builder drain-builder cut-off-builder remove-builder interrupted-build return-node new-leader",
@@ -629,10 +602,8 @@ SHAPES = {
     )
 }
 
-_ALONE = {"revert_group": "alone", **_RETURNS}
-
 TWIN_SHAPES = {
-    name: Shape(name, replicas=1, has_neighbour=True, names_commit=True, **options)
+    name: Shape(name, replicas=1, has_neighbour=True, names_commit=True, reverts_together="alone" not in name, **options)
     for name, options in {
         "twin": {},
         "twin-rollback": {"failure_action": "rollback"},
@@ -641,22 +612,16 @@ TWIN_SHAPES = {
         "twin-applied": {"reverts": True, "is_applied": True},
         "twin-window": {"gate": "window", "window_period": 5, **_RETURNS},
         "twin-approval": {"gate": "approval", **_RETURNS},
-        "twin-alone": {"has_migration": True, **_ALONE},
-        "twin-alone-staged": {"has_staging": True, **_ALONE},
-        "twin-alone-applied": {"is_applied": True, **_ALONE},
-        "twin-alone-approval": {"gate": "approval", **_ALONE},
-        "twin-alone-built": {"is_built": True, **_ALONE},
+        "twin-alone": {"has_migration": True, **_RETURNS},
+        "twin-alone-staged": {"has_staging": True, **_RETURNS},
+        "twin-alone-applied": {"is_applied": True, **_RETURNS},
+        "twin-alone-window": {"gate": "window", "window_period": 5, **_RETURNS},
+        "twin-alone-approval": {"gate": "approval", **_RETURNS},
+        "twin-alone-built": {"is_built": True, **_RETURNS},
     }.items()
 }
-"""The shapes that have a second stack. Their settings meet the conditions of guarantee 10."""
+"""The shapes that have a second stack. Those with `alone` in their name have the default `revert_group`."""
 
-OLDER_SHAPES = (
-    *("usual@none", "usual.volume@none", "usual.docker@1.2", "usual.volume.docker@1.2"),
-    *("stop-first@none", "pipeline@none", "approval@none", "members@none"),
-)
-"""The shapes that are also searched with the files of earlier releases."""
-
-SHAPES |= {name: shape_named(name) for name in OLDER_SHAPES}
 
 MAIN_SHAPES = ("stop-first", "start-first", "pipeline")
 """The shapes on which sequences of more than two operations are enumerated."""

@@ -9,7 +9,7 @@ from stackd.engine.outcome.pending_updates import PendingUpdates
 from tests.explore.checks.aftermath import Aftermath
 from tests.explore.search import replay
 
-SCENARIO = "half-failing@none worker-crash"
+SCENARIO = "half-failing worker-crash"
 """The worker fails while web waits for the migration, and nothing is reverted."""
 
 

@@ -24,7 +24,6 @@ def violations_after(scenario, plant):
     "scenario",
     [
         "web slow-crash good",
-        "web@none slow-crash good",
         "web.rollback slow-crash good",
         "web slow-crash good good",
         "web.continue crash good good",
@@ -39,7 +38,7 @@ def test_a_release_that_stops_all_replicas_is_reported(scenario, monkeypatch):
     assert TOO_MANY in violations_after(scenario, plant)
 
 
-@pytest.mark.parametrize("scenario", ["pair-window good", "pair-approval good", "pair-staged crash", "approval@none crash"])
+@pytest.mark.parametrize("scenario", ["pair-window good", "pair-approval good", "pair-staged crash", "approval-commits crash"])
 def test_a_waiting_stack_that_is_called_synced_is_reported(scenario, monkeypatch):
     def plant():
         monkeypatch.setattr("stackd.manager.views.sources.sync_state._waiting", lambda *_: set())

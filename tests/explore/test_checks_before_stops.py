@@ -51,7 +51,7 @@ def test_a_busy_port_fails_the_release_while_the_old_task_serves_and_the_same_co
 
 
 @pytest.mark.parametrize("keys", [{}, {"deploy": {"restart_policy": {"condition": "none"}}}], ids=["default", "no restarts"])
-@pytest.mark.parametrize("top", [{}, {"defaults": "1.3", "dialect": "compose"}], ids=["plain", "defaults"])
+@pytest.mark.parametrize("top", [{}, {"dialect": "compose"}], ids=["swarm", "compose"])
 @pytest.mark.parametrize(("image", "after"), [("web:fails-at-start", ["web:1"]), ("web:exits-1-after-1s", [])])
 def test_the_old_version_returns_to_its_data_only_if_the_new_program_never_ran(image, after, top, keys):
     async def story(cluster, _):
@@ -86,7 +86,7 @@ def migrating(version, top, migration="exits-0-after-1s"):
     return stack(top, web={"image": f"web:{version}", "depends_on": awaits}, migrate=migrate)
 
 
-@pytest.mark.parametrize("top", [{}, {"defaults": "1.2"}, {"defaults": "1.3"}, {"dialect": "compose"}], ids=str)
+@pytest.mark.parametrize("top", [{}, {"dialect": "compose"}], ids=str)
 def test_an_awaited_service_without_restarts_runs_once_for_each_version(top):
     async def story(cluster, host):
         started = []
@@ -101,11 +101,10 @@ def test_an_awaited_service_without_restarts_runs_once_for_each_version(top):
     play(migrating("1", top), story)
 
 
-def application(version, line="1.3"):
+def application(version):
     variables = {"environment": {"VERSION": version}}
     awaits = {"migrate": {"condition": "service_completed_successfully"}}
     return stack(
-        {"defaults": line},
         db={"image": "postgres:1", "volumes": ["data:/var/lib/postgresql/data"], **variables},
         migrate={
             "image": "migrate:exits-0-after-1s",
@@ -117,18 +116,17 @@ def application(version, line="1.3"):
     )
 
 
-@pytest.mark.parametrize(("line", "first"), [("1.3", ["shop_worker.1", "shop_db.1"]), ("1.2", ["shop_db.1", "shop_worker.1"])])
 @pytest.mark.parametrize("command", ["apply", "restart shop", "stack rm shop --yes"])
-def test_only_the_newer_line_stops_a_worker_before_its_database(command, line, first):
+def test_a_worker_stops_before_its_database(command):
     async def story(cluster, host):
         ended = []
         host.exit_watchers.append(lambda _, container: ended.append(container.slot))
         if command == "apply":
-            result = await cluster.run_on_file("apply", application("2", line))
+            result = await cluster.run_on_file("apply", application("2"))
         else:
             result = await cluster.run(*command.split())
         assert result.exit_code == 0, result.output
         await asyncio.sleep(15)
-        assert [slot for slot in ended if "migrate" not in slot] == first
+        assert [slot for slot in ended if "migrate" not in slot] == ["shop_worker.1", "shop_db.1"]
 
-    play(application("1", line), story)
+    play(application("1"), story)

@@ -38,10 +38,10 @@ NAMED_MOUNTS = [kind for kind in MOUNTS if kind != "anonymous volume"]
 class Shop(ProgramCluster):
     """The last word of an image's tag says what it does."""
 
-    def __init__(self, kind, line, nodes):
+    def __init__(self, kind, dialect, nodes):
         super().__init__(dict.fromkeys(("db", "app", "tool"), Program()), nodes=nodes)
         self.mount, self._volume = MOUNTS[kind]
-        self._top = {"defaults": line, "dialect": "compose"} if line else {}
+        self._top = {"dialect": dialect}
         self.started = []
         for node in self.simulated.nodes:
             node.host.behaviour_of = lambda image: BEHAVIOURS.get(image.rpartition("-")[2], ImageBehaviour())
@@ -77,9 +77,9 @@ class Shop(ProgramCluster):
         return self.started[self.started.index(image) :]
 
 
-def play(story, kind="volume", line="1.3", nodes=1):
+def play(story, kind="volume", dialect="compose", nodes=1):
     async def main():
-        async with Shop(kind, line, nodes).running() as shop:
+        async with Shop(kind, dialect, nodes).running() as shop:
             await story(shop)
 
     run(main())
@@ -90,15 +90,15 @@ async def convert_and_crash(shop):
     assert (await shop.apply(web="app:1", db=shop.db("db:2-crashes"))).exit_code == FAILED
 
 
-@pytest.mark.parametrize("line", ["1.3", ""])
+@pytest.mark.parametrize("dialect", ["compose", "swarm"])
 @pytest.mark.parametrize("kind", NAMED_MOUNTS)
-def test_the_old_version_stays_away_if_the_next_release_finds_no_node(kind, line):
+def test_the_old_version_stays_away_if_the_next_release_finds_no_node(kind, dialect):
     async def story(shop):
         await convert_and_crash(shop)
         assert (await shop.apply(web="app:1", db=shop.db("db:3", **NOWHERE))).exit_code == FAILED
         assert "db:1" not in shop.starts_since("db:2-crashes")
 
-    play(story, kind, line)
+    play(story, kind, dialect)
 
 
 SECOND_COMMITS = {

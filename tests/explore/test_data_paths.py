@@ -11,7 +11,6 @@ from stackd.images.model import ImageSettings
 from tests.explore import virtual_cli
 from tests.explore.hints.server import Server
 from tests.explore.search import replay
-from tests.explore.shapes import LINE
 from tests.explore.world import Command
 from tests.support.simulator.host import FakeVolume
 from tests.support.simulator.loop import run
@@ -272,7 +271,7 @@ def test_a_proven_loss_keeps_waiting_after_another_stack_was_deployed():
     async def story(shop):
         await shop.release(db("app:files", "data:/srv"))
         blog = json.dumps({"services": {"site": {"image": "app:1"}}})
-        shop.push({"shop/stack.yaml": shop._stack, "blog.yaml": blog, ".stackd.yaml": json.dumps({"defaults": LINE})})
+        shop.push({"shop/stack.yaml": shop._stack, "blog.yaml": blog})
         await shop.output("sync main")
         assert "blog" in shop.cluster.view.stacks
         await shop.cluster.kill_agent(shop.cluster.nodes[0])
@@ -289,15 +288,6 @@ def test_the_records_stand_in_for_a_node_that_is_away(second, waits):
         await shop.cluster.kill_agent(shop.cluster.nodes[0])
         await shop.release(second)
         assert bool(await shop.wait_message()) == waits
-
-    play(story, POSTGRES)
-
-
-def test_an_older_node_holds_nothing_back(monkeypatch):
-    monkeypatch.setattr("stackd.agent.node_describer.DATA_PATHS_FEATURE", "other")
-
-    async def story(shop):
-        assert await shop.release(MOVED)
 
     play(story, POSTGRES)
 

@@ -6,11 +6,7 @@ from types import SimpleNamespace
 from unittest import mock
 
 import pytest
-from msgspec.structs import replace
 
-from stackd.api.control.commits import CommitResultView
-from stackd.api.control.service import Revisions, Services
-from stackd.cli.wait import inferred_ending
 from stackd.engine.admit.commands.releases import revert
 from stackd.manager.notify import topics
 from stackd.manager.notify.schedule import NotificationSchedule
@@ -34,30 +30,9 @@ PROMPT_SECONDS = 2.5
 """A command ends this soon after the last process has begun to serve or has ended, plus the monitor period."""
 
 
-class OlderManager:
-    """Answers as a manager with 1.5, which has no endings. Its readers use only the fields that a 1.5 command line reads."""
-
-    def __init__(self, world):
-        self._world = world
-
-    async def call(self, method, request):
-        return self._older(await self._world.call(method, request))
-
-    async def stream(self, method, request):
-        async for response in self._world.stream(method, request):
-            yield self._older(response)
-
-    def _older(self, response):
-        if isinstance(response, Services | CommitResultView):
-            return replace(response, ending=None)
-        if isinstance(response, Revisions):
-            return replace(response, items=tuple(replace(row, ending=None) for row in response.items))
-        return response
-
-
-async def read(run, manager, *arguments):
+async def read(run, *arguments):
     command = Command((*arguments, "--timeout", "0"))
-    await virtual_cli.run_command(command, manager)
+    await virtual_cli.run_command(command, run.world)
     return command
 
 
@@ -82,13 +57,13 @@ async def watch_alerts(run, alerts):
         await asyncio.sleep(1)
 
 
-async def fail(run, step, manager, *, new_leader_after=None):
+async def fail(run, step, *, new_leader_after=None):
     """Deploy a bad release, and return the commands that have waited for it, and the times of its commit statuses."""
     await run.perform(Step(step))
     commit, statuses = run.newest_commit, {}
     watcher = asyncio.ensure_future(watch_status(run, statuses))
     lines = [("sync", SOURCE, "--wait"), ("sync", SOURCE, "--wait", "--commit", commit), ("wait", STACK)]
-    readers = asyncio.gather(*(read(run, manager, *line) for line in lines))
+    readers = asyncio.gather(*(read(run, *line) for line in lines))
     if new_leader_after is not None:
         await asyncio.sleep(new_leader_after)
         watcher.cancel()
@@ -99,11 +74,10 @@ async def fail(run, step, manager, *, new_leader_after=None):
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_readers_report_what_has_run_and_search_no_history(case, monkeypatch):
-    monkeypatch.delattr(inferred_ending, "_find")
+def test_readers_report_what_has_run(case):
     shape, step = case.split()
     with simulation(shape_named(shape), 1) as (run, advance):
-        commands, statuses = advance(fail(run, step, run.world))
+        commands, statuses = advance(fail(run, step))
         back_at = check_against_processes(run, commands)
         assert "converged" not in statuses
         assert back_at <= statuses["failed"] < math.inf
@@ -111,20 +85,12 @@ def test_readers_report_what_has_run_and_search_no_history(case, monkeypatch):
         assert run.violations == {}
 
 
-@pytest.mark.parametrize("case", CASES)
-def test_readers_report_what_has_run_with_an_older_manager(case):
-    shape, step = case.split()
-    with simulation(shape_named(shape), 1) as (run, advance):
-        commands, _ = advance(fail(run, step, OlderManager(run.world)))
-        check_against_processes(run, commands)
-
-
 @pytest.mark.parametrize("seconds", [1, 2, 4, 7])
 @pytest.mark.parametrize("case", CASES[:3])
 def test_readers_report_what_has_run_despite_a_new_leader(case, seconds):
     shape, step = case.split()
     with simulation(shape_named(shape), 1, checks=(Endings, CHECKS[0])) as (run, advance):
-        commands, _ = advance(fail(run, step, run.world, new_leader_after=seconds))
+        commands, _ = advance(fail(run, step, new_leader_after=seconds))
         check_against_processes(run, commands)
         assert run.violations == {}
 
@@ -136,7 +102,7 @@ def test_alerts_report_what_has_run(case):
 
     async def story(run):
         watcher = asyncio.ensure_future(watch_alerts(run, alerts))
-        commands, _ = await fail(run, step, run.world)
+        commands, _ = await fail(run, step)
         assert watcher.cancel(), watcher.exception()
         return commands
 
@@ -155,7 +121,7 @@ def test_alerts_report_what_has_run(case):
 def test_history_and_dashboard_report_what_has_run(case):
     shape, step = case.split()
     with simulation(shape_named(shape), 1) as (run, advance):
-        commands, _ = advance(fail(run, step, run.world))
+        commands, _ = advance(fail(run, step))
         is_back = bool(check_against_processes(run, commands))
         for command in ("history", f"history {STACK}"):
             lines = User(run, advance).stackd(command).splitlines()
@@ -169,7 +135,7 @@ def test_history_and_dashboard_report_what_has_run(case):
 def test_commands_dont_wait_for_a_revert_that_has_met_an_internal_error():
     with simulation(shape_named("reverting"), 1, checks=(Endings,)) as (run, advance):
         with mock.patch.object(revert, "_build_revert", side_effect=ZeroDivisionError):
-            commands, _ = advance(fail(run, "crash", run.world))
+            commands, _ = advance(fail(run, "crash"))
         assert not check_against_processes(run, commands)
         assert run.violations == {}
         assert advance(run.history())[0].ending.decision == "refused"

@@ -17,13 +17,13 @@ def ordered(order):
     return {"deploy": {"update_config": {"order": order}}}
 
 
-def reports_of_crash(line, keys, log="ImportError"):
+def reports_of_crash(keys, log="ImportError"):
     """Return the error and the status after a release in which the new task of `app` exits while it loads."""
 
     def file(image):
         proxy = {"image": "nginx:1", "depends_on": ["app"], "x-stackd": {"route": "shop.example.com:80"}}
         services = {"proxy": proxy, "app": {"image": image, **keys}}
-        return json.dumps({"x-stackd": {"defaults": line} if line else {}, "services": services, "volumes": {"files": {}}})
+        return json.dumps({"services": services, "volumes": {"files": {}}})
 
     async def main():
         async with ProgramCluster(PROGRAMS, nodes=1).running() as cluster:
@@ -43,17 +43,17 @@ def reports_of_crash(line, keys, log="ImportError"):
 
 
 @pytest.mark.parametrize(
-    ("line", "keys", "is_named"),
+    ("keys", "is_named"),
     [
-        ("1.3", {}, True),
-        ("1.2", ROUTED, True),
-        ("1.3", ordered("stop-first"), False),
-        ("1.3", ordered("start-first"), False),
-        ("", ROUTED | ordered("start-first"), False),
+        ({}, True),
+        (ROUTED, True),
+        (ordered("stop-first"), False),
+        (ordered("start-first"), False),
+        (ROUTED | ordered("start-first"), False),
     ],
 )
-def test_collision_with_the_old_task_names_stop_first_if_the_line_chose_the_order(line, keys, is_named):
-    for text in reports_of_crash(line, keys, "could not acquire the scheduler lock"):
+def test_collision_with_the_old_task_names_stop_first_if_stackd_chose_the_order(keys, is_named):
+    for text in reports_of_crash(keys, "could not acquire the scheduler lock"):
         assert ("`order: stop-first`" in text) == is_named
 
 
@@ -69,19 +69,18 @@ def test_collision_with_the_old_task_names_stop_first_if_the_line_chose_the_orde
     ],
 )
 def test_only_a_log_that_shows_a_collision_names_stop_first(log, is_named):
-    for text in reports_of_crash("1.3", {}, log):
+    for text in reports_of_crash({}, log):
         assert ("`order: stop-first`" in text) == is_named
 
 
 @pytest.mark.parametrize(
-    ("line", "keys", "is_named"),
+    ("keys", "is_named"),
     [
-        ("1.3", UPLOADS, True),
-        ("1.3", UPLOADS | {"environment": {"DB": "/app/media/app.sqlite3"}}, False),
-        ("1.3", UPLOADS | {"x-stackd": {"volumes": {"shared": ["/app/media"]}}}, False),
-        ("1.2", UPLOADS, False),
+        (UPLOADS, True),
+        (UPLOADS | {"environment": {"DB": "/app/media/app.sqlite3"}}, False),
+        (UPLOADS | {"x-stackd": {"volumes": {"shared": ["/app/media"]}}}, False),
     ],
 )
-def test_outage_names_the_mount_that_two_versions_might_share(line, keys, is_named):
-    for text in reports_of_crash(line, keys):
+def test_outage_names_the_mount_that_two_versions_might_share(keys, is_named):
+    for text in reports_of_crash(keys):
         assert ("`x-stackd.volumes.shared: [/app/media]`" in text) == is_named

@@ -12,7 +12,7 @@ from tests.support.builders.live_manager import at_once
 SCENARIOS = (
     "pair-window good partner-crash open-window",
     "pair-approval good partner-crash approve",
-    "approval@none late-image good approve-older",
+    "approval-commits late-image good approve-older",
     "approval late-image good approve",
     "approval rollback git-revert",
     "window sick service-rollback",

@@ -18,7 +18,7 @@ LONGER = {"stop_grace_period": "5m"}
 
 def stack(image, *, order="stop-first", replicas=1, **keys):
     web = {"image": image, "deploy": {"replicas": replicas, "update_config": {"order": order}}, **keys}
-    return json.dumps({"x-stackd": {"defaults": "1.3"}, "services": {"web": web}})
+    return json.dumps({"services": {"web": web}})
 
 
 def play(story, **keys):

@@ -10,6 +10,8 @@ from tests.explore.inner_tiers_support import LOAD_SECONDS, play, stack
 
 SWITCH = "`x-stackd.update.wait_for_ports: false`"
 EXPOSED = {"expose": [8000]}
+STOPS_FIRST = {"deploy": {"update_config": {"order": "stop-first"}}}
+PAUSES = {"deploy": {"update_config": {"failure_action": "pause"}}}
 
 
 def programs(cluster):
@@ -26,82 +28,82 @@ async def timed(cluster, command):
     return result, cluster.now() - started_at
 
 
-@pytest.mark.parametrize("line", ["", "1.2", "1.3"])
-def test_a_release_that_crashes_while_it_loads_fails_after_the_monitor_period_too(line):
+@pytest.mark.parametrize(("keys", "code"), [({}, 6), (STOPS_FIRST, 6), (PAUSES, 5)])
+def test_a_release_that_crashes_while_it_loads_fails_after_the_monitor_period_too(keys, code):
     async def story(cluster):
-        applying = asyncio.create_task(cluster.run_on_file("apply", stack("app:2", line)))
+        applying = asyncio.create_task(cluster.run_on_file("apply", stack("app:2", keys)))
         await asyncio.sleep(LOAD_SECONDS - 2)
         new = programs(cluster)[-1]
         new.host.end(new.container, 1)
-        assert (await applying).exit_code == (6 if line else 5)
+        assert (await applying).exit_code == code
 
-    play(stack("app:1", line), story)
+    play(stack("app:1", keys), story)
 
 
-@pytest.mark.parametrize(("line", "waits"), [("", False), ("1.2", True)])
-def test_connections_wait_for_a_loading_tier_only_with_the_line_and_its_peers_find_it_at_once(line, waits):
+@pytest.mark.parametrize(("extension", "waits"), [({}, True), ({"hold_connections": False}, False)])
+def test_connections_wait_for_a_loading_tier_unless_told_not_to_and_its_peers_find_it_at_once(extension, waits):
     async def story(cluster):
-        await cluster.run_on_file("apply", stack("app:2", line), "--detach")
+        await cluster.run_on_file("apply", stack("app:2", STOPS_FIRST, **extension), "--detach")
         for seconds, is_expected_to_wait in ((2, waits), (8, waits), (LOAD_SECONDS - 8, False)):
             await asyncio.sleep(seconds)
             view = cluster.simulated.view
             assert connections_wait(view, view.service_named("shop_app")) is is_expected_to_wait
             assert takes_traffic(view, view.tasks.get(programs(cluster)[0].container.task_id))
 
-    play(stack("app:1", line), story)
+    play(stack("app:1", STOPS_FIRST, **extension), story)
 
 
-@pytest.mark.parametrize(("line", "keys"), [("", EXPOSED), ("1.2", EXPOSED), ("1.3", {}), ("1.3", {"expose": [9000]})])
+@pytest.mark.parametrize("keys", [{}, STOPS_FIRST, {"expose": [9000]}])
 @pytest.mark.parametrize("image", ["silent:2", "local:2"])
-def test_a_silent_release_is_only_delayed_and_the_next_is_not(line, keys, image):
+def test_a_silent_release_is_only_delayed_and_the_next_is_not(keys, image):
     async def story(cluster):
-        released, seconds = await timed(cluster, cluster.run_on_file("apply", stack(image, line, keys)))
+        released, seconds = await timed(cluster, cluster.run_on_file("apply", stack(image, keys)))
         assert (released.exit_code, images(cluster)) == (0, [image])
         assert 60 < seconds < 80
         assert "shop_app no longer listens on 0.0.0.0:8000" in released.output
         await asyncio.sleep(60)
-        assert bool(await cluster.problems()) is (keys == EXPOSED)
-        released, seconds = await timed(cluster, cluster.run_on_file("apply", stack("silent:3", line, keys)))
+        assert not await cluster.problems()
+        released, seconds = await timed(cluster, cluster.run_on_file("apply", stack("silent:3", keys)))
         assert released.exit_code == 0
         assert seconds < 10
 
-    play(stack("app:1", line, keys), story)
+    play(stack("app:1", keys), story)
 
 
 @pytest.mark.parametrize("image", ["silent:2", "local:2", "metrics-only:2"])
-def test_with_the_newer_line_a_release_without_its_exposed_port_fails_while_the_old_task_serves(image):
+def test_a_release_without_its_exposed_port_fails_while_the_old_task_serves(image):
     async def story(cluster):
         (old,) = programs(cluster)
-        released = await cluster.run_on_file("apply", stack(image, "1.3", EXPOSED))
+        released = await cluster.run_on_file("apply", stack(image, EXPOSED))
         assert (released.exit_code, programs(cluster)) == (6, [old])
         assert SWITCH in released.output.rpartition("error[")[2]
-        switched_off = stack(image, "1.3", EXPOSED, update={"wait_for_ports": False})
+        switched_off = stack(image, EXPOSED, update={"wait_for_ports": False})
         assert (await cluster.run_on_file("apply", switched_off)).exit_code == 0
 
-    play(stack("both:1", "1.3", EXPOSED), story)
+    play(stack("both:1", EXPOSED), story)
 
 
-@pytest.mark.parametrize("line", ["", "1.3"])
+@pytest.mark.parametrize("order", [{}, STOPS_FIRST["deploy"]], ids=["default", "stop-first"])
 @pytest.mark.parametrize(("image", "least"), [("silent:2", 60), ("app:2", 3 * LOAD_SECONDS)])
-def test_a_release_waits_once_for_silent_replicas_and_for_each_that_listens(line, image, least):
-    keys = {"deploy": {"replicas": 3}}
+def test_a_release_waits_once_for_silent_replicas_and_for_each_that_listens(order, image, least):
+    keys = {"deploy": {"replicas": 3, **order}}
 
     async def story(cluster):
-        released, seconds = await timed(cluster, cluster.run_on_file("apply", stack(image, line, keys)))
+        released, seconds = await timed(cluster, cluster.run_on_file("apply", stack(image, keys)))
         assert (released.exit_code, images(cluster)) == (0, [image] * 3)
         assert least < seconds < least + 35
         assert ("no longer listens" in released.output) is (image == "silent:2")
 
-    play(stack("app:1", line, keys), story)
+    play(stack("app:1", keys), story)
 
 
 def test_one_of_two_exposed_ports_is_enough():
     keys = {"expose": [8000, 9090]}
 
     async def story(cluster):
-        assert (await cluster.run_on_file("apply", stack("metrics-only:2", "1.3", keys))).exit_code == 0
+        assert (await cluster.run_on_file("apply", stack("metrics-only:2", keys))).exit_code == 0
 
-    play(stack("both:1", "1.3", keys), story)
+    play(stack("both:1", keys), story)
 
 
 @pytest.mark.parametrize(("keys", "is_awaited"), [({}, False), ({"expose": [50051]}, True)])
@@ -114,15 +116,15 @@ def test_a_port_in_the_ephemeral_range_counts_only_if_it_is_exposed(keys, is_awa
 
 
 @pytest.mark.parametrize(("program", "most"), [("app", 2), ("silent", 1)])
-def test_with_the_newer_line_only_a_tier_that_listens_runs_twice(program, most):
+def test_only_a_tier_that_listens_runs_twice(program, most):
     async def story(cluster):
         counts = []
         cluster.simulated.nodes[0].host.watchers.append(lambda *_: counts.append(len(programs(cluster))))
-        assert (await cluster.run_on_file("apply", stack(f"{program}:2", "1.3"))).exit_code == 0
+        assert (await cluster.run_on_file("apply", stack(f"{program}:2"))).exit_code == 0
         assert (await cluster.run("service", "rollback", "shop_app")).exit_code == 0
         assert counts == [most, most]
 
-    play(stack(f"{program}:1", "1.3"), story)
+    play(stack(f"{program}:1"), story)
 
 
 def test_after_a_stop_a_dependent_starts_while_its_dependency_loads():
@@ -141,15 +143,14 @@ def test_after_a_stop_a_dependent_starts_while_its_dependency_loads():
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
-        ({}, 'can fail until the new task listens; to let them wait, add `defaults: "1.3"`'),
         ({}, "ready once it listens on 0.0.0.0:8000, or else after 60 s"),
-        ({"hold_connections": True}, "requests from other services wait up to 30 s"),
-        ({"keys": {"healthcheck": {"test": "true"}}}, "requests from other services wait up to 30 s"),
-        ({"line": "1.2", "hold_connections": False}, "fail while no task listens; remove `hold_connections: false`"),
-        ({"line": "1.3"}, "requests from other services go to ready tasks throughout"),
-        ({"line": "1.3", "keys": EXPOSED}, "without any of its exposed ports, the release fails after 30 s"),
-        ({"line": "1.3", "update": {"wait_for_ports": False}}, "remove `wait_for_ports: false`, or add a health check"),
-        ({"line": "1.3", "keys": {"deploy": {"endpoint_mode": "dnsrr"}}}, "remove `endpoint_mode: dnsrr`"),
+        ({"keys": STOPS_FIRST}, "requests from other services wait up to 30 s"),
+        ({"keys": STOPS_FIRST | {"healthcheck": {"test": "true"}}}, "requests from other services wait up to 30 s"),
+        ({"keys": STOPS_FIRST, "hold_connections": False}, "fail while no task listens; remove `hold_connections: false`"),
+        ({}, "requests from other services go to ready tasks throughout"),
+        ({"keys": EXPOSED}, "without any of its exposed ports, the release fails after 30 s"),
+        ({"update": {"wait_for_ports": False}}, "remove `wait_for_ports: false`, or add a health check"),
+        ({"keys": {"deploy": {"endpoint_mode": "dnsrr"}}}, "remove `endpoint_mode: dnsrr`"),
     ],
 )
 def test_a_plan_foretells_the_requests_of_a_tier(options, expected):
@@ -162,8 +163,8 @@ def test_a_plan_foretells_the_requests_of_a_tier(options, expected):
 
 def test_a_plan_foretells_no_requests_of_a_worker():
     async def story(cluster):
-        planned = await cluster.run_on_file("plan", stack("silent:2", "1.3"))
+        planned = await cluster.run_on_file("plan", stack("silent:2"))
         assert "for a while no task runs" in planned.output
         assert "requests" not in planned.output
 
-    play(stack("silent:1", "1.3"), story)
+    play(stack("silent:1"), story)

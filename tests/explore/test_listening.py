@@ -1,7 +1,6 @@
 """What users see of a release that doesn't listen where its route leads, and how they get out of it."""
 
 import json
-from dataclasses import replace
 
 import pytest
 
@@ -9,7 +8,9 @@ from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.redaction.plan_facts import rollout_notes
 from tests.explore.operations import NO_TIMEOUT, deploy_files
 from tests.explore.search import simulation
-from tests.explore.shapes import SHAPES, SOURCE, STACK, Build, shape_named
+from tests.explore.shapes import SOURCE, STACK, Build, shape_named
+
+STOPS_FIRST = "web.no-check.single.route"
 
 
 def with_route_to(run, build, port):
@@ -21,7 +22,7 @@ def with_route_to(run, build, port):
 
 @pytest.mark.parametrize("seconds", [9, 40], ids=["before the deadline", "after it"])
 def test_a_wrong_port_is_shown_within_seconds_and_a_corrected_route_ends_the_wait(seconds):
-    with simulation(replace(SHAPES["usual@none"], is_applied=True), seed=1, checks=()) as (run, advance):
+    with simulation(shape_named(f"{STOPS_FIRST}.apply"), seed=1, checks=()) as (run, advance):
         moved = Build(1, port=3000)
         wrong = advance(deploy_files(run, with_route_to(run, moved, 8000), *NO_TIMEOUT))
         advance(run.wait(seconds))
@@ -43,25 +44,16 @@ def planned(run, advance):
     return service
 
 
+WAIT = "wait up to 30 s (250 for each route, 1000 in all); open connections get 1 s (drain_time) before the stop signal"
+GO_ON = "go to ready tasks throughout; those in progress get 60 s"
+
+
 @pytest.mark.parametrize(
-    ("shape", "ready", "requests", "survives_crash"),
-    [
-        ("usual@none", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
-        ("usual.volume@1.2", READY, "wait up to 30 s (250 for each route, 1000 in all)", False),
-        ("usual@1.2", READY, "go to ready tasks throughout", True),
-        ("start-first@none", READY, "go to ready tasks throughout", True),
-    ],
+    ("shape", "requests", "survives_crash"),
+    [(STOPS_FIRST, WAIT, False), ("usual.volume", WAIT, False), ("usual", GO_ON, True), ("start-first", GO_ON, True)],
 )
-def test_a_plan_foretells_the_outcome_and_its_conditions(shape, ready, requests, survives_crash):
+def test_a_plan_foretells_the_outcome_and_its_conditions(shape, requests, survives_crash):
     with simulation(shape_named(shape), seed=1) as (run, advance):
         service = planned(run, advance)
-    assert (service.ready, not service.if_crashes) == (ready, survives_crash)
-    assert f"requests   {requests}; open connections get 1 s (drain_time) before the stop signal" in rollout_notes(service)
-
-
-def test_a_plan_promises_nothing_of_older_nodes(monkeypatch):
-    monkeypatch.setattr("stackd.manager.deploy.plan_requests.LEVEL_8_SPECS", "a feature that no node has")
-    with simulation(SHAPES["usual@none"], seed=1) as (run, advance):
-        service = planned(run, advance)
-    assert service.ready.startswith("as soon as it runs, because")
-    assert service.requests.startswith("fail while no task runs, because")
+    assert (service.ready, not service.if_crashes) == (READY, survives_crash)
+    assert f"requests   {requests}" in "\n".join(rollout_notes(service))

@@ -14,7 +14,7 @@ from tests.explore.terminal import enter
 
 
 class OneVolumeName(Shape):
-    """Members in a file with the `defaults` line and a plain volume, of which each node has its own copy."""
+    """Members in a file with a plain volume, of which each node has its own copy."""
 
     def files(self, release, program):
         return Shape.files(replace(self, members=""), release, program)

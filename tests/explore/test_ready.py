@@ -11,18 +11,19 @@ from tests.explore.ready_support import WARM_UP_SECONDS, Site
 from tests.support.simulator.loop import run
 
 CAUSE = "shop_web.1 answers GET /up with status 500"
+PAUSES = {"deploy": {"update_config": {"order": "stop-first", "failure_action": "pause"}}}
 
 
-def stack(image, line="1.3", *, others=None, keys=None, ready="/up", **extension):
+def stack(image, *, others=None, keys=None, ready="/up", **extension):
     web = {"image": image, "x-stackd": {"route": "shop.example.com:8000", **extension}, **(keys or {})}
     if ready:
         web["x-stackd"]["ready"] = ready
-    return json.dumps({"x-stackd": {"defaults": line} if line else {}, "services": {"web": web, **(others or {})}})
+    return json.dumps({"services": {"web": web, **(others or {})}})
 
 
-def tiers(back, line="1.3", front="proxy:1", **extension):
-    others = {"back": {"image": back, "expose": [8000], "x-stackd": extension}}
-    return stack(front, line, others=others, keys={"depends_on": ["back"]})
+def tiers(back, keys=None, front="proxy:1", **extension):
+    others = {"back": {"image": back, "expose": [8000], "x-stackd": extension, **(keys or {})}}
+    return stack(front, others=others, keys={"depends_on": ["back"]})
 
 
 def play(first, story):
@@ -188,19 +189,19 @@ def test_adding_changing_and_removing_the_key_replaces_no_task():
 
 def test_the_only_task_gets_visitors_but_fails_its_release_and_a_retry():
     async def story(site):
-        released = await site.apply(stack("errors:2", ""), code=5)
+        released = await site.apply(stack("errors:2", keys=PAUSES), code=5)
         assert CAUSE in released.output
         (new,) = site.serving("web")
         await asyncio.sleep(100)
         assert site.serving("web") == [new]
-        await site.apply(stack("errors:2", ""), code=5)
+        await site.apply(stack("errors:2", keys=PAUSES), code=5)
         await site.run("service", "resume", "shop_web")
         await asyncio.sleep(100)
         assert "update paused" in (await site.run("status")).output
         await site.expect(0, site.run("rollback", "shop", "--yes"))
         assert site.images() == ["app:1"]
 
-    play(stack("app:1", ""), story)
+    play(stack("app:1", keys=PAUSES), story)
 
 
 def test_a_held_task_gets_visitors_when_its_predecessor_dies():
@@ -305,26 +306,26 @@ def test_a_tier_that_breaks_the_unchanged_routed_service_is_rolled_back(command)
     play(tiers("app:1"), story)
 
 
-def test_without_the_line_such_a_tier_stays_failed_until_its_fix_and_is_no_rollback_target():
+def test_such_a_tier_that_pauses_stays_failed_until_its_fix_and_is_no_rollback_target():
     async def story(site):
-        await site.apply(tiers("errors:2", ""), code=5)
+        await site.apply(tiers("errors:2", PAUSES), code=5)
         await asyncio.sleep(100)
-        await site.apply(tiers("errors:2", ""), code=5)
-        await site.apply(tiers("app:3", ""))
+        await site.apply(tiers("errors:2", PAUSES), code=5)
+        await site.apply(tiers("app:3", PAUSES))
         await site.expect(0, site.run("rollback", "shop", "--yes"))
         assert site.images("back") == ["app:1"]
 
-    play(tiers("app:1", ""), story)
+    play(tiers("app:1", PAUSES), story)
 
 
 def test_a_paused_tier_recovers_when_the_request_passes_after_all():
     async def story(site):
-        await site.apply(tiers("warms:2", "", update={"progress_deadline": "15s"}), code=5)
+        await site.apply(tiers("warms:2", PAUSES, update={"progress_deadline": "15s"}), code=5)
         await asyncio.sleep(WARM_UP_SECONDS)
         assert "paused" not in (await site.run("status")).output
         assert site.simulated.view.stacks.get("shop").release_check is None
 
-    play(tiers("app:1", ""), story)
+    play(tiers("app:1", PAUSES), story)
 
 
 @pytest.mark.parametrize("others", [{}, {"back": {"image": "app:1", "deploy": {"replicas": 0}}}], ids=["removed", "emptied"])
@@ -339,10 +340,10 @@ def test_a_release_that_replaces_no_task_is_checked_too(others):
 
 def test_the_minute_begins_when_the_dependencies_are_ready():
     async def story(site):
-        released = await site.apply(tiers("slow:2", "", front="proxy:2", update={"wait_for_ports": True}))
+        released = await site.apply(tiers("slow:2", PAUSES, front="proxy:2", update={"wait_for_ports": True}))
         assert released.seconds > 100
 
-    play(tiers("app:1", ""), story)
+    play(tiers("app:1", PAUSES), story)
 
 
 @pytest.mark.parametrize("files", [stack, tiers], ids=["its own request", "the last request"])
@@ -359,13 +360,3 @@ def test_a_new_leader_judges_by_new_answers(files, image, left):
         assert site.images("web" if files is stack else "back") == [left]
 
     play(files("app:1"), story)
-
-
-def test_the_key_is_refused_while_a_node_would_ignore_it():
-    async def story(site):
-        refused = await site.run_on_file("apply", stack("app:2"))
-        assert "x-stackd.ready of shop_web needs a newer version of stackd on the node" in refused.output
-        assert site.images() == ["app:1"]
-
-    with mock.patch("stackd.agent.node_describer.SPEC_FEATURES", {level: f"specs-level-{level}" for level in range(6, 10)}):
-        play(stack("app:1", ready=None), story)

@@ -21,7 +21,7 @@ ROLLED_BACK = 6
 def stack(image, **keys):
     extension = {"route": "shop.example.com:8000", "update": {"progress_deadline": "30s"}}
     web = {"image": image, "x-stackd": extension, **keys}
-    return json.dumps({"x-stackd": {"defaults": "1.3"}, "services": {"web": web}, "volumes": {"data": {}}})
+    return json.dumps({"services": {"web": web}, "volumes": {"data": {}}})
 
 
 @dataclass

@@ -88,8 +88,6 @@ def test_a_rollback_keeps_its_pace_after_scaling_and_a_pause():
 
 
 def test_spelling_out_a_default_changes_no_definition_and_counts_for_earlier_releases():
-    """A release from before the upgrade is stored like one whose file omits the key."""
-
     async def story(cluster):
         before = cluster.processes()
         text = stack("web:2", START_FIRST, {"order": "stop-first"})

@@ -1,7 +1,5 @@
 """Scenarios that once violated a guarantee. Trace one with `python -m tests.explore SCENARIO`."""
 
-import re
-
 import pytest
 
 from tests.explore.search import replay
@@ -18,7 +16,7 @@ SCENARIOS = {
     "window sick service-rollback": "a sync doesn't restore a failed release while its fix waits for the window",
     "window close-window git-reset": "a used approval opens no window",
     "window bad-service lose-node 14+bad-service": "the automatic rollback of a worker needs no window",
-    "window@none unplaceable git-revert open-window": "an alarm ends when the window lets its fix in",
+    "window unplaceable git-revert open-window": "an alarm ends when the window lets its fix in",
     "pipeline good +good": "a second commit waits for the running migration",
     "pipeline wrong service-rollback": "a reverted release is no target for a rollback",
     "start-first new-port +rollback": "each task gets requests on the port of its own version",
@@ -46,7 +44,7 @@ SCENARIOS = {
     "pipeline good 9+rollback": "a user's rollback is not reported as an automatic revert",
     "pipeline crash +bad-service": "a sync reports its own commit, and not the revert of the next",
     "pipeline late-image +git-revert": "a commit that is reverted while it waits for its image never runs",
-    "approval@none late-image good approve-older": "a late image fails no migration, and its commit can be chosen",
+    "approval-commits late-image good approve-older": "a late image fails no migration, and its commit can be chosen",
     "moved-data restore-cluster choose back-up": "a restored cluster doesn't revive the copy from before a move",
     "data rebuild release back-up": "a rebuilt cluster neither starts empty unasked, nor expires the lost cluster's backup",
     "docker good +lose-node": "the wait for a lost node doesn't fail a good release",
@@ -105,13 +103,15 @@ SCENARIOS = {
     "reverting stop-worker good crash": "a stopped worker doesn't make a revert skip a release of web",
     "reverting update-good crash": "a revert returns to a manual change that worked",
     "reverting bad-service stop-worker git-revert": "a stopped service fails no commit that leaves it as it is",
-    "returning good shared-crash retry": "with the defaults line, the worker returns with web, also after a retry",
+    "returning good shared-crash retry": "the worker returns with web, also after a retry",
     "returning bad-service +git-revert": "a commit that is replaced during its rollback has one result",
     "web.reserve.revert drain good crash": "a replica without a node doesn't make a revert skip a release",
     "pausing crash-loop crash stack-rollback": "a rollback skips a version that only ever crash-looped",
     "pausing good update-crash stack-rollback": "the rollback of a bad manual change doesn't go one release too far",
     "applying good service-rollback git-revert": "applying the file that a service was rolled back to ends its drift",
     "built registry-outage": "a build that an outage has failed is retried without a person",
+    "pair-alone both-crash good": "each stack is reverted by itself, and the repair of one leaves the other alone",
+    "pair-staged-alone both-crash good": "a stack is promoted although the other stack of its commit has failed",
     "pair both-crash good": "stacks that were reverted together return together",
     "pair both-crash +partner-rollback": "a rollback succeeds while the other stack of its commit is reverted",
     "pair-staged both-crash good": "the repair of one stack frees the promotion of both",
@@ -124,7 +124,7 @@ SCENARIOS = {
     "database-commit crash +retry": "a sync of one commit that waits for a revert follows a retry",
     "database-applied crash +retry": "an apply that waits for a revert follows a retry",
     "short-history crash unplaceable": "a history of one task keeps the data's last writer beside the baseline",
-    "usual.volume.docker@1.2 unpullable +add-service": "a failure is reported after a new service's program has started",
+    "usual.volume.docker unpullable +add-service": "a failure is reported after a new service's program has started",
     "pair-window both-crash partner-crash open-window": "a stack that is still rolling back has failed too",
     "window git-revert service-rollback kill-task": "a job isn't superseded by the approval of its own commit",
 }
@@ -133,11 +133,3 @@ SCENARIOS = {
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_a_scenario_keeps_the_guarantees(scenario):
     assert replay(scenario) == {}, SCENARIOS[scenario]
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("scenario", [scenario for scenario in SCENARIOS if not re.search("@|^application", scenario)])
-def test_a_scenario_keeps_the_guarantees_without_the_line(scenario):
-    # Without the line, the revert begins at the crash, and leaves a later rollback nothing to undo.
-    steps = scenario.replace("both-crash +partner-rollback", "both-crash 1+partner-rollback")
-    assert replay(steps.replace(" ", "@none ", 1)) == {}, SCENARIOS[scenario]

@@ -12,11 +12,10 @@ UPLOADS = {"volumes": ["files:/app/media"]}
 @pytest.mark.parametrize(
     ("options", "is_mentioned"),
     [
-        ({"line": "1.3", "keys": UPLOADS}, True),
-        ({"line": "1.3", "keys": UPLOADS, "volumes": {"shared": ["/app/media"]}}, False),
-        ({"line": "1.3", "keys": UPLOADS | {"environment": {"DB": "/app/media/app.sqlite3"}}}, False),
-        ({"line": "1.3", "keys": UPLOADS | {"command": ["mysqld"]}}, False),
-        ({"line": "1.2", "keys": UPLOADS}, False),
+        ({"keys": UPLOADS}, True),
+        ({"keys": UPLOADS, "volumes": {"shared": ["/app/media"]}}, False),
+        ({"keys": UPLOADS | {"environment": {"DB": "/app/media/app.sqlite3"}}}, False),
+        ({"keys": UPLOADS | {"command": ["mysqld"]}}, False),
     ],
 )
 def test_a_plan_names_the_mount_that_prevents_start_first(options, is_mentioned):

@@ -31,7 +31,7 @@ class VisitedCluster(ProgramCluster):
 
     async def apply(self, image, **keys):
         web = {"image": image, "x-stackd": {"route": {"host": HOST, "port": 8000, "tls": "off"}}, **keys}
-        stack = {"x-stackd": {"defaults": "1.3"}, "services": {"web": web}, "volumes": {"data": {}}}
+        stack = {"services": {"web": web}, "volumes": {"data": {}}}
         return await self.run_on_file("apply", json.dumps(stack))
 
     async def outages(self):

@@ -16,7 +16,7 @@ class Pipeline(Server):
     def __init__(self, promote):
         super().__init__(uses_git=True)
         self.behaviours["web:bad"] = ImageBehaviour(exits_after=1, exit_code=1)
-        self._settings = {"promote": promote, "defaults": "1.3", "environments": {"staging": {}, "live": {}}}
+        self._settings = {"promote": promote, "environments": {"staging": {}, "live": {}}}
 
     def release(self, image, **keys):
         files = {".stackd.yaml": self._settings, "shop/stack.yaml": {"services": {"web": {"image": image, **keys}}}}

@@ -7,7 +7,7 @@ from tests.explore.terminal import enter, hints_of, release
 
 
 def test_a_commit_for_a_stopped_stack_ends_the_wait_and_is_promoted_only_after_the_start():
-    with simulation(SHAPES["approval@none"], seed=1) as (run, advance):
+    with simulation(SHAPES["approval-commits"], seed=1) as (run, advance):
         assert advance(enter(run, f"stop {STACK}-{STAGING}")).exit_code == 0
         started = len(run.world.processes())
         advance(release(run, "good"))

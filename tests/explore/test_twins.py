@@ -38,11 +38,11 @@ def test_a_neighbour_changes_nothing(scenario):
 
 
 @pytest.mark.parametrize("scenario", ALONE_SCENARIOS)
-def test_a_neighbour_changes_nothing_only_with_the_key(scenario):
+def test_a_neighbour_changes_nothing_unless_both_are_in_one_revert_group(scenario):
     shape, steps = parse_scenario(scenario)
     assert twins.compare(shape, steps) == {}, ALONE_SCENARIOS[scenario]
     what = "an exit code" if "readme" in scenario else "what is deployed"
-    assert list(twins.compare(replace(shape, revert_group=""), steps)) == [f"10: a neighbour changes {what}"]
+    assert list(twins.compare(replace(shape, reverts_together=True), steps)) == [f"10: a neighbour changes {what}"]
 
 
 def test_twins_differ_if_a_data_hold_stops_the_source(monkeypatch):

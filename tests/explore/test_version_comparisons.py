@@ -72,7 +72,7 @@ def shop(version, ready, *, web=None, route="shop.example.com:8000", **others):
         "exporter": {"image": f"exporter:{version}", "depends_on": ["db"]},
     }
     services |= {name: {"image": f"{name}:{version}", **keys} for name, keys in others.items()}
-    return json.dumps({"x-stackd": {"defaults": "1.3"}, "services": services, "volumes": {"data": {}, "files": {}}})
+    return json.dumps({"services": services, "volumes": {"data": {}, "files": {}}})
 
 
 def play(story, *arguments, **options):

@@ -9,7 +9,7 @@ import pytest
 from stackd.engine.state.values.write_checks import WriteVerdict
 from tests.explore.search import replay
 from tests.released.untidy.cluster import Program, ProgramCluster
-from tests.support.builders.whole_release import JOB, LINE, PAUSES, stack
+from tests.support.builders.whole_release import JOB, PAUSES, stack
 from tests.support.simulator.executor import FakeVolumes
 from tests.support.simulator.host import ImageBehaviour
 from tests.support.simulator.loop import run
@@ -89,7 +89,7 @@ def play(first, story):
     run(main())
 
 
-def file(image, keys=None, top=LINE, **others):
+def file(image, keys=None, top=None, **others):
     return stack(top, db=(image, DATA | (keys or {})), **others)
 
 
@@ -106,7 +106,7 @@ def file(image, keys=None, top=LINE, **others):
 )
 def test_a_version_that_wrote_nothing_returns_with_its_release_each_time(keys):
     def version(image, app):
-        return file(image, {"restart": "always"} | keys, LINE | {"dialect": "compose"}, web=app)
+        return file(image, {"restart": "always"} | keys, {"dialect": "compose"}, web=app)
 
     async def story(shop):
         plan = await shop.run_on_file("plan", version("db:2-refuses", "app:2"))
@@ -312,7 +312,7 @@ def test_restarts_go_on_if_another_failure_rules_out_the_revert():
     play(file("db:1", web=("app:1", PAUSES)), story)
 
 
-def test_an_older_node_keeps_the_failed_version():
+def test_a_node_that_could_take_no_baseline_keeps_the_failed_version():
     async def story(shop):
         with mock.patch.object(FakeVolumes, "take_baseline", return_value=None):
             await shop.apply(file("db:2-refuses"), STAYS)

@@ -1,8 +1,8 @@
 """Guarantee 10: another stack never changes what a stack runs, or the result of its deployments.
 
 The check needs no model of the right behavior. A history runs twice, with and without an event of the neighbour, and the owner
-of `app` must see the same in both. With `revert_group`, the event may be part of the owner's own commit. Only that commit's
-result may then differ, because it covers both stacks.
+of `app` must see the same in both. Without `revert_group: all`, the event may be part of the owner's own commit. Only that
+commit's result may then differ, because it covers both stacks.
 """
 
 import gc
@@ -33,7 +33,7 @@ TWIN_SPREAD = 4
 HISTORIES = ("good crash", "crash good", "good stack-rollback", "crash stack-rollback", "good service-rollback")
 
 ALONE_HISTORIES = ("good readme", "good +new-leader good")
-"""Further histories with `revert_group`: a commit that changes no stack, and a revert that the next leader carries out."""
+"""Further histories of a stack that is reverted alone: a commit that changes no stack, and a revert by the next leader."""
 
 GATED_HISTORIES = {
     "window": ("good open-window", "crash open-window", "crash open-window good"),
@@ -44,7 +44,7 @@ GATED_HISTORIES = {
 def scenarios(shape, events=EVENTS):
     """Yield the steps of each history with each event: before, in the middle of and after each step."""
     histories = GATED_HISTORIES.get(shape.gate, HISTORIES)
-    if shape.revert_group and not (shape.gate or shape.is_applied):
+    if not (shape.reverts_together or shape.gate or shape.is_applied):
         histories += ALONE_HISTORIES
     for history in histories:
         own = tuple(map(Step.parse, history.split()))
@@ -59,7 +59,7 @@ def _is_worth_trying(shape, event, before, after):
     if after and after[0].delay:  # the event would change what that step interrupts
         return False
     if event.name in JOINING_EVENTS:
-        return bool(shape.revert_group and after and after[0].name in ("good", "crash") and not event.delay)
+        return bool(not shape.reverts_together and after and after[0].name in ("good", "crash") and not event.delay)
     if event.name == f"{NEIGHBOUR}-busy":  # it costs as much as ten others
         return bool(before and not event.delay)
     return True

@@ -58,13 +58,13 @@ MUTANTS = (
     Mutant(
         11,
         Bug("no task has to listen", "stackd.manager.dispatcher.assignments:awaited_ports", _returns(None)),
-        "usual@none",
+        "usual",
         ("good",),
     ),
     Mutant(
         11,
         Bug("no request waits", "stackd.engine.slots.routes.request_waits:_is_expected", _returns(False)),
-        "usual.volume@none",
+        "usual.volume",
         ("good",),
     ),
     Mutant(

@@ -5,8 +5,7 @@ import copy
 
 import pytest
 
-from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume, RemoveVolume, ReportBackup
+from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume, ReportBackup
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.values.data_identity import DataIdentity
@@ -31,10 +30,9 @@ NAME = "shop_data"
 DATABASE = TaskSpec(container=ContainerSpec(image="db:1", mounts=(Mount(type=MountType.VOLUME, source=NAME, target="/data"),)))
 
 
-def play(story, nodes=1, level=FEATURE_LEVEL, **settings):
+def play(story, nodes=1, **settings):
     async def main():
-        async with SimulatedCluster(1, nodes=nodes).running(upgraded_within=1e9) as cluster:
-            await cluster.submit(RaiseLevel(level=level))
+        async with SimulatedCluster(1, nodes=nodes).running() as cluster:
             await cluster.wait_for_nodes()
             service = ServiceSpec(name="db", task=DATABASE, settings=ServiceSettings(**settings))
             await cluster.deploy(StackSpec(name="shop", services=(service,)))
@@ -103,18 +101,6 @@ def test_one_replica_waits_on_a_reset_or_swapped_disk_until_a_user_accepts_it(is
         assert ([len(running(node)) for node in cluster.nodes], problems(cluster)) == ([1, 1], [])
 
     play(story, nodes=2, replicas=2)
-
-
-def test_upgrade_marks_a_volume_without_restarting_its_task():
-    async def story(cluster, home):
-        assert home.host.volumes[NAME].mark is None
-        await cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-        await asyncio.sleep(5)
-        (record,) = cluster.view.volumes.values()
-        assert home.host.volumes[NAME].mark == record.confirmed is not None
-        assert (home.host.starts.total(), problems(cluster)) == (1, [])
-
-    play(story, level=6)
 
 
 def second_host(cluster, node):

@@ -80,8 +80,8 @@ class Check:
         return self.exempt(self.run.awaits_data(), "never starts on empty or outdated data in place of its own data")
 
     def has_members(self, release):
-        """Return True if the replicas are members. The `defaults` line then gives their tasks `unhealthy: keep`."""
-        return bool(self.shape.members or (self.shape.line and self.shape.has_volume and release.replicas > 1))
+        """Return True if the replicas are members. Their tasks then get `unhealthy: keep`."""
+        return bool(self.shape.members or (self.shape.has_volume and release.replicas > 1))
 
     def awaits_member(self):
         """Return True while a member has no node with room for it, or with its data."""

@@ -59,7 +59,7 @@ class Gates(Check):
         elif service.startswith(f"{STACK}_worker"):
             is_undone = self.exempt(self.run.is_doing("stack-rollback"), "Manual and automatic rollbacks need no approval")
             releases = self._admitted if is_undone else self._admitted[-1:]
-            if before and self.exempt(self.shape.line and not before.build.is_good, "automatic rollbacks need no approval"):
+            if before and self.exempt(not before.build.is_good, "automatic rollbacks need no approval"):
                 releases = self._ever_admitted
             allowed = [one.worker if service == f"{STACK}_{one.worker_name}" else None for one in releases]
             self.require((after and after.build) in allowed, "a service changes ahead of its gate", service)

@@ -25,10 +25,9 @@ class Pages(Check):
 
     def _check_switch(self, tasks, processes):
         chosen = [choice.task for choice in first_choices(tasks)] or tasks
-        switches = self.exempt(self.shape.line, "which the `defaults` line sets", "specification/routes.md")
         for pair in combinations(chosen, 2):
             first, second = (processes[task.task] for task in pair)
-            if switches and first.slot == second.slot and first.build != second.build:
+            if first.slot == second.slot and first.build != second.build:
                 may_share = self.exempt(
                     any(task.is_canary or task.is_failing or self._record(task).failures for task in pair),
                     "Both tasks get traffic if the new task is a canary (on trial), is unhealthy, was started after a crash",

@@ -54,8 +54,8 @@ class Requests(Check):
         is_bad = service == WEB and after and not after.build.is_good
         if is_bad and self.exempt(after.build.kind not in NEVER_START, "crashes or is unreachable"):
             is_down = self.exempt(not self.run.serving(), "they may fail if a release is under way")
-            is_safe = self.shape.line and not self.shape.has_volume and not is_down
-            self._is_covered &= not self.exempt(not is_safe, "a crashing release takes a site down until you roll back")
+            has_data = self.exempt(self.shape.has_volume, "The service is down until you roll back")
+            self._is_covered &= not (is_down or has_data)
 
     def routes_changed(self):
         now, backends = self.world.now(), [process for process, _ in self.world.backends().values()]

@@ -29,7 +29,7 @@ class Reverts(Check):
             release = release._replace(worker=None)
         failing = [stack for stack in push.stacks if not self.seems_to_work(release.part(stack))]
         if self.shape.reverts and failing:
-            self._reverted = sorted({member for stack in failing for member in push.deployed_with(stack)})
+            self._reverted = sorted({member for stack in failing for member in push.reverted_with(stack)})
 
     def rolling_back(self, release):
         self._is_rolling_back = release is None

@@ -29,7 +29,6 @@ from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from tests.age.world import AgeingWorld
 from tests.explore.hints import runtime
-from tests.explore.shapes import LINE
 from tests.explore.simulated import MemoryRepository
 from tests.support.builders.live_manager import at_once
 from tests.support.simulator.host import behaviour_of
@@ -146,10 +145,9 @@ class Server(AgeingWorld):
     async def deploy(self, settings=None, extension=None, volume=None, **services):
         """Deploy these services, whatever comes of it. `extension` is the stack's `x-stackd`, and `volume` defines `data`."""
         is_first = self._stack is None
-        top = {"defaults": LINE} | (extension or {})
-        self._stack = json.dumps({"services": services, "volumes": {"data": volume or {}}, "x-stackd": top})
+        self._stack = json.dumps({"services": services, "volumes": {"data": volume or {}}, "x-stackd": extension or {}})
         if self.uses_git:
-            settings = json.dumps({"defaults": LINE} | (settings or {}))
+            settings = json.dumps(settings or {})
             self.push({"shop/stack.yaml": self._stack, "shop/Dockerfile": BUILT_PROGRAM, ".stackd.yaml": settings})
             if is_first:
                 await self.type(f"source add main --detach --git {self.repository}")

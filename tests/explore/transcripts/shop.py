@@ -46,7 +46,7 @@ volumes:
   db:
 """
 
-SETTINGS = 'defaults: "1.3"\nbuild: true\n'
+SETTINGS = "build: true\n"
 
 TRACEBACK = "Traceback (most recent call last):"
 LISTEN_SECONDS = 3

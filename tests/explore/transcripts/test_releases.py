@@ -7,7 +7,6 @@ import pytest
 
 from stackd.api.control.builders import SOURCE_WAITS
 from stackd.api.control.service import STATUS
-from stackd.base.errors import StackdError
 from tests.explore.transcripts.recording import check_transcript
 from tests.explore.transcripts.shop import COMPOSE, TRACEBACK, in_shop
 
@@ -126,8 +125,7 @@ def test_stopped_service_is_not_called_failed():
 
 
 @pytest.mark.parametrize("line", ["sync --wait", "sync --wait --commit {}"])
-@pytest.mark.parametrize("is_older", [False, True])
-def test_only_an_older_manager_is_asked_for_its_status_during_a_build(line, is_older):
+def test_the_manager_is_not_asked_for_its_whole_status_during_a_build(line):
     async def story(shop):
         await shop.deploy_first()
         methods = []
@@ -135,14 +133,12 @@ def test_only_an_older_manager_is_asked_for_its_status_during_a_build(line, is_o
 
         async def call(method, request):
             methods.append(method)
-            if is_older and method is SOURCE_WAITS:
-                raise StackdError("api.method.unknown", "unknown method")
             return await answer(method, request)
 
         shop.call = call
         text = await shop.enter(line.format(shop.commit("typo")))
         assert text.count("SyntaxError") == text.count("shop | #6 ERROR") == 1
         polls = [index for index, method in enumerate(methods) if method is SOURCE_WAITS]
-        assert (STATUS in methods[polls[0] : polls[-1]]) == is_older
+        assert STATUS not in methods[polls[0] : polls[-1]]
 
     in_shop(story)

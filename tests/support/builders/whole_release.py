@@ -5,7 +5,6 @@ import json
 
 from stackd.engine.slots.slots import is_live
 
-LINE = {"defaults": "1.3"}
 DATA = {"volumes": ["data:/srv"]}
 PUBLISHED = {"ports": ["8080:80"]}
 PAUSES = {"deploy": {"update_config": {"failure_action": "pause"}}}
@@ -13,11 +12,11 @@ JOB = {"deploy": {"mode": "replicated-job", "restart_policy": {"condition": "non
 MIGRATED = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
 
 
-def stack(top=LINE, **services):
+def stack(top=None, **services):
     """Return a stack file. A service is its image, or a pair of that and further keys."""
     pairs = {name: (given, {}) if isinstance(given, str) else given for name, given in services.items()}
     documents = {name: {"image": image, **keys} for name, (image, keys) in pairs.items()}
-    return json.dumps({"x-stackd": top, "services": documents, "volumes": {"data": {}}})
+    return json.dumps({"x-stackd": top or {}, "services": documents, "volumes": {"data": {}}})
 
 
 def images(team, name="shop"):

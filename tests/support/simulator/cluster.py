@@ -101,8 +101,9 @@ class SimulatedCluster:
     async def running(self, *, late: int = 0, upgraded_within: float = 0.0) -> AsyncIterator[SimulatedCluster]:
         """Run the simulated cluster for the duration of the block, then kill all its processes.
 
-        The last `late` nodes are not started. The features of the newest release are enabled at a random time within
-        `upgraded_within` seconds, as after a rolling upgrade. Raises Violation if any invariant check failed.
+        The last `late` nodes are not started. The cluster begins at the previous release's feature level, and reaches this
+        one's at a random time within `upgraded_within` seconds, as in a rolling upgrade. Raises Violation if any invariant
+        check failed.
         """
         async with asyncio.TaskGroup() as group:
             self._group = group

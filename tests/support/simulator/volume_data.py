@@ -12,10 +12,9 @@ import asyncio
 from collections import defaultdict
 from typing import NamedTuple
 
-from stackd.engine.state.model import Cluster, Event, Task
+from stackd.engine.state.model import Event
 from stackd.engine.state.status import Volume
 from stackd.engine.state.store import Changes
-from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import TABLE_OF, View
 from tests.support.simulator.host import Container, FakeHost
 
@@ -46,24 +45,11 @@ class VolumeDataChecker:
         """Tasks that may still start or write on an unreachable host after their replica was allowed to move on without its
         volume, by host, replica and volume. The data check ignores them.
         """
-        self._tracks_volumes = False
-        self._untracked: set[str] = set()
-        """Tasks whose node was already lost or removed when the cluster began to record which node has each volume. Nothing
-        ties their replicas to that node, so the data check ignores them.
-        """
         for host in hosts:
             host.watchers.append(self._check_start)
 
     def observe(self, past: View, present: View, changes: Changes) -> None:
-        """Note from a Raft log entry which replicas may now start without their volume data, and whether the cluster has been
-        upgraded far enough to record which node has each volume.
-        """
-        if not self._tracks_volumes:
-            self._tracks_volumes = any(
-                isinstance(row, Cluster) and row.feature_level >= Volume.needs_level for row in changes.puts
-            )
-            lost = (task.id for task in past.tasks.values() if _is_on_lost_node(present, task))
-            self._untracked.update(task_id for task_id in lost if self._tracks_volumes or task_id not in present.tasks)
+        """Note from a Raft log entry which replicas may now start without their volume data."""
         if not any(isinstance(row, Event) and row.kind.startswith("volume.") for row in changes.puts):
             return
         held = {row.key: set(row.holders) for row in changes.puts if isinstance(row, Volume)}
@@ -79,9 +65,7 @@ class VolumeDataChecker:
     def _check_start(self, host: FakeHost, container: Container) -> None:
         for volume in container.volumes:
             slot_volume = _SlotVolume(container.slot, volume)
-            if container.task_id in self._untracked or container.task_id in self._left_behind.get(
-                (host.hostname, slot_volume), ()
-            ):
+            if container.task_id in self._left_behind.get((host.hostname, slot_volume), ()):
                 continue
             present, expected = self._rows_by_host[host].get(slot_volume), self._rows.get(slot_volume)
             at = f"{asyncio.get_running_loop().time():.1f} s: {container.task_id} ({container.slot}) starts on {host.hostname}"
@@ -93,19 +77,11 @@ class VolumeDataChecker:
             self.found_again += expected is not None
             self._running[host.hostname, slot_volume] = container
             self._left_behind.pop((host.hostname, slot_volume), None)
-            if self._tracks_volumes:
-                asyncio.get_running_loop().call_later(
-                    WRITTEN_SECONDS, self._commit, host, container, container.pid, slot_volume
-                )
+            asyncio.get_running_loop().call_later(WRITTEN_SECONDS, self._commit, host, container, container.pid, slot_volume)
 
     def _commit(self, host: FakeHost, container: Container, pid: int, slot_volume: _SlotVolume) -> None:
         if container.running and container.pid == pid and (host.hostname, slot_volume) not in self._left_behind:
             self._rows[slot_volume] = self._rows_by_host[host][slot_volume] = self._rows.get(slot_volume, 0) + 1
-
-
-def _is_on_lost_node(view: View, task: Task) -> bool:
-    status = view.node_statuses.get(task.node_id)
-    return bool(task.node_id) and (status is None or status.state is NodeState.DOWN)
 
 
 def _tasks_of(view: View, service: str, slot: int) -> frozenset[str]:

@@ -5,13 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 
-import pytest
-
 from stackd.base.ids import TaskId
-from stackd.base.time import Instant
-from stackd.engine.state.model import Cluster
-from stackd.engine.state.store import Changes, Store
-from tests.support.builders.engine import ToyCluster
 from tests.support.simulator.host import FakeHost, ImageBehaviour
 from tests.support.simulator.loop import run
 from tests.support.simulator.volume_data import VolumeDataChecker
@@ -19,10 +13,7 @@ from tests.support.simulator.volume_data import VolumeDataChecker
 
 def make_hosts_and_checker() -> tuple[FakeHost, FakeHost, VolumeDataChecker]:
     hosts = [FakeHost(name, random.Random(1)) for name in ("east", "west")]
-    data, view = VolumeDataChecker(hosts), Store().view
-    raised = Cluster(id="c1", created_at=Instant(0), feature_level=2)
-    data.observe(view, view, Changes(1, Instant(0), (raised,)))
-    return hosts[0], hosts[1], data
+    return hosts[0], hosts[1], VolumeDataChecker(hosts)
 
 
 async def run_on(host: FakeHost, task: str, seconds: float = 5.0) -> None:
@@ -50,30 +41,6 @@ def test_simulator_detects_a_replica_that_starts_on_a_host_without_its_volume_da
         await run_on(west, "t2")
         (finding,) = data.findings
         assert "starts on west with row None of shop_data, where row 1 was committed" in finding
-
-    run(scenario())
-
-
-@pytest.mark.parametrize("is_removed_first", [True, False])
-def test_simulator_ignores_a_task_on_a_removed_node_only_if_volumes_were_not_yet_tracked(is_removed_first: bool) -> None:
-    cluster = ToyCluster()
-    cluster.run()
-    (task,), assigned = cluster.tasks(), cluster.store.freeze().view
-    cluster.remove_node(1)
-    cluster.deploy()
-    assert task.id not in cluster.view.tasks
-    raised = Changes(1, Instant(0), (Cluster(id="c1", created_at=Instant(0), feature_level=2),))
-
-    async def scenario() -> None:
-        east, west = (FakeHost(name, random.Random(1)) for name in ("east", "west"))
-        data = VolumeDataChecker([east, west])
-        if not is_removed_first:
-            data.observe(assigned, assigned, raised)
-        data.observe(assigned, cluster.view, Changes(2, Instant(0), ()))
-        data.observe(cluster.view, cluster.view, raised)
-        await run_on(east, "t1")
-        await run_on(west, task.id)
-        assert len(data.findings) == (0 if is_removed_first else 1)
 
     run(scenario())
 
