@@ -215,9 +215,8 @@ class Run:
             stacks = tuple(stack for stack in stacks if release.part(stack) != self.release.part(stack))
         late = (STACK,) if self._needs_build(release.build) else ()
         self.commits[commit] = release
-        self.pushes[commit] = Push(
-            self.world.now(), stacks, self.has_drift, self.is_stopped, late=late, is_group=self.shape.reverts_together
-        )
+        is_group = self.shape.reverts_together
+        self.pushes[commit] = Push(self.world.now(), stacks, self.has_drift, self.is_stopped, late=late, is_group=is_group)
         for stack in stacks:
             self.rejected.pop(stack, None)
         if STACK in stacks:

@@ -47,6 +47,12 @@ def images(cluster):
     return [process.container.image for process in cluster.processes()]
 
 
+@pytest.fixture
+def allows_handover(monkeypatch):
+    """Leave `wait_for_ports` unset, as it is for a service from Docker's API. The reader of stack files would fill it in."""
+    monkeypatch.setattr("stackd.spec.defaults._may_be_standby", lambda _: False)
+
+
 @pytest.mark.parametrize("image", ["web:2", "slow:2"], ids=["at once", "just before the deadline"])
 @pytest.mark.parametrize("extension", [{}, {"route": "shop.example.com:80"}])
 def test_a_release_that_opens_only_its_main_port_succeeds_with_a_warning(image, extension):
@@ -79,6 +85,7 @@ def test_the_hint_of_a_silent_release_names_the_key_with_which_it_succeeds(actio
 
 
 @pytest.mark.parametrize(("nodes", "mount"), [(1, "/srv/lock:/lock"), (1, "/run/lock:/lock"), (2, "/nfs/lock:/lock")])
+@pytest.mark.usefixtures("allows_handover")
 def test_a_standby_takes_over_in_a_release_and_in_its_rollback(nodes, mount):
     async def story(cluster):
         planned = await cluster.run_on_file("plan", stack("standby:2", mount=mount))
@@ -93,6 +100,7 @@ def test_a_standby_takes_over_in_a_release_and_in_its_rollback(nodes, mount):
 
 @pytest.mark.parametrize("action", ["pause", "rollback", "continue"])
 @pytest.mark.parametrize("top", [{}, {"dialect": "compose"}], ids=["unpinned", "pinned"])
+@pytest.mark.usefixtures("allows_handover")
 def test_the_old_version_restarts_if_the_new_one_stays_silent_after_the_handover(action, top):
     async def story(cluster):
         (old,) = cluster.processes()
@@ -127,6 +135,7 @@ async def _change_a_setting(cluster):
 
 
 @pytest.mark.parametrize("disturb", [_change_leader, _crash, _pause_and_resume, _change_a_setting])
+@pytest.mark.usefixtures("allows_handover")
 def test_the_old_version_restarts_after_a_disturbed_handover(disturb):
     pinned = {"volumes": {"host_folders": "local"}}
 
@@ -145,13 +154,13 @@ def test_the_old_version_restarts_after_a_disturbed_handover(disturb):
     ("image", "keys"),
     [
         pytest.param("local:2", {}, id="listens on loopback"),
-        pytest.param("silent:2", {"top": {"defaults": "1.2"}}, id="defaults line"),
         pytest.param("silent:2", {"wait_for_ports": True}, id="declared"),
         pytest.param("silent:2", {"extension": {"route": "shop.example.com:80"}}, id="route"),
         pytest.param("silent:2", {"mount": "/srv/lock:/lock:ro"}, id="read-only mount"),
         pytest.param("silent:2", {"mount": "/etc/localtime:/etc/localtime"}, id="time zone"),
     ],
 )
+@pytest.mark.usefixtures("allows_handover")
 def test_the_old_task_serves_throughout_any_other_unreachable_release(image, keys):
     async def story(cluster):
         (old,) = cluster.processes()
@@ -159,3 +168,15 @@ def test_the_old_task_serves_throughout_any_other_unreachable_release(image, key
         assert old.container.running
 
     play(stack("web:1", **keys), story)
+
+
+def test_the_standby_of_a_stack_file_fails_beside_the_old_task_until_it_need_not_listen():
+    async def story(cluster):
+        (old,) = cluster.processes()
+        released = await cluster.run_on_file("apply", stack("standby:2"))
+        assert (released.exit_code, old.container.running) == (5, True)
+        assert SWITCH in released.output
+        released = await cluster.run_on_file("apply", stack("standby:2", wait_for_ports=False))
+        assert (released.exit_code, images(cluster)) == (0, ["standby:2"])
+
+    play(stack("standby:1"), story)

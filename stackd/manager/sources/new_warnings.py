@@ -28,15 +28,10 @@ def with_new_warnings(
 ) -> SyncProgress:
     """Return `progress` with the present `warnings` as known, and the others recorded as those of the snapshot's commit."""
     earlier = before.progress if before is not None and before.progress is not None else SyncProgress()
-    known = earlier.known_warnings
-    is_new_source = before is None or not before.seen
-    if known is None and is_new_source:
-        known = ()
+    known = earlier.known_warnings or ()
     if snapshot.problems:  # its files were read only in part
         return replace(progress, known_warnings=known, new_warnings=earlier.new_warnings)
     present = {_identify(warning): warning for warning in warnings[:MAX_KNOWN]}
-    if known is None:  # the source was deployed before the upgrade
-        known = tuple(present)
     stacks = {file: stack for stack, file in snapshot.stack_files.items()}
     new = []
     for key in sorted(present.keys() - set(known), key=list(present).index)[:MAX_WARNINGS]:

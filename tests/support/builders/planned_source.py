@@ -34,6 +34,11 @@ from tests.support.simulator.loop import VirtualClock
 MESSAGE = "COMMIT_EDITMSG"
 """A commit that changes only this file counts as empty."""
 
+PAUSES = "deploy: {update_config: {failure_action: pause}}"
+"""The keys of a service whose failed version stays."""
+
+STOPS = {".stackd.yaml": "on_error: stop\n"}
+
 
 class PlannedSource:
     """A source called `name`. `files` is its newest commit, and `branches` has the merged files of other refs."""

@@ -129,8 +129,6 @@ class EntryCommands:
             case "ingress":
                 fields = fields_for(inputs.IngressChanges, SETTINGS[name], value)
                 fields |= {"middlewares": _middlewares(value["middlewares"]), "trust": value["trusted_proxies"]}
-                if value["health_path"] == self._cluster.ingress.health_path:
-                    fields["health_path"] = None  # a cluster with older managers refuses even an empty one
                 return {"ingress": inputs.IngressChanges(distrust=self._cluster.ingress.trusted_proxies, **fields)}
             case _:
                 return {SETTINGS[name].field or name: value}

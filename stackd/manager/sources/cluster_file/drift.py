@@ -23,10 +23,7 @@ from stackd.spec.cluster_file.keys import ENVIRONMENTS, SOURCES, Entries, entrie
 def kept_entries(
     view: View, merger: EntryMerger, records: Sequence[DeclaredEntry], declared: Entries, present: Entries
 ) -> dict[str, Any]:
-    """Return the value of each entry that will differ from a commit's file, or None for one that stays removed.
-
-    Below feature level 8, nothing tells what a commit changes, so an entry that a command has changed is kept whole.
-    """
+    """Return the value of each entry that will differ from a commit's file, or None for one that stays removed."""
     last, drifted = {one.path: one for one in declaration(view).entries}, set(drifted_entries(view))
     values = {one.path: declared[one.path] for one in records}
     for new in (one for one in records if one.path in drifted):

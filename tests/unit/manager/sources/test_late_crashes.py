@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from stackd.engine.admit.inputs import ReportTasks
 from stackd.engine.state.task_state import TaskState
 from tests.support.builders.live_manager import NODE
-from tests.support.builders.planned_source import app
+from tests.support.builders.planned_source import PAUSES, app
 
 pytestmark = pytest.mark.slow
 
@@ -24,14 +24,14 @@ async def crash_shop(manager):
 
 @pytest.mark.parametrize("crashes_at", [30, 60], ids=["early", "just before the other has converged"])
 @pytest.mark.parametrize(
-    ("settings", "recovers", "code", "state"),
-    [("", True, 0, "converged"), ("", False, 5, "failed"), ('defaults: "1.3"', False, 6, "rolled_back")],
+    ("keys", "recovers", "code", "state"),
+    [("", True, 0, "converged"), (PAUSES, False, 5, "failed"), ("", False, 6, "rolled_back")],
 )
 def test_a_commit_agrees_with_the_history_if_a_stack_crashes_while_another_updates(
-    tell, crashes_at, settings, recovers, code, state
+    tell, crashes_at, keys, recovers, code, state
 ):
     async def story(team):
-        commit = await team.commit(shop=app("app:2"), blog=app("app:3", SLOW))
+        commit = await team.commit(shop=app("app:2", keys), blog=app("app:3", SLOW))
         waiting = asyncio.ensure_future(team.wait(commit, code, "--timeout 0"))
         await asyncio.sleep(crashes_at)
         if not recovers:
@@ -39,6 +39,6 @@ def test_a_commit_agrees_with_the_history_if_a_stack_crashes_while_another_updat
         await crash_shop(team.manager)
         await waiting
         history = (await team.read("history"))["items"]
-        assert [row["ending"]["state"] for row in history if row["commit"] == commit] == [state]
+        assert [row["ending"]["state"] for row in history if row["commit"] == commit and not row["back_from"]] == [state]
 
-    tell(story, settings)
+    tell(story)

@@ -8,14 +8,14 @@ from stackd.engine.state.task_state import TaskState
 from stackd.manager.notify.pending import statuses_due
 from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.releases.leftovers import failed_revert_problems
-from tests.support.builders.whole_release import JOB, LINE, PUBLISHED, images, release, stack
+from tests.support.builders.whole_release import JOB, PAUSES, PUBLISHED, images, release, stack
 
 STARTS_FIRST = {"deploy": {"update_config": {"order": "start-first"}, "rollback_config": {"order": "start-first"}}}
 AFTER_WEB = {"depends_on": {"web": {"condition": "service_healthy"}}}
 
 
-def shop(version, worker, top=LINE, web=PUBLISHED):
-    return stack(top, web=(f"web:{version}", web), cache=f"cache:{version}", worker=(worker, AFTER_WEB))
+def shop(version, worker, web=PUBLISHED):
+    return stack(web=(f"web:{version}", web), cache=f"cache:{version}", worker=(worker, AFTER_WEB))
 
 
 async def install(team, text):
@@ -37,11 +37,11 @@ async def begin_revert(team, text):
 
 
 @pytest.mark.parametrize("how", ["commit", "sync"])
-@pytest.mark.parametrize(("top", "settings"), [(LINE, ""), ({}, "on_failure: revert")], ids=["line", "revert"])
-def test_working_version_starts_again_and_every_report_says_so(tell, top, settings, how):
+@pytest.mark.parametrize("settings", ["", "on_failure: revert"], ids=["default", "revert"])
+def test_working_version_starts_again_and_every_report_says_so(tell, settings, how):
     async def story(team):
-        await install(team, shop(1, "worker:1", top))
-        error = await release(team, shop(2, "bad", top), 6, how)
+        await install(team, shop(1, "worker:1"))
+        error = await release(team, shop(2, "bad"), 6, how)
         assert images(team) == {"web": "web:2", "cache": "cache:1", "worker": "worker:1"}
         assert list(serving(team)) == ["web:2"]
         commit = team.manager.view.stored_releases("shop")[2].label
@@ -59,17 +59,17 @@ def test_working_version_starts_again_and_every_report_says_so(tell, top, settin
 
         await team.push(blog=stack(web="blog:2"))
         assert len(team.manager.view.stored_releases("shop")) == 5
-        await release(team, shop(3, "worker:3", top), 0)
+        await release(team, shop(3, "worker:3"), 0)
         assert "didn't work" not in await team.run("status")
 
     tell(story, settings)
 
 
-@pytest.mark.parametrize(("top", "settings"), [(LINE, ""), ({}, "on_failure: revert")], ids=["line", "revert"])
-def test_task_that_still_serves_is_kept(tell, top, settings):
+@pytest.mark.parametrize("settings", ["", "on_failure: revert"], ids=["default", "revert"])
+def test_task_that_still_serves_is_kept(tell, settings):
     async def story(team):
-        await install(team, shop(1, "worker:1", top, STARTS_FIRST))
-        await begin_revert(team, shop(2, "bad", top, STARTS_FIRST))
+        await install(team, shop(1, "worker:1", STARTS_FIRST))
+        await begin_revert(team, shop(2, "bad", STARTS_FIRST))
         before = serving(team)
         await asyncio.sleep(60)
         assert serving(team) == before != {}
@@ -122,8 +122,8 @@ def test_working_version_gets_one_more_release_only(tell):
 
 def test_single_failure_of_the_old_version_undoes_no_revert(tell):
     async def story(team):
-        await install(team, shop(1, "worker:1", {}))
-        await begin_revert(team, shop(2, "bad", {}))
+        await install(team, shop(1, "worker:1", PUBLISHED | PAUSES))
+        await begin_revert(team, shop(2, "bad", PUBLISHED | PAUSES))
         await team.manager.until(lambda: team.manager.view.stored_releases("shop")[-1].cause)
         team.manager.broken.remove("web:1")
         await asyncio.sleep(200)
@@ -139,8 +139,8 @@ def test_single_failure_of_the_old_version_undoes_no_revert(tell):
 )
 def test_rollback_by_a_person_is_never_undone(tell, command, delay):
     async def story(team):
-        await install(team, shop(1, "worker:1", {}))
-        await begin_revert(team, shop(2, "bad", {}))
+        await install(team, shop(1, "worker:1", PUBLISHED | PAUSES))
+        await begin_revert(team, shop(2, "bad", PUBLISHED | PAUSES))
         await asyncio.sleep(delay)
         output = await team.run(command)
         await asyncio.sleep(200)

@@ -13,7 +13,7 @@ from stackd.engine.state.values import SYSTEM
 from stackd.spec.stack import ExternalKind
 from tests.support.builders.live_manager import play
 from tests.support.builders.managed_cluster import play_managed, sealed
-from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.planned_source import STOPS, PlannedSource, app
 
 USES = "networks: [proxy], configs: [motd], secrets: [token], volumes: ['files:/files:ro']"
 NETWORK = "networks: {proxy: {name: proxy, attachable: true, labels: {team: ops}}}\n"
@@ -201,7 +201,7 @@ def test_the_cluster_file_takes_nothing_from_a_stack_that_defines_it_otherwise_o
 def test_a_file_with_only_networks_points_to_the_cluster_file(path):
     async def story(manager):
         source = await PlannedSource(manager).add()
-        source.commit({path: f"version: '3.8'\n{NETWORK}", "wiki.yaml": app()})
+        source.commit({path: f"version: '3.8'\n{NETWORK}", "wiki.yaml": app()} | STOPS)
         snapshot = await source.snapshot()
         (advice,) = (*snapshot.skipped.values(), *(problem.hint for problem in snapshot.problems))
         assert "declare networks that belong to no stack in the cluster file" in advice

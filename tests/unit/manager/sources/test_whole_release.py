@@ -1,4 +1,4 @@
-"""With `defaults: "1.3"`, a failed release returns as a whole, except for the services whose data it has opened."""
+"""A failed release returns as a whole, except for the services whose data it has opened."""
 
 import asyncio
 import json
@@ -9,24 +9,23 @@ from msgspec.structs import replace
 from stackd.engine.admit.inputs import ReportTasks
 from stackd.engine.state.task_state import TaskState
 from tests.support.builders.live_manager import NODE
-from tests.support.builders.whole_release import DATA, JOB, LINE, MIGRATED, PAUSES, PUBLISHED, images, release, stack
+from tests.support.builders.whole_release import DATA, JOB, MIGRATED, PAUSES, PUBLISHED, images, release, stack
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("how", ["commit", "sync"])
-@pytest.mark.parametrize(("settings", "top"), [("", LINE), ('defaults: "1.3"', {})], ids=["stack file", "settings"])
-def test_failed_release_returns_as_a_whole(tell, settings, top, how):
+def test_failed_release_returns_as_a_whole(tell, how):
     async def story(team):
-        await team.push(shop=stack(top, web="app:1", worker="app:1", mailer="app:1"))
-        error = await release(team, stack(top, web="bad", worker="app:2", cache="app:2"), 6, how)
+        await team.push(shop=stack(web="app:1", worker="app:1", mailer="app:1"))
+        error = await release(team, stack(web="bad", worker="app:2", cache="app:2"), 6, how)
         assert images(team) == {"web": "app:1", "worker": "app:1", "mailer": "app:1"}
         assert "still on" not in error
         assert "stackd rollback shop" not in error + await team.run("status")
-        await release(team, stack(top, web="app:3", worker="app:3"), 0)
+        await release(team, stack(web="app:3", worker="app:3"), 0)
         assert images(team) == {"web": "app:3", "worker": "app:3"}
 
-    tell(story, settings)
+    tell(story)
 
 
 def test_status_names_the_commit_to_which_a_stack_of_one_service_has_returned(tell):
@@ -47,17 +46,17 @@ def test_status_names_the_commit_to_which_a_stack_of_one_service_has_returned(te
 
 @pytest.mark.parametrize("how", ["commit", "sync"])
 @pytest.mark.parametrize(
-    ("settings", "top"),
-    [("", {"defaults": "1.2"}), ("on_failure: keep", LINE), ("", LINE | {"on_failure": "keep"})],
-    ids=["1.2", "settings", "stack file"],
+    ("settings", "top", "number"),
+    [("on_failure: keep", {}, 4), ("", {"on_failure": "keep"}, 3)],
+    ids=["settings", "stack file"],
 )
-def test_service_that_is_left_behind_is_named_with_the_command_that_returns_it(tell, settings, top, how):
+def test_service_that_is_left_behind_is_named_with_the_command_that_returns_it(tell, settings, top, number, how):
     async def story(team):
         await team.push(shop=stack(top, web="app:1", worker="app:1"))
         error = await release(team, stack(top, web="bad", worker="app:2"), 6, how)
         assert images(team) == {"web": "app:1", "worker": "app:2"}
         for text in (error, await team.run("status")):
-            assert "still on release 3: shop_worker" in text
+            assert f"still on release {number}: shop_worker" in text
             assert "`stackd rollback shop`" in text
         await team.run("rollback shop --yes", 0)
         assert images(team) == {"web": "app:1", "worker": "app:1"}
@@ -104,7 +103,7 @@ def test_nothing_is_reverted_if_the_failed_service_stays(tell, keys):
         error = await release(team, stack(web=("bad", keys), worker="app:2"), 5)
         assert images(team) == {"web": "bad", "worker": "app:2"}
         assert all(word in error for word in ("shop_web", "shop_worker", "`stackd rollback shop`"))
-        assert "defaults" not in error
+        assert error.count("`stackd rollback shop`") == 1
 
     tell(story)
 
@@ -177,8 +176,8 @@ def test_completed_migration_is_named_and_no_version_of_it_runs_again(tell, data
     tell(story)
 
 
-@pytest.mark.parametrize(("blog", "image"), [(LINE, "app:1"), ({"defaults": "1.2"}, "app:2")], ids=["1.3", "1.2"])
-def test_other_stack_of_the_commit_returns_only_if_it_has_the_line(tell, blog, image):
+@pytest.mark.parametrize(("blog", "image"), [({}, "app:1"), ({"on_failure": "keep"}, "app:2")], ids=["default", "keep"])
+def test_other_stack_of_the_group_returns_unless_it_keeps_failures(tell, blog, image):
     async def story(team):
         await team.push(shop=stack(web="app:1"), blog=stack(blog, web="app:1"))
         await team.push(shop=stack(web="bad"), blog=stack(blog, web="app:2"), wiki=stack(web="app:2"))
@@ -186,20 +185,20 @@ def test_other_stack_of_the_commit_returns_only_if_it_has_the_line(tell, blog, i
         await team.push(shop=stack(web="app:3"))
         assert [images(team, name)["web"] for name in ("shop", "blog")] == ["app:3", "app:2"]
 
-    tell(story)
+    tell(story, "revert_group: all")
 
 
-def test_failure_of_a_new_stack_or_of_one_without_the_line_reverts_nothing(tell):
+def test_failure_of_a_new_stack_or_of_one_that_pauses_reverts_nothing(tell):
     async def story(team):
         await team.push(shop=stack(web="app:1"))
-        await team.push(shop=stack(web="app:2"), blog=stack({}, web="bad"), wiki=stack(web="bad"))
+        await team.push(shop=stack(web="app:2"), blog=stack(web=("bad", PAUSES)), wiki=stack(web="bad"))
         assert [images(team, name)["web"] for name in ("shop", "blog", "wiki")] == ["app:2", "bad", "bad"]
 
-    tell(story)
+    tell(story, "revert_group: all")
 
 
 @pytest.mark.parametrize(("option", "worker"), [("", "app:1"), ("--on-failure keep", "app:2")])
-def test_apply_follows_the_line_unless_its_option_says_otherwise(tell, tmp_path, option, worker):
+def test_apply_reverts_unless_its_option_says_otherwise(tell, tmp_path, option, worker):
     async def story(team):
         file = tmp_path / "wiki.yaml"
         file.write_text(stack(web="app:1", worker="app:1", db=("db:1", DATA)))
@@ -219,31 +218,6 @@ def test_apply_follows_the_line_unless_its_option_says_otherwise(tell, tmp_path,
     tell(story)
 
 
-@pytest.mark.parametrize(
-    ("keys", "is_advised"), [({}, True), (DATA, False), ({"deploy": {"update_config": {"order": "start-first"}}}, False)]
-)
-def test_line_is_advised_only_for_an_outage_that_it_would_have_ended(tell, keys, is_advised):
-    async def story(team):
-        await team.push(shop=stack({}, web=("app:1", keys)))
-        error = await release(team, stack({}, web=("bad", keys)), 5)
-        for text in (error, await team.run("why shop")):
-            assert ('defaults: "1.3"' in text) == is_advised
-            assert text.count("`stackd rollback shop`") == 1
-
-    tell(story)
-
-
-def test_line_is_advised_for_the_gap_of_a_rollback_behind_a_route(tell):
-    async def story(team):
-        keys = {"deploy": {"update_config": {"failure_action": "rollback"}}}
-        routed = keys | {"x-stackd": {"route": "shop.test:80"}}
-        await team.push(shop=stack({}, web=("app:1", routed), worker=("app:1", keys)))
-        assert "defaults" not in await release(team, stack({}, web=("app:1", routed), worker=("bad", keys)), 6)
-        assert 'defaults: "1.3"' in await release(team, stack({}, web=("bad", routed), worker=("app:1", keys)), 6)
-
-    tell(story)
-
-
 def test_status_reports_the_revert_of_an_applied_stack_until_its_next_deployment(tell, tmp_path):
     async def story(team):
         file = tmp_path / "wiki.yaml"
@@ -256,14 +230,14 @@ def test_status_reports_the_revert_of_an_applied_stack_until_its_next_deployment
     tell(story)
 
 
-@pytest.mark.parametrize(("line", "offers_rollback"), [("1.3", False), ("1.2", True)])
-def test_rollback_is_not_offered_for_a_release_that_will_return_by_itself(tell, line, offers_rollback):
+@pytest.mark.parametrize(("top", "offers_rollback"), [({}, False), ({"on_failure": "keep"}, True)])
+def test_rollback_is_not_offered_for_a_release_that_will_return_by_itself(tell, top, offers_rollback):
     """The hint would stay in a pipeline's log, and after the revert it would go back one release too far."""
     retried = {"deploy": {"mode": "replicated-job", "restart_policy": {"max_attempts": 1, "delay": "30s"}}}
 
     async def story(team):
-        await team.push(shop=stack({"defaults": line}, migrate=("migration:1", retried), web=("app:1", MIGRATED)))
-        await team.push(shop=stack({"defaults": line}, migrate=("endless", retried), web=("app:2", MIGRATED)))
+        await team.push(shop=stack(top, migrate=("migration:1", retried), web=("app:1", MIGRATED)))
+        await team.push(shop=stack(top, migrate=("endless", retried), web=("app:2", MIGRATED)))
         statuses = (team.manager.view.status_of(task.id) for task in team.manager.tasks("shop_migrate"))
         (attempt,) = (status for status in statuses if status.state is TaskState.RUNNING)
         await team.manager.submit(ReportTasks(node_id=NODE, statuses=(replace(attempt, state=TaskState.FAILED),)))
@@ -276,7 +250,7 @@ def test_rollback_is_not_offered_for_a_release_that_will_return_by_itself(tell, 
 
 
 def test_anonymous_volume_of_a_service_that_stays_does_not_hold_back_one_with_a_tmpfs(tell):
-    top = LINE | {"dialect": "compose"}
+    top = {"dialect": "compose"}
     anonymous, scratch = {"volumes": ["/srv"]}, {"volumes": [{"type": "tmpfs", "target": "/tmp"}]}
 
     async def story(team):

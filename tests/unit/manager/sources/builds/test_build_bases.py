@@ -1,13 +1,11 @@
 """A build waits for the images that it uses, and is for a platform that its service can run on."""
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.api.control.builds import BUILD_ORDERS, PUSH_BUILD, BuildsRequest, PushBuildRequest
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import UpdateCluster
-from stackd.engine.state.nodes.features import LEVEL_10_SPECS
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.builds.builders import base_images_of, plan_builds
 from tests.support.builders.live_manager import ANN, NODE, play
@@ -21,8 +19,6 @@ PAIR = {
 
 
 async def run_next_job(project, content):
-    node = project.manager.registration()
-    await project.manager.submit(replace(node, description=replace(node.description, features=(LEVEL_10_SPECS,))))
     (job,) = plan_builds(project.view, ()).jobs
     bases = [base.name for base in base_images_of(project.view, job.build)]
     await project._record(job.build.key, content, BUILDER)
@@ -42,16 +38,6 @@ def test_the_builder_builds_the_base_first_after_a_push_and_for_a_rebuild(profil
             assert await run_next_job(project, content) == ("shop_web", [image(f"{content} base")])
             assert project.image() == image(content)
             await project.run("sync main --rebuild", 0)
-
-    play(story)
-
-
-def test_a_builder_that_would_use_the_leftover_tag_must_be_upgraded_first():
-    async def story(manager):
-        project = await Project(manager).start(PAIR, builder=NODE)
-        await project.push({"shop/src/code": "2"})
-        (reason,) = plan_builds(project.view, ()).waits.values()
-        assert "needs an upgrade of stackd for another service's image" in reason
 
     play(story)
 

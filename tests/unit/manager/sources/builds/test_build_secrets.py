@@ -10,12 +10,10 @@ from stackd.api.control.environment_keys import ADD_ENVIRONMENT_KEY, AddEnvironm
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
-from stackd.engine.state.nodes.features import LEVEL_10_SPECS
 from stackd.engine.state.sources.builds import builds_of
-from stackd.manager.builds.builders import plan_builds
 from stackd.manager.builds.secrets import open_secrets
 from stackd.security.sops.file import encrypt
-from tests.support.builders.live_manager import ANN, NODE, play
+from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.variables import NOW, encrypted
 from tests.unit.manager.deploy.sops_support import key_of
 from tests.unit.manager.sources.builds.builds_support import BUILDER, DEPLOYER, Project, image, pipeline
@@ -180,18 +178,5 @@ def test_an_image_on_a_base_with_secrets_is_not_promoted_either():
             await project._record(build.key, build.services[0], BUILDER)
         await project.poll(700)
         assert sorted(build.services for build in project.wanted()) == [("child",), ("web",)]
-
-    play(story)
-
-
-def test_an_older_builder_gets_no_build_with_secrets():
-    async def story(manager):
-        project = await Project(manager).start(builder=NODE)
-        await project.push(files(await key_of(manager)))
-        (reason,) = plan_builds(project.view, ()).waits.values()
-        assert "upgrade" in reason
-        node = manager.registration()
-        await manager.submit(replace(node, description=replace(node.description, features=(LEVEL_10_SPECS,))))
-        assert plan_builds(project.view, ()).jobs
 
     play(story)

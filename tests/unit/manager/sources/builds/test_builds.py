@@ -11,10 +11,8 @@ from stackd.api.control.builds import FAIL_BUILD, PUSH_BUILD, FailBuildRequest, 
 from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
-from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import (
     PutSource,
-    RaiseLevel,
     RegisterNode,
     RemoveSource,
     ReportClusterRestore,
@@ -24,14 +22,13 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.images import built_images
 from stackd.engine.state.images.built_images import expired_built_images
-from stackd.engine.state.model import Source
-from stackd.engine.state.values import BUILDS_LEVEL, SYSTEM, PushedImage, SourceKind
+from stackd.engine.state.values import SYSTEM, PushedImage
 from stackd.engine.state.volumes.restore_history import data_history
 from stackd.manager.images.retention import retained_images
 from tests.explore import virtual_cli
 from tests.support.builders.engine import a_node
 from tests.support.builders.live_manager import ANN, NODE, play
-from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.planned_source import app
 from tests.unit.manager.auth.stack_limits_support import CI
 from tests.unit.manager.sources.builds.builds_support import BUILDER, DEPLOYER, FILES, SHOP, Project, image, pipeline
 
@@ -440,22 +437,6 @@ def test_a_promoted_rebuild_needs_its_own_approval():
         assert project.image() == image("1", "shop-staging")
         await project.approve()
         assert project.image() == image("patched", "shop-staging")
-
-    play(story)
-
-
-def test_builds_are_refused_until_all_managers_know_them():
-    async def story(manager):
-        await manager.submit(RaiseLevel(level=BUILDS_LEVEL - 1))
-        await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
-        source = PlannedSource(manager)
-        source.commit(FILES)
-        with pytest.raises(StackdError, match="not every manager supports"):
-            await source.sync()
-        source.commit({".stackd.yaml": "{build: true, on_error: skip-stack}"})
-        with pytest.raises(StackdError, match="skipped stack shop"):
-            await source.sync()
-        assert list(source.images()) == ["blog"]
 
     play(story)
 

@@ -283,8 +283,6 @@ def test_sync_build_is_told_what_to_look_for_and_then_what_else_to_build(builder
         await project.poll()
         assert await project.build("1") == ["shop_web"]
         assert project.image() == image("1")
-        older = await project.calls.call(BUILD_ORDERS, BuildsRequest(source="main", is_rebuild=True, level=10), ANN)
-        assert [order.services for order in older.items] == ["shop_web"]
 
     play(story)
 

@@ -7,11 +7,9 @@ import pytest
 from stackd.api.control.builds import BUILD_ORDERS, BuildsRequest
 from stackd.base.errors import SpecErrors
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import RaiseLevel
-from stackd.gitops.reader import StackReader
 from tests.explore import virtual_cli
 from tests.support.builders.live_manager import ANN, play
-from tests.support.builders.planned_source import PlannedSource, text_tree
+from tests.support.builders.planned_source import STOPS, PlannedSource
 from tests.unit.manager.sources.builds.builds_support import Project, image, pipeline
 
 USES_ID = "environment: {RELEASE: '${STACKD_COMMIT}'}"
@@ -142,7 +140,7 @@ def test_a_users_variable_of_that_name_wins():
         await project.push(blog(1) | {"blog/.env": "STACKD_COMMIT=mine"})
         assert release(project) == "mine"
         project.sources["main"].variables["STACKD_COMMIT"] = "daemon"
-        await project.push({"blog/.env": None, ".stackd.yaml": 'defaults: "1.3"'})
+        await project.push({"blog/.env": None})
         assert release(project) == "daemon"
 
     play(story)
@@ -152,46 +150,18 @@ def test_a_users_variable_of_that_name_wins():
     "text",
     [
         "services: {web: {image: 'a:${STACKD_COMMIT}'}}",
+        "services: {web: {image: 'a:${STACKD_COMMIT:-latest}'}}",
+        "services: {web: {image: a, deploy: {labels: [a=v$STACKD_COMMIT]}}}",
+        "services: {web: {image: a, labels: &both [a=v$STACKD_COMMIT], deploy: {labels: *both}}}",
         "{services: {web: {image: a, configs: [c]}}, configs: {c: {environment: STACKD_COMMIT}}}",
     ],
 )
 def test_the_id_is_refused_where_nothing_would_fill_it_in(text):
     async def story(manager):
         source = await PlannedSource(manager).add()
-        source.commit({"blog/stack.yaml": text})
+        source.commit({"blog/stack.yaml": text} | STOPS)
         with pytest.raises(SpecErrors) as raised:
             await source.plan()
         assert [problem.code for problem in raised.value.problems] == ["spec.variable.commit"]
 
     play(story)
-
-
-def test_a_file_that_deployed_with_its_default_for_the_id_keeps_that():
-    files = {"blog/stack.yaml": "services: {web: {image: 'a:${STACKD_COMMIT:-latest}'}}"}
-    (stack,) = StackReader({}).read(text_tree(files), "ops").snapshot("1" * 40).stacks
-    assert stack.spec.services[0].task.container.image == "a:latest"
-    assert "spec.variable.commit" in [warning.code for warning in stack.warnings]
-
-
-def test_the_id_waits_for_the_last_managers_upgrade():
-    async def story(manager):
-        project = Project(manager)
-        await project.add("main", level=9)
-        assert await project.refusal(project.push(blog(1))) == "cluster.upgrading"
-        await project.execute(RaiseLevel(level=FEATURE_LEVEL))
-        assert await project.push({}) == release(project)
-
-    play(story)
-
-
-@pytest.mark.parametrize(
-    "keys",
-    [
-        "deploy: {labels: [a=v$STACKD_COMMIT]}",
-        "labels: &both [a=v$STACKD_COMMIT], deploy: {labels: *both}",
-    ],
-)
-def test_a_file_that_deployed_with_an_empty_id_keeps_that_and_its_source_warns(keys):
-    found = StackReader({}).read(text_tree({"blog/stack.yaml": f"services: {{web: {{image: a, {keys}}}}}"}), "ops")
-    assert [stack.spec.services[0].settings.labels for stack in found.stacks] == [(("a", "v"),)]
-    assert "spec.variable.commit" in [warning.code for warning in found.warnings]

@@ -26,7 +26,7 @@ from stackd.spec.cluster_file.keys import CLUSTER_FILE, SETTINGS, entries_in
 from stackd.spec.cluster_file.schema import cluster_schema_text
 from tests.support.builders.live_manager import NODE, at_once
 from tests.support.builders.managed_cluster import ADMIN, RECOVERY_KEY, STACK_KEY, STAGING_KEY, play_managed, sealed
-from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.planned_source import STOPS, PlannedSource, app
 from tests.unit.manager.sources.cluster_file.cluster_file_support import EVERYTHING, FILES, WORD
 
 pytestmark = pytest.mark.slow
@@ -117,10 +117,10 @@ def test_a_refused_entry_is_reported_with_its_line_and_nothing_changes(good, bad
     play_managed(story)
 
 
-def test_a_refused_stack_takes_the_cluster_file_with_it():
+def test_a_refused_stack_takes_the_cluster_file_with_it_if_errors_stop_the_commit():
     async def story(cluster):
         before = cluster.entries()
-        await refusal(cluster.declare(EVERYTHING, FILES | {"shop.yaml": app(more="volumes: ['/etc:/etc']")}))
+        await refusal(cluster.declare(EVERYTHING, FILES | STOPS | {"shop.yaml": app(more="volumes: ['/etc:/etc']")}))
         assert cluster.entries() == before
 
     play_managed(story)
@@ -151,7 +151,9 @@ def test_no_stack_can_read_a_secret_of_the_cluster_file():
         assert (await refusal(cluster.declare(text, {"k.enc": sealed(RECOVERY_KEY)}))).code == "cluster.setting"
         shared = {"k.enc": sealed(STACK_KEY, RECOVERY_KEY, STACK_KEY)}
         assert (await refusal(cluster.declare(text, shared))).code == "cluster.file.secret"
-        assert (await refusal(cluster.declare(labelled("ssd"), using_secret(RECOVERY_KEY)))).code == "secret.file.no_key"
+        assert (
+            await refusal(cluster.declare(labelled("ssd"), using_secret(RECOVERY_KEY) | STOPS))
+        ).code == "secret.file.no_key"
 
     play_managed(story)
 

@@ -6,7 +6,6 @@ from stackd.api.control.cluster_file import UndoDriftRequest
 from stackd.api.control.sources import PUT_SOURCE, PutSourceRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit import inputs
 from stackd.engine.state.values import UserRole
 from stackd.engine.state.values.user_limits import StackLimit
@@ -18,18 +17,15 @@ from tests.support.builders.managed_cluster import ADMIN, play_managed, sealed
 from tests.unit.manager.sources.cluster_file.cluster_file_support import EVERYTHING, FILES
 
 
-def test_commands_hold_before_and_through_an_upgrade(monkeypatch):
-    monkeypatch.setattr("tests.support.builders.planned_source.FEATURE_LEVEL", 7)
-
+def test_commands_hold_through_commits_that_change_other_entries():
     async def story(cluster):
         await cluster.declare(EVERYTHING, FILES)
         await cluster.trust_signatures()
         await cluster.run(inputs.PutUser, name="ann", role=UserRole.VIEWER)
         await cluster.run(inputs.RemoveUser, name="ci")
-        for level, history in ((7, 8), (7, 9), (FEATURE_LEVEL, 10), (FEATURE_LEVEL, 11)):
-            await cluster.manager.submit(inputs.RaiseLevel(level=level))
+        for history in (8, 9):
             await cluster.push({CLUSTER_FILE: EVERYTHING.replace("history: 7", f"history: {history}")})
-            assert (cluster.view.cluster.feature_level, cluster.view.cluster.history_limit) == (level, history)
+            assert cluster.view.cluster.history_limit == history
             assert {one.name: one.role for one in cluster.view.users.values()} == {"ann": UserRole.VIEWER}
             assert {"users.ann", "users.ci"} <= cluster.problems().keys()
 

@@ -1,4 +1,4 @@
-"""With `on_error: skip-stack`, a change that would leave data behind holds only the stacks that go with it."""
+"""A change that would leave data behind holds only the stacks that go with it."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ from tests.unit.manager.sources.promotion.stack_promotion_support import PASSED,
 
 pytestmark = pytest.mark.slow
 
-SKIPS = "on_error: skip-stack\n"
-ALONE = SKIPS + "revert_group: alone\n"
+TOGETHER = "revert_group: all\n"
 
 
 def updated(source):
@@ -26,7 +25,7 @@ def held(source):
 
 
 @pytest.mark.parametrize("fix", ["abandon", "commit"])
-@pytest.mark.parametrize(("settings", "waiting"), [(SKIPS, ["db", "shop"]), (ALONE, ["db"])], ids=["all", "alone"])
+@pytest.mark.parametrize(("settings", "waiting"), [(TOGETHER, ["db", "shop"]), ("", ["db"])], ids=["all", "alone"])
 def test_a_hold_covers_its_group_and_no_later_commit(settings, waiting, fix):
     async def story(source):
         await source.change(db=database("files", "v2"), shop=app("v2"))
@@ -46,16 +45,13 @@ def test_a_hold_covers_its_group_and_no_later_commit(settings, waiting, fix):
     with_source(story, settings=settings)
 
 
-@pytest.mark.parametrize(
-    "options", [{"settings": "revert_group: alone"}, {"settings": SKIPS, "level": 11}], ids=["no skip-stack", "older manager"]
-)
-def test_the_whole_source_waits(options):
+def test_the_whole_source_waits_if_errors_stop_it():
     async def story(source):
         await source.change(db=database("files", "v2"))
         await source.change(blog=app("v2"))
         assert (updated(source), source.status.error_code) == ([], "volume.orphaned")
 
-    with_source(story, **options)
+    with_source(story, settings="on_error: stop")
 
 
 def test_a_push_that_changes_a_held_stack_joins_its_group():
@@ -64,7 +60,7 @@ def test_a_push_that_changes_a_held_stack_joins_its_group():
         await source.change(shop=app("v3"), blog=app("v2"))
         assert (updated(source), held(source)) == ([], ["blog", "db", "shop"])
 
-    with_source(story, settings=SKIPS)
+    with_source(story, settings=TOGETHER)
 
 
 def test_two_holds_are_decided_separately():
@@ -74,10 +70,10 @@ def test_two_holds_are_decided_separately():
         await source.poll(abandoned=("wiki_pages",))
         assert (updated(source), held(source)) == (["wiki"], ["db"])
 
-    with_source(story, settings=SKIPS)
+    with_source(story, settings=TOGETHER)
 
 
-@pytest.mark.parametrize("settings", [SKIPS, ALONE], ids=["all", "alone"])
+@pytest.mark.parametrize("settings", [TOGETHER, ""], ids=["all", "alone"])
 def test_a_renamed_stack_keeps_running_while_others_come_and_go(settings):
     async def story(source):
         await source.change(db=None, store=database("data"))
@@ -97,7 +93,7 @@ def test_a_stack_that_needs_a_held_one_is_skipped_without_the_rest():
         await source.change(db=db, shop=shop, blog=app("v2"))
         assert (updated(source), sorted(held(source))) == (["blog"], ["db", "shop"])
 
-    with_source(story, settings=ALONE)
+    with_source(story)
 
 
 def test_a_volume_that_a_removed_stack_still_uses_holds_only_its_new_user():
@@ -111,12 +107,12 @@ def test_a_volume_that_a_removed_stack_still_uses_holds_only_its_new_user():
         await source.poll(approve_prune=True)
         assert sorted(source.images()) == ["blog", "shop", "store", "wiki"]
 
-    with_source(story, settings=SKIPS + "prune: manual")
+    with_source(story, settings=TOGETHER + "prune: manual")
 
 
 def test_an_approval_outlasts_the_hold():
     async def story(source):
-        await source.change(SKIPS + "stacks: {db: {approval: manual}}", db=database("files", "v2"))
+        await source.change(TOGETHER + "stacks: {db: {approval: manual}}", db=database("files", "v2"))
         await source.approve()
         await source.poll()
         await source.change(blog=app("v2"))
@@ -124,7 +120,7 @@ def test_an_approval_outlasts_the_hold():
         await source.poll(abandoned=("db_data",))
         assert updated(source) == ["blog", "db"]
 
-    with_source(story, settings=SKIPS)
+    with_source(story, settings=TOGETHER)
 
 
 def test_only_the_plan_of_the_commit_that_causes_the_hold_is_refused():
@@ -136,10 +132,10 @@ def test_only_the_plan_of_the_commit_that_causes_the_hold_is_refused():
         plan = await source.plan()
         assert (plan.refused, plan.skipped, plan.changes) == ("", ("db",), True)
 
-    with_source(story, settings=SKIPS)
+    with_source(story, settings=TOGETHER)
 
 
-@pytest.mark.parametrize(("settings", "readme"), [(SKIPS, 1), (ALONE, 0)], ids=["all", "alone"])
+@pytest.mark.parametrize(("settings", "readme"), [(TOGETHER, 1), ("", 0)], ids=["all", "alone"])
 @pytest.mark.parametrize("gate", ["", "stacks: {shop: {approval: manual}}"], ids=["open", "approval"])
 def test_the_held_commit_fails_and_later_ones_succeed(tell, settings, readme, gate):
     async def story(team):

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 from stackd.base.time import HOUR
 from stackd.engine.admit.commands.sources.lifecycle import UNAPPROVED
-from stackd.engine.admit.inputs import DeployCommit, PutSource, RaiseLevel
+from stackd.engine.admit.inputs import DeployCommit, PutSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Owner, SourceKind, WaitReason
-from stackd.engine.state.values.pending_changes import PENDING_LEVEL, SyncProgress
+from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.gitops.settings.file import read_settings
 from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.commit import SourceCommit
@@ -31,12 +31,11 @@ SNAPSHOT = a_snapshot("blog", "shop")
 def all_facts():
     prepared = prepare([(stack.spec, Owner(source="main", file=stack.file)) for stack in SNAPSHOT.stacks], KEY)
     command = DeployCommit(label=SNAPSHOT.label, source="main", stacks=prepared.manifests, principal=SYSTEM)
-    return replace(NO_FACTS, provenance=Provenance(), drafted=Drafted(command, prepared, prepared))
+    return replace(NO_FACTS, provenance=Provenance(), refused={}, tried_prune=(), drafted=Drafted(command, prepared, prepared))
 
 
 def decided(facts, settings=WINDOW, options=POLL, hour=1, **source_options):
     cluster = ToyCluster()
-    cluster.submit(RaiseLevel(level=PENDING_LEVEL))
     cluster.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x", **source_options), principal=SYSTEM))
     commit = SourceCommit("main", replace(SNAPSHOT, settings=read_settings(settings.encode())))
     result = decide(cluster.view, commit, facts, options, Moment(hour * HOUR, hour * HOUR))

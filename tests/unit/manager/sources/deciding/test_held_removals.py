@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.manager.views.sources.commits import commit_result
 from tests.support.builders.gated_source import GatedSource
 from tests.support.builders.live_manager import ANN, play
@@ -19,8 +18,8 @@ REASON = "the new stack store is skipped, and may replace shop"
 OTHERS = {"blog", "wiki", "db"}
 
 
-async def started(manager, **options):
-    source = await GatedSource(manager).start(SKIP, **options)
+async def started(manager):
+    source = await GatedSource(manager).start(SKIP)
     await source.change(shop=app("v1", PORT))
     return source
 
@@ -30,11 +29,10 @@ def result_of(source):
     return commit_result(manager.view, manager.view.sources[source.name], source.status.seen, manager.view.now)
 
 
-@pytest.mark.parametrize("level", [FEATURE_LEVEL, 11])
 @pytest.mark.parametrize("store", [REFUSED, app("v2", "replcas: 2"), "services: [\n"], ids=["refused", "invalid", "unparsable"])
-def test_the_removal_waits_across_commits_until_the_new_stack_is_deployed(store, level):
+def test_the_removal_waits_across_commits_until_the_new_stack_is_deployed(store):
     async def story(manager):
-        source = await started(manager, level=level)
+        source = await started(manager)
         await source.change(shop=None, store=store, blog=app("v2"))
         assert (source.images()["shop"], source.images()["blog"], source.status.held_prune) == ("v1", "v2", ("shop",))
         source.restart()

@@ -33,7 +33,7 @@ def test_old_release_is_untouched_until_the_wait_ends(end):
         await asyncio.sleep(400)
         await source.push({"README.md": "a later commit doesn't extend the deadline"})
         status = await manager.calls.call(STATUS, Empty(), ANN)
-        assert (image(manager), len(manager.view.revisions)) == ("app:1", 1)
+        assert (image(manager), len(manager.view.releases)) == ("app:1", 1)
         assert [one.image for one in status.sources[0].waits] == ["app:2"]
         if end == "arrival":
             manager.registry_errors.clear()

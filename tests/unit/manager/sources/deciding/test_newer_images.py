@@ -38,11 +38,10 @@ async def with_outdated_base(manager, builder):
     return project
 
 
-@pytest.mark.parametrize("settings", ["{build: true}", "{build: true, defaults: '1.3'}"])
-def test_the_command_updates_a_service_and_later_commits_keep_its_image(settings):
+def test_the_command_updates_a_service_and_later_commits_keep_its_image():
     async def story(manager):
         manager.registry["blog:1"] = OLD
-        project = await Project(manager).start({".stackd.yaml": settings})
+        project = await Project(manager).start({".stackd.yaml": "build: true"})
         manager.registry["blog:1"] = NEW
         await manager.tags.check_for_updates()
 

@@ -2,11 +2,10 @@
 
 import pytest
 
-from tests.support.builders.planned_source import app
-from tests.support.builders.team import ROLLS_BACK
+from tests.support.builders.planned_source import PAUSES, app
 
 
-@pytest.mark.parametrize(("update", "code", "result"), [("", 5, "failed"), (ROLLS_BACK, 6, "rolled_back")])
+@pytest.mark.parametrize(("update", "code", "result"), [(PAUSES, 5, "failed"), ("", 6, "rolled_back")])
 def test_an_overlay_of_another_environment_is_judged_by_its_stack(tell, update, code, result):
     async def story(team):
         async def expect(commit, code, result):
@@ -19,4 +18,4 @@ def test_an_overlay_of_another_environment_is_judged_by_its_stack(tell, update, 
         await expect(await team.push(**{"blog.staging": app("app:2")}), code, result)
         await expect(await team.push(), code, result)
 
-    tell(story, "environments: {staging: {}}")
+    tell(story, "{environments: {staging: {}}, revert_group: all}")

@@ -8,9 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.errors import Unavailable
-from stackd.engine.admit.inputs import PutSource, RaiseLevel, ScaleService
+from stackd.engine.admit.inputs import PutSource, ScaleService
 from stackd.engine.state.values import SYSTEM
-from stackd.engine.state.values.pending_changes import PENDING_LEVEL
 from stackd.manager.sources.deciding.lookups import Lookups
 from stackd.manager.sources.options import SyncOptions
 from tests.support.builders.gated_source import database, with_source
@@ -117,25 +116,6 @@ def test_requiring_approvals_approves_no_waiting_stack():
         assert source.images()["shop"] == "v2"
 
     with_source(story)
-
-
-def test_approvals_and_consents_given_beside_older_managers_last_through_the_upgrade():
-    async def story(source):
-        await source.change(
-            f"prune: manual\n{source.window}\nstacks: {{shop: {{approval: manual}}}}", shop=app("v2"), blog=None
-        )
-        await source.approve()
-        source.restart()
-        await source.change()
-        await source.poll(approve_prune=True)
-        assert source.status.progress is None
-        await source.manager.submit(RaiseLevel(level=PENDING_LEVEL))
-        await source.poll()
-        source.restart()
-        await source.open_window()
-        assert source.images() == {"shop": "v2", "wiki": "v1", "db": "v1"}
-
-    with_source(story, level=PENDING_LEVEL - 1)
 
 
 def test_a_hundred_idle_polls_by_new_pollers_write_nothing_and_look_up_nothing():

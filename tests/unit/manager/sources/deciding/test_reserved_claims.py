@@ -12,6 +12,7 @@ from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
 
 LISTED = "environments: {staging: {}, production: {}}"
+STOPS = f"{LISTED}\non_error: stop"
 ROUTE = app(more="x-stackd: {route: 'shop.test:80'}")
 SHARED = {
     "host name shop.test": ROUTE,
@@ -47,13 +48,13 @@ def test_staging_cannot_take_what_the_files_of_production_name(what: str) -> Non
     async def story(manager) -> None:
         staging = await staging_of(manager)
         await staging.push({".stackd.yaml": LISTED, "shop.yaml": APART, "other.yaml": app()})
-        staging.commit({"shop.yaml": SHARED[what]})
+        staging.commit({".stackd.yaml": STOPS, "shop.yaml": SHARED[what]})
         plan = await staging.plan()
         assert f"would take the {what} from the environment production" in plan.refused
         assert any(f"would share the {what}" in one.message for one in plan.warnings)
         with pytest.raises(StackdError, match=what):
             await staging.sync()
-        staging.commit({".stackd.yaml": f"{LISTED}\non_error: skip-stack"})
+        staging.commit({".stackd.yaml": LISTED})
         assert (await staging.plan()).skipped == ("shop-staging",)
 
     play(story)
@@ -62,7 +63,7 @@ def test_staging_cannot_take_what_the_files_of_production_name(what: str) -> Non
 def test_staging_keeps_what_it_has_and_without_a_second_source_only_host_names_are_reserved() -> None:
     async def story(manager) -> None:
         staging = await staging_of(manager, with_production=False)
-        staging.commit({".stackd.yaml": LISTED, "shop.yaml": ROUTE})
+        staging.commit({".stackd.yaml": STOPS, "shop.yaml": ROUTE})
         assert "shop.test" in (await staging.plan()).refused
         await staging.push({"shop.yaml": SHARED["port 8080/tcp"]})
         await PlannedSource(manager, "production").add(environment="production", after="staging")

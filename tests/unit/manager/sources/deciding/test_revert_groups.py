@@ -1,4 +1,4 @@
-"""With `revert_group`, a failed stack costs the others of its commit, and later commits, nothing."""
+"""A failed stack costs the others of its commit, and later commits, nothing, unless they share a `revert_group`."""
 
 from __future__ import annotations
 
@@ -11,15 +11,13 @@ from stackd.base.errors import SpecErrors
 from stackd.gitops.settings.file import read_settings
 from stackd.manager.notify.pending import statuses_due
 from stackd.notify.commit_status import Outcome
-from tests.support.builders.gated_source import GatedSource
-from tests.support.builders.live_manager import play
-from tests.support.builders.planned_source import app
+from tests.support.builders.planned_source import PAUSES, app
 from tests.unit.manager.builds.runner_support import with_builder
 from tests.unit.manager.sources.promotion.stack_promotion_support import BY_STACK, with_teams
 
 pytestmark = pytest.mark.slow
 
-ALONE = "revert_group: alone\n"
+TOGETHER = "revert_group: all\n"
 ADVICE = "the revert of shop also took back blog"
 
 MOVABLE = {
@@ -51,8 +49,8 @@ def app_with(what, image):
     return app(image, keys) + top
 
 
-@pytest.mark.parametrize(("more", "options"), [("", {"reverts": True}), ('defaults: "1.3"', {})])
-def test_only_the_commit_that_breaks_a_stack_fails(tell, more, options):
+@pytest.mark.parametrize("reverts", [True, False])
+def test_only_the_commit_that_breaks_a_stack_fails(tell, reverts):
     async def story(team):
         breaking = await team.commit(shop=app("bad"), blog=app("app:2"))
         assert "revert_group" not in await team.wait(breaking, 6)
@@ -71,28 +69,29 @@ def test_only_the_commit_that_breaks_a_stack_fails(tell, more, options):
         assert [states[commit] for commit in later] == ["converged", "converged"]
         assert newest_status(team) is Outcome.DONE
 
-    tell(story, ALONE + more, **options)
+    tell(story, reverts=reverts)
 
 
-@pytest.mark.parametrize(("shop", "code"), [(app("bad"), 5), ("services: {web: {imgae: x}}", 1)], ids=["fails", "typo"])
-@pytest.mark.parametrize("key", [ALONE, ""])
+@pytest.mark.parametrize(("shop", "code"), [(app("bad", PAUSES), 5), ("services: {web: {imgae: x}}", 1)], ids=["fails", "typo"])
+@pytest.mark.parametrize("key", ["", TOGETHER])
 def test_a_commit_that_changes_no_stack_is_not_judged_by_an_independent_one(tell, shop, code, key):
     async def story(team):
         await team.wait(await team.commit(shop=shop), code)
-        await team.wait(await team.commit(), 0 if key else code)
+        await team.wait(await team.commit(), code if key else 0)
 
-    tell(story, key + "on_error: skip-stack")
+    tell(story, key)
 
 
 @pytest.mark.parametrize(
     ("settings", "blog", "wiki"),
     [
-        ("{}", "app:1", "app:1"),
-        ("stacks: {shop: {revert_group: alone}}", "app:2", "app:2"),
-        ("stacks: {blog: {revert_group: alone}}", "app:2", "app:1"),
-        (ALONE + "stacks: {shop: {revert_group: store}, wiki: {revert_group: store}}", "app:2", "app:1"),
-        (ALONE + "stacks: {shop: {revert_group: all}, blog: {revert_group: all}}", "app:1", "app:2"),
-        ("stacks: {shop: {revert_group: blog}, blog: {revert_group: alone}}", "app:2", "app:2"),
+        ("{}", "app:2", "app:2"),
+        (TOGETHER, "app:1", "app:1"),
+        (TOGETHER + "stacks: {shop: {revert_group: alone}}", "app:2", "app:2"),
+        (TOGETHER + "stacks: {blog: {revert_group: alone}}", "app:2", "app:1"),
+        ("stacks: {shop: {revert_group: store}, wiki: {revert_group: store}}", "app:2", "app:1"),
+        ("stacks: {shop: {revert_group: all}, blog: {revert_group: all}}", "app:1", "app:2"),
+        (TOGETHER + "stacks: {shop: {revert_group: blog}, blog: {revert_group: alone}}", "app:2", "app:2"),
     ],
 )
 def test_stacks_return_with_those_of_their_group(tell, settings, blog, wiki):
@@ -114,12 +113,12 @@ def test_pushes_in_one_poll_are_reverted_separately(tell):
         await team.wait(healthy, 0)
         assert images(team) == ("app:1", "app:2")
 
-    tell(story, ALONE, reverts=True)
+    tell(story, reverts=True)
 
 
 def test_a_failed_build_fails_only_its_own_commit():
     async def story(project, _builder):
-        breaking = await project.push({".stackd.yaml": "build: true\n" + ALONE, "shop/src/code": "2"})
+        breaking = await project.push({".stackd.yaml": "build: true\n", "shop/src/code": "2"})
         await asyncio.sleep(60)
         later = await project.push({"README": "text"})
         await project.run(f"sync main --wait --commit {later}", 0)
@@ -135,7 +134,7 @@ def test_two_failed_stacks_are_reverted_and_repaired_separately(tell):
         await team.wait(await team.commit(blog=app("app:2")), 0)
         assert images(team) == ("app:1", "app:2")
 
-    tell(story, ALONE, reverts=True)
+    tell(story, reverts=True)
 
 
 @pytest.mark.parametrize("what", MOVABLE)
@@ -149,7 +148,7 @@ def test_stacks_return_together_if_something_has_moved_between_them(tell, what, 
         await team.wait(await team.commit(**fixed), 0)
         assert images(team) == ("app:2", "app:2")
 
-    tell(story, ALONE, reverts=True)
+    tell(story, reverts=True)
 
 
 def test_a_volume_that_both_stacks_keep_does_not_link_them(tell):
@@ -158,7 +157,7 @@ def test_a_volume_that_both_stacks_keep_does_not_link_them(tell):
         await team.push(shop=app_with("volume", "bad"), blog=app_with("volume", "app:2"))
         assert images(team) == ("app:1", "app:2")
 
-    tell(story, ALONE, reverts=True)
+    tell(story, reverts=True)
 
 
 @pytest.mark.parametrize(("content", "owner"), [("old", "app:2"), ("new", "app:1")])
@@ -174,7 +173,7 @@ def test_the_owner_of_a_config_returns_with_its_user_only_if_the_content_is_new(
         await team.push(**stacks("app:2", "bad", content))
         assert images(team) == ("app:1", owner)
 
-    tell(story, ALONE, reverts=True)
+    tell(story, reverts=True)
 
 
 def test_a_renamed_stack_that_fails_returns_under_its_old_name(tell):
@@ -182,7 +181,7 @@ def test_a_renamed_stack_that_fails_returns_under_its_old_name(tell):
         await team.push(shop=None, store=app("bad"), blog=app("app:2"))
         assert team.source.images() == {"shop": "app:1", "blog": "app:2"}
 
-    tell(story, ALONE, reverts=True)
+    tell(story, reverts=True)
 
 
 def test_a_removal_stands_when_another_stack_fails(tell):
@@ -190,7 +189,7 @@ def test_a_removal_stands_when_another_stack_fails(tell):
         await team.push(shop=app("bad"), blog=None)
         assert team.source.images() == {"shop": "app:1"}
 
-    tell(story, ALONE, reverts=True)
+    tell(story, reverts=True)
 
 
 def test_stacks_that_have_waited_for_one_approval_fail_alone(tell):
@@ -199,7 +198,7 @@ def test_stacks_that_have_waited_for_one_approval_fail_alone(tell):
         await approve(team)
         assert images(team) == ("app:1", "app:2")
 
-    tell(story, ALONE + "stacks: {shop: {approval: manual}, blog: {approval: manual}}", reverts=True)
+    tell(story, "stacks: {shop: {approval: manual}, blog: {approval: manual}}", reverts=True)
 
 
 def test_a_commit_that_changes_no_stack_does_not_wait_with_an_independent_one(tell):
@@ -212,11 +211,11 @@ def test_a_commit_that_changes_no_stack_does_not_wait_with_an_independent_one(te
         await approve(team)
         await team.wait(waiting, 0)
 
-    tell(story, ALONE + "stacks: {shop: {approval: manual}}")
+    tell(story, "stacks: {shop: {approval: manual}}")
 
 
 @pytest.mark.parametrize(
-    ("settings", "is_named"), [("{}", True), ("revert_group: store", False), (ALONE, False)], ids=["none", "group", "alone"]
+    ("settings", "is_named"), [(TOGETHER, True), ("revert_group: store", False), ("", False)], ids=["all", "group", "alone"]
 )
 def test_a_revert_that_takes_back_a_healthy_stack_names_the_key(tell, settings, is_named):
     async def story(team):
@@ -228,7 +227,11 @@ def test_a_revert_that_takes_back_a_healthy_stack_names_the_key(tell, settings, 
 
 @pytest.mark.parametrize(
     ("settings", "released"),
-    [(ALONE, {"blog": "v2", "mail": "v2"}), ("stacks: {blog: {revert_group: alone}}\n", {"blog": "v2"}), ("", {})],
+    [
+        ("", {"blog": "v2", "mail": "v2"}),
+        (TOGETHER + "stacks: {blog: {revert_group: alone}}\n", {"blog": "v2"}),
+        (TOGETHER, {}),
+    ],
 )
 @pytest.mark.parametrize("on_failure", ["revert", "keep"])
 def test_a_stack_is_promoted_without_one_that_has_failed_on_staging(settings, released, on_failure):
@@ -251,25 +254,16 @@ def test_stacks_are_promoted_together_if_a_volume_moves_between_them():
         await teams.push({"shop.yaml": with_data("bad")}, blog="v2", mail="v2")
         assert await teams.released() == {"mail": "v2"}
 
-    with_teams(story, BY_STACK + ALONE)
-
-
-def test_the_key_is_refused_until_all_managers_know_it():
-    async def main(manager):
-        source = await GatedSource(manager).start(level=11)
-        await source.change(ALONE, shop=app("v2"))
-        assert (source.status.error_code, source.images()["shop"]) == ("cluster.upgrading", "v1")
-
-    play(main)
+    with_teams(story, BY_STACK)
 
 
 @pytest.mark.parametrize(
     ("settings", "option", "blog"),
     [
-        ("{}", "", "app:1"),
-        ("{}", "--revert-group alone", "app:2"),
-        (ALONE, "", "app:2"),
-        (ALONE, "--revert-group all", "app:1"),
+        ("{}", "", "app:2"),
+        ("{}", "--revert-group all", "app:1"),
+        (TOGETHER, "", "app:1"),
+        (TOGETHER, "--revert-group alone", "app:2"),
     ],
 )
 def test_apply_has_the_same_choice(tell, tmp_path, monkeypatch, settings, option, blog):

@@ -1,4 +1,4 @@
-"""Tests `on_error: skip-stack` and seeded volumes, from the files of a commit to the cluster's state."""
+"""Tests skipped stacks and seeded volumes, from the files of a commit to the cluster's state."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from stackd.manager.views.stacks.listing import stack_view
 from stackd.spec.stack import NetworkSpec
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import play
+from tests.support.builders.planned_source import STOPS
 from tests.support.builders.sources import write
 
-SKIP = {".stackd.yaml": "on_error: skip-stack\n"}
 EXTERNAL = "networks: {default: {name: proxy, external: true}}\n"
 
 
@@ -52,7 +52,7 @@ async def following(manager):
 def test_stack_with_errors_keeps_running_unchanged_while_the_other_stacks_are_deployed(tmp_path, broken):
     async def story(manager):
         repository = await following(manager)
-        await push(repository, tmp_path, "one", {**SKIP, "a.yaml": stack("a:1", "ports: ['80:80']"), "b.yaml": stack("b:1")})
+        await push(repository, tmp_path, "one", {"a.yaml": stack("a:1", "ports: ['80:80']"), "b.yaml": stack("b:1")})
         with pytest.raises(StackdError, match="skipped stack b"):
             await push(repository, tmp_path, "two", {"a.yaml": stack("a:2", "ports: ['80:80']"), "b.yaml": broken})
         view = manager.view
@@ -70,7 +70,7 @@ def test_stack_with_data_is_not_removed_while_a_new_stack_that_may_replace_it_is
 
     async def story(manager):
         repository = await following(manager)
-        await push(repository, tmp_path, "one", {**SKIP, "a.yaml": stack("a:1"), "shop.yaml": database})
+        await push(repository, tmp_path, "one", {"a.yaml": stack("a:1"), "shop.yaml": database})
         await manager.settle()
         with pytest.raises(StackdError, match="skipped stack store"):
             await push(repository, tmp_path, "two", {"store.yaml": database + EXTERNAL})
@@ -82,11 +82,11 @@ def test_stack_with_data_is_not_removed_while_a_new_stack_that_may_replace_it_is
     play(story)
 
 
-def test_by_default_one_broken_stack_stops_the_whole_commit(tmp_path):
+def test_with_on_error_stop_one_broken_stack_stops_the_whole_commit(tmp_path):
     async def story(manager):
         repository = await following(manager)
         with pytest.raises(SpecErrors):
-            await push(repository, tmp_path, "one", {"a.yaml": stack("a:1"), "b.yaml": "services: [\n"})
+            await push(repository, tmp_path, "one", {"a.yaml": stack("a:1"), "b.yaml": "services: [\n"} | STOPS)
         assert repository.images() == {}
 
     play(story)
@@ -95,7 +95,7 @@ def test_by_default_one_broken_stack_stops_the_whole_commit(tmp_path):
 def test_skipped_stack_is_deployed_at_the_next_poll_once_its_network_exists(tmp_path):
     async def story(manager):
         repository = await following(manager)
-        files = {**SKIP, "a.yaml": stack("a:1") + EXTERNAL, "b.yaml": stack("b:1")}
+        files = {"a.yaml": stack("a:1") + EXTERNAL, "b.yaml": stack("b:1")}
         with pytest.raises(StackdError):
             await push(repository, tmp_path, "one", files)
         watcher = repository.watcher()
@@ -176,7 +176,7 @@ def test_port_clash_between_two_new_stacks_skips_only_the_second(tmp_path):
         repository = await following(manager)
         clash = {f"{name}.yaml": stack(name, "ports: ['80:80']") for name in "ab"}
         with pytest.raises(StackdError, match="skipped stack b"):
-            await push(repository, tmp_path, "one", {**SKIP, **clash, "c.yaml": stack("c")})
+            await push(repository, tmp_path, "one", {**clash, "c.yaml": stack("c")})
         assert repository.images().keys() == {"a_app", "c_app"}
 
     play(story)

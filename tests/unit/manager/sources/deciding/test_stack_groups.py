@@ -1,4 +1,4 @@
-"""Which stacks are reverted together, and what brings them back."""
+"""Which stacks are reverted together with `revert_group: all`, and what brings them back."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ from tests.unit.manager.sources.promotion.stack_promotion_support import BY_STAC
 pytestmark = pytest.mark.slow
 
 ROLLS_BACK = "deploy: {update_config: {failure_action: rollback}}"
-APPROVALS = "stacks: {shop: {approval: manual}, blog: {approval: manual}}"
+TOGETHER = "revert_group: all\n"
+APPROVALS = TOGETHER + "stacks: {shop: {approval: manual}, blog: {approval: manual}}"
 
 
 def images(team):
@@ -49,7 +50,7 @@ def test_stacks_that_were_reverted_together_return_only_with_the_repair(tell):
         await team.wait(await team.commit(shop=app("app:2")), 0)
         assert images(team) == ("app:2", "app:2")
 
-    tell(story, reverts=True)
+    tell(story, TOGETHER, reverts=True)
 
 
 @pytest.mark.parametrize("first", ["app:1", "app:2"], ids=["undone", "fixed"])
@@ -62,7 +63,7 @@ def test_bystander_returns_when_the_last_of_two_failed_stacks_is_undone(tell, fi
         await team.push(shop=app())
         assert images(team) == ("app:1", "app:2")
 
-    tell(story, reverts=True)
+    tell(story, TOGETHER, reverts=True)
 
 
 def test_bystander_waits_for_more_failed_stacks_than_its_hold_names(tell):
@@ -75,7 +76,7 @@ def test_bystander_waits_for_more_failed_stacks_than_its_hold_names(tell):
         assert images(team) == ("app:2", "app:2")
 
     with mock.patch("stackd.engine.admit.commands.releases.holds.FAILED_STACKS_MAX", 1):
-        tell(story, reverts=True)
+        tell(story, TOGETHER, reverts=True)
 
 
 def test_change_to_the_innocent_stack_does_not_bring_back_the_failed_one(tell):
@@ -84,7 +85,7 @@ def test_change_to_the_innocent_stack_does_not_bring_back_the_failed_one(tell):
         await team.push(blog=app("app:3"))
         assert images(team) == ("app:1", "app:3")
 
-    tell(story, reverts=True)
+    tell(story, TOGETHER, reverts=True)
 
 
 def test_rollback_by_a_person_outlasts_the_repair_of_its_group(tell):
@@ -95,7 +96,7 @@ def test_rollback_by_a_person_outlasts_the_repair_of_its_group(tell):
         await team.push(shop=app("app:2"))
         assert images(team) == ("app:2", "app:1")
 
-    tell(story, reverts=True)
+    tell(story, TOGETHER, reverts=True)
 
 
 @pytest.mark.parametrize(("broken", "expected"), [(set(), ("bad", "app:2")), ({"bad"}, ("app:1", "app:1"))])
@@ -108,19 +109,19 @@ def test_group_follows_the_return_to_the_failed_release_once_that_works(tell, br
         await poll(team)
         assert images(team) == expected
 
-    tell(story, reverts=True)
+    tell(story, TOGETHER, reverts=True)
 
 
 @pytest.mark.parametrize(("gated", "meanwhile"), [("shop", ("app:1", "app:1")), ("blog", ("app:2", "app:1"))])
 def test_returning_group_passes_the_gates(tell, gated, meanwhile):
     async def story(team):
         await team.push(shop=app("bad"), blog=app("app:2"))
-        await team.push(shop=app("app:2"), **{".stackd": f"stacks: {{{gated}: {{approval: manual}}}}"})
+        await team.push(shop=app("app:2"), **{".stackd": f"{TOGETHER}stacks: {{{gated}: {{approval: manual}}}}"})
         assert images(team) == meanwhile
         await approve(team)
         assert images(team) == ("app:2", "app:2")
 
-    tell(story, reverts=True)
+    tell(story, TOGETHER, reverts=True)
 
 
 @pytest.mark.parametrize(
@@ -152,7 +153,7 @@ def test_repair_on_staging_promotes_the_whole_group():
         await teams.push(shop="v2")
         assert await teams.released() == {"shop": "v2", "blog": "v2"}
 
-    with_teams(story, BY_STACK + "on_failure: revert\n")
+    with_teams(story, BY_STACK + TOGETHER + "on_failure: revert\n")
 
 
 @pytest.mark.parametrize("reverts", [False, True])
@@ -182,7 +183,7 @@ def test_empty_commit_retries_nothing_after(tell, between):
         await push_empty_commit(team)
         assert images(team)[0] == "app:1"
 
-    tell(story)
+    tell(story, "on_failure: keep")
 
 
 def test_empty_commit_does_not_repeat_a_failed_migration(tell):
@@ -193,7 +194,7 @@ def test_empty_commit_does_not_repeat_a_failed_migration(tell):
         await push_empty_commit(team)
         assert (images(team), len(team.manager.view.releases)) == (("app:1", "app:1"), releases)
 
-    tell(story, reverts=True)
+    tell(story, TOGETHER, reverts=True)
 
 
 @pytest.mark.parametrize("reverts", [False, True])
@@ -218,7 +219,7 @@ def test_status_offers_a_retry_that_brings_back_all_stacks_of_a_reverted_commit(
         await team.run(retry, 0)
         assert images(team) == ("bad", "app:2")
 
-    tell(story, reverts=True)
+    tell(story, TOGETHER, reverts=True)
 
 
 def test_resume_names_the_stacks_that_it_retries(tell):

@@ -39,8 +39,7 @@ async def deploy_approved(source, gate, **stacks):
 
 
 @GATES
-@pytest.mark.parametrize("level", [0, 10], ids=["this release", "the records of 1.4"])
-def test_a_return_to_a_replaced_commit_waits_until_it_is_approved_again(gate, level):
+def test_a_return_to_a_replaced_commit_waits_until_it_is_approved_again(gate):
     async def story(source):
         approved = await deploy_approved(source, gate, shop=app("v2"))
         await source.change(NO_GATES, shop=app("v3"))
@@ -56,7 +55,7 @@ def test_a_return_to_a_replaced_commit_waits_until_it_is_approved_again(gate, le
         await source.poll()
         assert source.images()["shop"] == "v2"
 
-    with_source(story, level=level)
+    with_source(story)
 
 
 @GATES

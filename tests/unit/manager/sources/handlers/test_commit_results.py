@@ -14,9 +14,9 @@ from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.sources.handlers.commit_results import CommitHandlers
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, play
-from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.planned_source import PAUSES, PlannedSource, app
 from tests.unit.manager.sources.promotion.promotion_support import Pipeline
-from tests.unit.manager.sources.promotion.stack_promotion_support import BY_STACK, ENVIRONMENTS, Teams, with_teams
+from tests.unit.manager.sources.promotion.stack_promotion_support import BY_COMMIT, BY_STACK, Teams, with_teams
 
 
 async def commit(source, stack):
@@ -81,7 +81,8 @@ def test_production_waits_through_the_promotion_and_stops_at_an_approval_or_a_fa
         assert (found.state, "waiting for staging" in found.message) == ("pending", True)
         await pipeline.image_after(31)
         bad = await pipeline.push("bad")
-        assert [(await result(pipeline.production, one)).state for one in (good, bad)] == ["blocked", "failed"]
+        await asyncio.sleep(60)
+        assert [(await result(pipeline.production, one)).state for one in (good, bad)] == ["blocked", "rolled_back"]
         assert "waiting for approval; run `stackd approve production`" in (await result(pipeline.production, good)).message
 
     play(story, FaultyNode())
@@ -121,10 +122,10 @@ def test_waiting_canary_is_named_and_aborting_it_rolls_the_commit_back():
     play(story)
 
 
-@pytest.mark.parametrize(("settings", "states"), [(BY_STACK, ("pending", "converged")), (ENVIRONMENTS, ("failed", "failed"))])
+@pytest.mark.parametrize(("settings", "states"), [(BY_STACK, ("pending", "converged")), (BY_COMMIT, ("failed", "failed"))])
 def test_failure_of_a_neighbour_on_staging_counts_only_if_whole_commits_are_promoted(settings, states):
     async def story(teams):
-        theirs = await teams.push(blog="bad")
+        theirs = await teams.push({"blog.yaml": app("bad", PAUSES)})
         found = await result(teams.production, theirs)
         assert (found.state, found.evidence[0].last_lines) == ("failed", ("no such table",))
         ours = await teams.push(shop="v2")

@@ -1,10 +1,8 @@
 """A failure is reported once the updates that go on have ended, and says what each service runs."""
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.api.control.objects import CREATE_SECRET, FileRequest
 from stackd.api.control.service import HISTORY, SERVICES, HistoryRequest, ListRequest
@@ -107,14 +105,14 @@ def test_new_service_that_keeps_crashing_holds_up_no_failure(tell):
 
 def test_other_stack_of_the_commit_is_awaited_but_hidden_from_a_limited_user(tell):
     async def story(team):
-        commit = await team.commit(shop=stack({}, web="bad"), blog=stack({}, web=("web:2", SLOW)))
+        commit = await team.commit(shop=stack(web=("bad", PAUSES)), blog=stack(web=("web:2", SLOW)))
         assert "on the new version: blog_web" in " ".join((await team.wait(commit, 5)).split())
         revision = (await team.calls.call(HISTORY, HistoryRequest(), ANN)).items[0]
         request = ListRequest(names=("shop_web", "blog_web"), revisions=(revision.id,))
         assert [result.service for result in (await team.calls.call(SERVICES, request, CI)).service_results] == ["shop_web"]
         assert "blog_web" not in await team.wait(commit, 5, "-o json", CI)
 
-    tell(story)
+    tell(story, "revert_group: all")
 
 
 def test_wait_follows_the_revert_of_a_release_in_progress(tell):
@@ -128,24 +126,7 @@ def test_wait_follows_the_revert_of_a_release_in_progress(tell):
     tell(story)
 
 
-def test_failure_is_reported_at_once_by_a_manager_that_names_no_updates(tell):
-    async def story(team):
-        calls = team.calls
-
-        def older(response):
-            return replace(response, service_results=(), ending=None) if hasattr(response, "service_results") else response
-
-        async def call(*given):
-            return older(await calls.call(*given))
-
-        team.calls = SimpleNamespace(call=call, stream=lambda *given: (older(item) async for item in calls.stream(*given)))
-        _, seconds = await fail(team, "sync main --wait")
-        assert seconds < 10
-
-    tell(story)
-
-
-def test_history_tells_an_older_client_of_the_failure_and_the_updates(tell):
+def test_history_tells_of_the_failure_and_the_updates(tell):
     async def story(team):
         await team.push(shop=shop(1))
         await team.commit(shop=shop(2, "bad"))

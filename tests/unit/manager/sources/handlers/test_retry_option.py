@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from stackd.base.time import SECOND
-from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.planned_source import PAUSES, PlannedSource, app
 from tests.support.builders.team import CI
 
 pytestmark = pytest.mark.slow
@@ -22,7 +22,7 @@ def running(team, service="shop_web"):
 
 
 @pytest.mark.parametrize("option", ["", "--commit {}", "--stack shop"])
-@pytest.mark.parametrize(("more", "reverts", "code"), [("", False, 5), (ROLLS_BACK, False, 6), ("", True, 6)])
+@pytest.mark.parametrize(("more", "reverts", "code"), [(PAUSES, False, 5), ("", False, 6), (PAUSES, True, 6)])
 def test_repeated_job_names_the_option_and_that_tries_again(tell, option, more, reverts, code):
     async def story(team):
         line = "sync main --wait " + option.format(await team.commit(shop=app("bad", more)))
@@ -56,17 +56,18 @@ def test_only_the_callers_stacks_or_commit_are_retried(tell):
     tell(story, reverts=True)
 
 
-def test_rollback_by_a_person_is_not_undone_for_a_readme_commit(tell):
+@pytest.mark.parametrize(("settings", "code"), [("", 0), ("revert_group: all", 6)])
+def test_rollback_by_a_person_is_not_undone_for_a_readme_commit(tell, settings, code):
     async def story(team):
         await team.push(shop=app("app:2"))
         await team.run("rollback shop --yes", 0)
         await team.push()
-        await team.run("sync main --retry", 6)
+        await team.run("sync main --retry", code)
         assert running(team) == {"app:1"}
         await team.run("sync main --stack shop --retry", 0)
         assert running(team) == {"app:2"}
 
-    tell(story)
+    tell(story, settings)
 
 
 @pytest.mark.parametrize(("more", "reverts"), [("", False), (ROLLS_BACK, False), ("", True)])
@@ -92,7 +93,7 @@ def test_apply_retries_a_paused_update_only_when_asked(tell, tmp_path):
     async def story(team):
         file.write_text(app())
         await team.run(f"apply -f {file}", 0)
-        file.write_text(app("bad"))
+        file.write_text(app("bad", PAUSES))
         assert "nothing was tried again" not in await team.run(f"apply -f {file}", 5)
         team.manager.broken = set()
         assert "nothing was tried again" in await team.run(f"apply -f {file}", 5)

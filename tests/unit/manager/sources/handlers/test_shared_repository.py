@@ -9,17 +9,18 @@ import pytest
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.manager.notify.pending import statuses_due
 from tests.support.builders.live_manager import ANN
-from tests.support.builders.planned_source import app
+from tests.support.builders.planned_source import PAUSES, app
 from tests.unit.manager.auth.stack_limits_support import CI
 
 pytestmark = pytest.mark.slow
 
+TOGETHER = "revert_group: all"
 NO_KEY = "secrets: {key: {external: true}}"
 
 
 def test_commit_succeeds_beside_a_failing_stack_which_the_whole_source_still_reports(tell):
     async def story(team):
-        await team.push(blog=app("bad"))
+        await team.push(blog=app("bad", PAUSES))
         ours = await team.commit(shop=app("app:2"))
         assert "other stacks of main are failing: blog" in await team.wait(ours, 0)
         view = team.manager.view
@@ -32,7 +33,7 @@ def test_commit_succeeds_beside_a_failing_stack_which_the_whole_source_still_rep
         await team.wait(readme, 0, "--stack shop")
         assert 'no stack "shpo"' in await team.wait(readme, 1, "--stack shpo")
 
-    tell(story)
+    tell(story, TOGETHER)
 
 
 @pytest.mark.parametrize("user", [ANN, CI], ids=["admin", "limited"])
@@ -40,7 +41,7 @@ def test_commit_succeeds_beside_a_failing_stack_which_the_whole_source_still_rep
 @pytest.mark.parametrize("reverts", [False, True])
 def test_every_wait_prints_the_log_of_a_failure_once(tell, user, option, reverts):
     async def story(team):
-        line = f"sync main --wait {option.format(await team.commit(shop=app('bad')))}"
+        line = f"sync main --wait {option.format(await team.commit(shop=app('bad', PAUSES)))}"
         for _attempt in range(2):
             output = await team.run(line, 6 if reverts else 5, user)
             assert output.count("no such table") == 1, output
@@ -61,7 +62,7 @@ def test_stopped_stack_fails_only_its_own_commit(tell):
 
 def test_limited_user_neither_awaits_nor_sees_nor_repairs_other_stacks(tell):
     async def story(team):
-        both = await team.commit(shop=app("app:2"), blog=app("bad"))
+        both = await team.commit(shop=app("app:2"), blog=app("bad", PAUSES))
         assert "blog" not in await team.wait(both, 0, "-o json", CI)
         await team.wait(both, 5)
         await team.run("service scale shop_web=2 blog_web=2 --override --detach", 0)
@@ -71,7 +72,7 @@ def test_limited_user_neither_awaits_nor_sees_nor_repairs_other_stacks(tell):
         assert "blog" not in await team.wait(await team.commit(blog="services: ["), 1, user=CI)
         assert "shop.yaml" in await team.wait(await team.commit(blog=app(), shop="services: ["), 1, user=CI)
 
-    tell(story)
+    tell(story, "on_error: stop")
 
 
 @pytest.mark.parametrize(
@@ -107,7 +108,7 @@ def test_skipped_commit_is_judged_by_its_own_stacks_in_the_descendant(tell):
 
 def test_failed_commit_recovers_after_a_commit_for_another_stack(tell):
     async def story(team):
-        ours = await team.push(shop=app("bad"))
+        ours = await team.push(shop=app("bad", PAUSES))
         await team.push(blog=app("app:2"))
         team.manager.broken.clear()
         await team.run("restart shop", 0)
@@ -133,7 +134,7 @@ def test_rollback_that_holds_is_no_success_until_it_is_retried(tell):
         for commit in (ours, readme):
             await team.wait(commit, 0, user=CI)
 
-    tell(story)
+    tell(story, TOGETHER)
 
 
 def test_revert_of_a_new_stack_concerns_only_its_commit_and_a_removal_succeeds(tell):
@@ -164,11 +165,11 @@ def test_commit_that_changes_no_stack_keeps_a_manual_change_and_succeeds(tell, c
 
 def test_manual_change_hides_no_failure_of_another_stack(tell):
     async def story(team):
-        await team.push(blog=app("bad"))
+        await team.push(blog=app("bad", PAUSES))
         await team.run("service scale shop_web=2 --override", 0)
         await team.wait(await team.commit(), 5)
 
-    tell(story)
+    tell(story, TOGETHER)
 
 
 @pytest.mark.parametrize(
@@ -205,11 +206,11 @@ def test_release_that_rolled_itself_back_stays_held_after_a_manual_change(tell, 
 @pytest.mark.parametrize("others", [{}, {"blog": app("app:2")}])
 @pytest.mark.parametrize(
     ("settings", "fix"),
-    [("stacks: {shop: {approval: manual}}", app("app:2")), ("on_error: skip-stack", "services: ["), ("{}", "services: [")],
+    [("stacks: {shop: {approval: manual}}", app("app:2")), ("on_error: stop", "services: ["), ("{}", "services: [")],
 )
 def test_sync_does_not_restore_a_failed_release_while_its_fix_is_not_deployed(tell, settings, fix, others, options, remedy):
     async def story(team):
-        await team.push(shop=app("bad"))
+        await team.push(shop=app("bad", PAUSES))
         await team.run(f"service {remedy} --override", 0)
         working = team.manager.service("shop_web").spec
         commit = await team.commit(shop=fix, **others, **{".stackd": settings})
@@ -227,7 +228,7 @@ def test_sync_does_not_restore_a_failed_release_while_its_fix_is_not_deployed(te
 @pytest.mark.parametrize("options", ["", "--wait --stack shop"])
 def test_sync_restores_a_failed_release_that_the_source_still_asks_for(tell, options):
     async def story(team):
-        await team.push(shop=app("bad"))
+        await team.push(shop=app("bad", PAUSES))
         failed = team.manager.service("shop_web").spec
         await team.run("service rollback shop_web --override", 0)
         await team.run(f"sync main {options}")
@@ -239,7 +240,7 @@ def test_sync_restores_a_failed_release_that_the_source_still_asks_for(tell, opt
 @pytest.mark.parametrize(("fixed", "broken"), [("blog", "shop"), ("shop", "blog")])
 def test_failed_commit_names_the_stack_that_still_fails_once_the_other_is_replaced(tell, fixed, broken):
     async def story(team):
-        await team.push(shop=app("bad"), blog=app("bad"))
+        await team.push(shop=app("bad", PAUSES), blog=app("bad", PAUSES))
         failed = latest_revision(team.manager.view, "main").id
         await team.commit(**{fixed: app("app:2")})
         await team.run("sync main")

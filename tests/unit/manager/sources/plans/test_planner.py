@@ -11,7 +11,7 @@ from stackd.cli.render.plan import plan_text
 from stackd.engine.admit.inputs import SuspendSource
 from stackd.engine.state.values import SYSTEM
 from tests.support.builders.live_manager import play
-from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.planned_source import PAUSES, STOPS, PlannedSource, app
 from tests.support.simulator.stacks import a_service, a_stack
 
 pytestmark = pytest.mark.slow
@@ -50,11 +50,11 @@ def test_plan_does_not_report_no_changes_when_stack_removals_would_await_approva
     assert "No changes" not in plan_text(plan)
 
 
-def test_a_broken_stack_is_an_error_unless_the_source_skips_it() -> None:
+def test_a_broken_stack_is_skipped_unless_errors_stop_the_source() -> None:
     with pytest.raises(ExceptionGroup) as raised:
-        planned(THREE, {"shop.yaml": app(more="prots: []")})
+        planned(THREE | STOPS, {"shop.yaml": app(more="prots: []")})
     assert raised.group_contains(SpecErrors)
-    plan = planned(THREE | {".stackd.yaml": "on_error: skip-stack"}, {"shop.yaml": app(more="prots: []")})
+    plan = planned(THREE, {"shop.yaml": app(more="prots: []")})
     assert (plan.skipped, plan.prune) == (("shop",), ())
     assert "No changes" not in plan_text(plan)
 
@@ -83,9 +83,9 @@ def test_plan_warns_about_a_tag_that_does_not_exist() -> None:
 
 
 def test_plan_names_the_update_setting_that_would_roll_back_a_crashing_version() -> None:
-    (service,) = planned({"shop.yaml": app()}, {"shop.yaml": app("app:2")}).services
+    (service,) = planned({"shop.yaml": app(more=PAUSES)}, {"shop.yaml": app("app:2", PAUSES)}).services
     assert service.if_crashes.startswith("0 of 1 tasks run until an operator intervenes; `failure_action: rollback`")
-    for safe in ("failure_action: rollback}", "order: start-first}"):
+    for safe in ("}", "failure_action: rollback}", "failure_action: pause, order: start-first}"):
         more = f"healthcheck: {{test: 'true'}}, deploy: {{update_config: {{{safe}}}"
         (service,) = planned({"shop.yaml": app(more=more)}, {"shop.yaml": app("app:2", more)}).services
         assert service.if_crashes == ""

@@ -18,7 +18,7 @@ from tests.support.builders.planned_source import PlannedSource, app
 
 
 class Pipeline:
-    """The sources `staging` and `production`, which waits 30 minutes for it."""
+    """The sources `staging` and `production`, which waits 30 minutes for it, and takes whole commits."""
 
     def __init__(self, manager) -> None:
         self.manager = manager
@@ -28,7 +28,7 @@ class Pipeline:
     async def start(self, **production) -> Pipeline:
         """Add the sources, and take `app:1` through both."""
         await self.staging.add(environment="staging", suffix="-staging")
-        self.production.commit({".stackd.yaml": "environments: {staging: {}, production: {}}"})
+        self.production.commit({".stackd.yaml": "environments: {staging: {}, production: {}}\npromote: commit"})
         self.staging.commit(self.production.files)
         await self.production.add(environment="production", after="staging", after_time_ns=30 * MINUTE, **production)
         assert await self.image_after(0) is None
@@ -36,9 +36,9 @@ class Pipeline:
         await self.image_after(31)
         return self
 
-    async def push(self, image: str, **files: str) -> str:
+    async def push(self, image: str, more: str = "", **files: str) -> str:
         """Deploy a commit to staging, wait for its result, and return its ID."""
-        self.staging.commit({"shop.yaml": app(image), **{f"{name}.yaml": text for name, text in files.items()}})
+        self.staging.commit({"shop.yaml": app(image, more), **{f"{name}.yaml": text for name, text in files.items()}})
         await self.staging.sync()
         await self.manager.until(lambda: latest_revision(self.manager.view, "staging").finished_at)
         return latest_revision(self.manager.view, "staging").label

@@ -14,8 +14,8 @@ from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
 
-ENVIRONMENTS = "environments: {staging: {}, production: {}}\n"
-BY_STACK = ENVIRONMENTS + "promote: stack\non_error: skip-stack\n"
+BY_STACK = "environments: {staging: {}, production: {}}\n"
+BY_COMMIT = BY_STACK + "promote: commit\n"
 PASSED = 150
 
 

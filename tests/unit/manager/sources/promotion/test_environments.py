@@ -14,7 +14,7 @@ from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
 
-LISTED = {".stackd.yaml": "environments: {staging: {}, production: {}}"}
+LISTED = {".stackd.yaml": "environments: {staging: {}, production: {}}\non_error: stop"}
 
 
 def shop(mount="data:/data", volume="{}"):
@@ -111,8 +111,9 @@ def test_diff_of_two_git_sources_ignores_their_stack_name_suffixes():
         ("mail_web", "remove", "", "", ""),
         ("shop_web", "update", "deploy.replicas", "2", "1"),
         ("shop_web", "update", "environment.LOG", "debug", "(unset)"),
+        ("shop_web", "update", "x-stackd.unhealthy", "keep", "(unset)"),
     ]
-    assert for_viewer == [*full[:2], ("shop_web", "update", "environment.LOG", "", "")]
+    assert for_viewer == [*full[:2], ("shop_web", "update", "environment.LOG", "", ""), full[3]]
 
 
 def test_name_that_matches_both_a_revision_and_a_git_source_selects_the_revision():

@@ -30,7 +30,7 @@ from stackd.ingress.traffic import STATUS_CLASSES, TrafficReport
 from stackd.manager.sources.promotion.failure_watch import PromotionWatch
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, NODE, play
-from tests.support.builders.planned_source import app
+from tests.support.builders.planned_source import PAUSES, app
 from tests.support.simulator.loop import VirtualClock, run
 from tests.support.simulator.stacks import a_service, a_stack
 from tests.unit.manager.sources.promotion.promotion_support import Pipeline
@@ -87,7 +87,7 @@ def test_a_failed_commit_is_never_promoted_but_the_one_that_passed_before_it_is(
     async def story(pipeline):
         await pipeline.push("app:2")
         await asyncio.sleep(31 * 60)
-        commit = await pipeline.push("bad")
+        commit = await pipeline.push("bad", PAUSES)
         pipeline.manager.node_works = False  # simulating the crash loop would only take time
         assert await pipeline.image_after(31) == "app:2"
         assert "failed there: shop-staging_web" in await pipeline.waits()
@@ -174,7 +174,6 @@ def test_approve_now_promotes_a_fix_even_if_another_service_was_already_broken()
 
 def test_a_commit_with_a_skipped_stack_is_not_promoted():
     async def story(pipeline):
-        pipeline.staging.commit({".stackd.yaml": pipeline.staging.files[".stackd.yaml"] + "\non_error: skip-stack"})
         with pytest.raises(StackdError, match="skipped stack new-staging"):
             await pipeline.push("app:2", **{"new": app(), "new.staging": "services: {web: {prots: []}}"})
         assert await pipeline.image_after(31) == "app:1"

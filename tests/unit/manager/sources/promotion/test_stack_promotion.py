@@ -1,4 +1,4 @@
-"""Tests of `promote: stack`, and of what the default still refuses. Production waits two minutes for staging."""
+"""Tests of promoting single stacks, and of what `promote: commit` refuses. Production waits two minutes for staging."""
 
 from __future__ import annotations
 
@@ -14,16 +14,17 @@ from stackd.engine.outcome.revisions import latest_revision
 from stackd.manager.sources.promotion.commits import PromotedCommits
 from tests.support.builders.live_manager import ANN
 from tests.support.builders.planned_source import app
-from tests.unit.manager.sources.promotion.stack_promotion_support import BY_STACK, ENVIRONMENTS, PASSED, with_teams
+from tests.unit.manager.sources.promotion.stack_promotion_support import BY_COMMIT, BY_STACK, PASSED, with_teams
 
 pytestmark = pytest.mark.slow
 
+LINKED = BY_STACK + "revert_group: all\n"
 APPROVED = BY_STACK.replace("production: {}", "production: {approval: manual}")
 
 
 @pytest.mark.parametrize("on_failure", ["keep", "revert"])
 @pytest.mark.parametrize("by_stack", [True, False])
-def test_failure_of_a_neighbour_blocks_a_stack_only_by_default(by_stack, on_failure):
+def test_failure_of_a_neighbour_blocks_a_stack_only_if_whole_commits_are_promoted(by_stack, on_failure):
     async def story(teams):
         await teams.push(shop="bad")
         await teams.push(blog="v2")
@@ -34,7 +35,7 @@ def test_failure_of_a_neighbour_blocks_a_stack_only_by_default(by_stack, on_fail
         await teams.push(shop="v3")
         assert await teams.released() == {"blog": "v2", "shop": "v3"}
 
-    with_teams(story, (BY_STACK if by_stack else ENVIRONMENTS) + f"on_failure: {on_failure}")
+    with_teams(story, (BY_STACK if by_stack else BY_COMMIT) + f"on_failure: {on_failure}")
 
 
 def test_commits_of_a_neighbour_do_not_restart_the_time_and_the_tested_digest_is_promoted():
@@ -63,7 +64,7 @@ def test_stacks_go_together_only_while_an_unpromoted_commit_links_them():
         await teams.push(blog="v4")
         assert await teams.released() == {"blog": "v4", "mail": "v3"}
 
-    with_teams(story)
+    with_teams(story, LINKED)
 
 
 @pytest.mark.parametrize("is_linked", [True, False])
@@ -76,7 +77,7 @@ def test_change_that_staging_cannot_run_waits_for_the_rest_of_its_commit(change,
         await teams.released()
         assert (teams.production.images().get("blog") == "v1") is is_linked
 
-    with_teams(story)
+    with_teams(story, LINKED)
 
 
 @pytest.mark.parametrize("is_linked", [True, False])
@@ -90,7 +91,7 @@ def test_late_image_on_staging_holds_only_the_stacks_of_its_commit(is_linked):
         await teams.push()
         assert await teams.released() == {"blog": "v2", "shop": "late"}
 
-    with_teams(story)
+    with_teams(story, LINKED)
 
 
 @pytest.mark.parametrize("event", ["scale", "stop", "problem"])
@@ -129,7 +130,7 @@ def test_approval_covers_what_has_passed_and_lasts_until_the_stack_changes():
 
 def test_linked_stack_waits_for_the_approval_of_the_other():
     async def story(teams):
-        await teams.push({".stackd.yaml": BY_STACK + "stacks: {vault: {approval: manual}}"})
+        await teams.push({".stackd.yaml": LINKED + "stacks: {vault: {approval: manual}}"})
         await teams.push({"vault/stack.production.yaml": app("v2")}, blog="v2")
         assert await teams.released() == {}
         assert await teams.waits() == {"blog": "it goes with vault, which is waiting for approval"}
@@ -172,7 +173,7 @@ def test_hotfix_stays_while_other_stacks_are_promoted(merged):
 @pytest.mark.parametrize(
     ("settings", "text", "error"),
     [
-        (ENVIRONMENTS, app(), "single stacks"),
+        (BY_COMMIT, app(), "single stacks"),
         (BY_STACK, app(more="imag: x"), "imag"),
         (BY_STACK, app("late"), "the image late"),
     ],
@@ -193,7 +194,7 @@ def test_changing_the_setting_frees_a_blocked_stack_and_never_promotes_a_failed_
         await teams.push(blog="v2")
         await teams.push({".stackd.yaml": BY_STACK})
         assert await teams.released() == {"blog": "v2"}
-        await teams.push({".stackd.yaml": ENVIRONMENTS})
+        await teams.push({".stackd.yaml": BY_COMMIT})
         await teams.production.sync()
         assert await teams.released() == {"blog": "v2"}
         await teams.push(shop="v3")
@@ -201,7 +202,7 @@ def test_changing_the_setting_frees_a_blocked_stack_and_never_promotes_a_failed_
         await teams.manager.writer.execute(RemoveSource(name="production", principal=ANN.principal))
         assert not teams.manager.view.candidates
 
-    with_teams(story, ENVIRONMENTS)
+    with_teams(story, BY_COMMIT)
 
 
 def test_sync_loop_is_woken_when_a_stack_that_waits_without_a_new_commit_recovers_on_staging():

@@ -94,8 +94,8 @@ class TaggedRepository(GatedSource):
         return {problem.what.split()[-1]: problem.why for problem in found}
 
 
-async def rolled_back(manager, **options):
-    repository = await TaggedRepository(manager).start("v1.0.0", "v1.1.0", "v1.2.0", **options)
+async def rolled_back(manager):
+    repository = await TaggedRepository(manager).start("v1.0.0", "v1.1.0", "v1.2.0")
     await repository.roll_back("v1.0.0")
     return repository
 
@@ -229,18 +229,5 @@ def test_a_tag_that_moves_up_into_a_full_list_is_not_new(monkeypatch):
         assert repository.running == "v1.0.0"
         await repository.release("v1.1.1")
         assert repository.running == "v1.1.1"
-
-    play(story)
-
-
-def test_beside_an_older_manager_tags_are_followed_as_before():
-    async def story(manager):
-        repository = await rolled_back(manager, level=11)
-        await repository.release("v1.0.1")
-        index = manager.writer.applied.index
-        await repository.poll()
-        assert (repository.status.known_tags, manager.writer.applied.index) == (None, index)
-        await repository.release("v1.3.0")
-        assert repository.running == "v1.3.0"
 
     play(story)

@@ -3,9 +3,7 @@
 from dataclasses import replace
 from unittest import mock
 
-import pytest
-
-from stackd.base.errors import StackdError, Unavailable
+from stackd.base.errors import Unavailable
 from stackd.manager.views.releases.revisions import history
 from tests.support.builders.gated_source import GatedSource
 from tests.support.builders.live_manager import play
@@ -42,13 +40,5 @@ def test_tags_wait_for_a_window_and_one_that_left_the_history_is_forgotten():
         await source.open_window()
         assert source.images()["shop"] == "v3"
         assert [tag for _, tag in source.status.tags] == ["v1", "v3"]
-
-    play(story)
-
-
-def test_tags_are_refused_while_a_manager_is_too_old():
-    async def story(manager):
-        with pytest.raises(StackdError, match="following release tags needs"):
-            await TaggedSource(manager).add(level=10, ref="tags:v*")
 
     play(story)

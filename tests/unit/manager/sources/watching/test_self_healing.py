@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
-from stackd.base.errors import Refused, SpecErrors
+from stackd.base.errors import SpecErrors
 from stackd.base.formatting import format_time
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit import inputs
@@ -100,15 +100,6 @@ def test_the_key_is_off_by_default_and_the_most_specific_place_wins():
 def test_a_value_that_is_no_positive_duration_is_an_error(value):
     with pytest.raises(SpecErrors, match="self_heal"):
         read_settings(f"self_heal: {value}".encode())
-
-
-def test_the_key_is_refused_while_a_manager_is_older():
-    async def story(manager):
-        source = await HealingSource(manager).add(level=11)
-        with pytest.raises(Refused, match=r"self_heal in \.stackd\.yaml needs a version"):
-            await source.push({"shop.yaml": app(), ".stackd.yaml": HEALS})
-
-    play(story)
 
 
 async def add_service(source):
@@ -257,7 +248,8 @@ async def rolled_back_to_another_change(source):
 
 
 async def repaired_release(source):
-    await source.change(shop=app("v2", "deploy: {placement: {constraints: [node.labels.typo == x]}}"))
+    keys = "deploy: {placement: {constraints: [node.labels.typo == x]}, update_config: {failure_action: pause}}"
+    await source.change(shop=app("v2", keys))
     await source.scale(replicas=0)
 
 

@@ -16,7 +16,7 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.watching.watcher import SourceWatcher
 from tests.support.builders.gated_source import OPENS_SECONDS, window_setting
-from tests.support.builders.planned_source import text_tree
+from tests.support.builders.planned_source import STOPS, text_tree
 from tests.support.builders.sources import a_loaded_stack, a_snapshot, a_stack_file, until
 from tests.support.builders.synced_cluster import SyncedCluster, polling_cluster
 from tests.support.simulator.loop import VirtualClock, run
@@ -247,7 +247,9 @@ def test_gitops_sync_redeploys_a_manually_removed_stack() -> None:
 def test_gitops_sync_reports_a_rejected_deploy_and_retries_it() -> None:
     async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await cluster.manager.apply(a_loaded_stack("b").spec)
-        await poll_again(provider, a_snapshot("a", "b", label="two"))
+        await poll_again(
+            provider, dataclasses.replace(a_snapshot("a", "b", label="two"), settings=read_settings(b"on_error: stop"))
+        )
         assert cluster.reports[-1].error_code == "deploy.owner"
         with pytest.raises(Refused):
             await watcher.sync_now()
@@ -261,7 +263,7 @@ def test_gitops_sync_reports_a_rejected_deploy_and_retries_it() -> None:
 def test_gitops_sync_reports_a_policy_violation_with_its_file_position() -> None:
     async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await cluster.writer.execute(UpdateCluster(principal=SYSTEM, disallow=("host",)))
-        files = text_tree({"a.yaml": a_stack_file(extra="    volumes: [/srv/a:/a]\n")})
+        files = text_tree({"a.yaml": a_stack_file(extra="    volumes: [/srv/a:/a]\n")} | STOPS)
         await poll_again(provider, StackReader({}).read(files, "ops").snapshot("two"))
         assert cluster.reports[-1].error_code == "policy.path"
         assert cluster.reports[-1].error.startswith("a.yaml:4:")
@@ -291,7 +293,7 @@ def test_gitops_sync_loop_survives_an_unexpected_exception_while_reading() -> No
 def test_gitops_sync_polls_once_when_a_deploy_window_opens() -> None:
     async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await cluster.manager.apply(a_loaded_stack("b").spec)
-        settings = read_settings(window_setting(VirtualClock().now()).encode())
+        settings = read_settings(f"on_error: stop\n{window_setting(VirtualClock().now())}".encode())
         await poll_again(provider, dataclasses.replace(a_snapshot("a", "b", label="two"), settings=settings))
         assert [(wait.stack, wait.reason) for wait in cluster.reports[-1].waits] == [("b", WaitReason.WINDOW)]
         await asyncio.sleep(OPENS_SECONDS)
