@@ -14,6 +14,7 @@ release checks also end in `act_on_failure`. No task is changed here: a rollback
 
 from __future__ import annotations
 
+from itertools import product
 from typing import Any, assert_never
 
 import msgspec
@@ -38,7 +39,7 @@ from stackd.engine.state.values.canary import Canary
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.exclusive_data import keeps_exclusive_volume
 from stackd.engine.update.versions import present_version, with_history
-from stackd.spec.stack import FailureAction, ServiceSettings
+from stackd.spec.stack import FailureAction, PublishMode, ServiceSettings
 from stackd.spec.stack.service import UnlessData
 
 
@@ -221,10 +222,32 @@ def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: Fai
         case FailureAction.ROLLBACK if service.previous is None:
             message = f"update paused, there is no previous spec to roll back to: {cause}"
             put_rollout(draft, rollout, state=RolloutState.PAUSED, message=message, cause=cause)
+        case FailureAction.ROLLBACK if heir := _heir_of_port(draft, service):
+            # A rollback would wait for the port until its deadline, and so would the revert that frees the port.
+            message = f"update paused, a port of the previous spec now belongs to {heir.name}: {cause}"
+            put_rollout(draft, rollout, state=RolloutState.PAUSED, message=message, cause=cause)
         case FailureAction.ROLLBACK:
             roll_back(draft, service, "rollback started", cause)
         case other:
             assert_never(other)
+
+
+def _heir_of_port(view: View, service: Service) -> Service | None:
+    """Return another service that publishes a port which the service's previous version would need back."""
+    if service.previous is None:
+        return None
+    kept = spec_of(view, service.spec).ports
+    dropped = [port for port in spec_of(view, service.previous.spec).ports if port.published and port not in kept]
+    if not dropped:
+        return None
+    for other in view.services.values():
+        if other.id == service.id or other.removing:
+            continue
+        for wanted, taken in product(dropped, spec_of(view, other.submitted.spec).ports):
+            is_same = (wanted.protocol, wanted.published) == (taken.protocol, taken.published)
+            if is_same and PublishMode.INGRESS in (wanted.mode, taken.mode):
+                return other
+    return None
 
 
 def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, keep_present: bool = False) -> None:

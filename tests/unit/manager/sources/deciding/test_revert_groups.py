@@ -151,6 +151,20 @@ def test_stacks_return_together_if_something_has_moved_between_them(tell, what, 
     tell(story, reverts=True)
 
 
+@pytest.mark.parametrize("taker", ["blog", "shop"], ids=["another stack", "the same stack"])
+def test_a_release_is_reverted_at_once_if_the_failed_service_has_given_its_port_away(tell, taker):
+    async def story(team):
+        await team.push(shop=app_with("port", "app:1"))
+        files = {"shop": app("bad"), "blog": app()}
+        files[taker] += "  proxy: {image: 'app:2', ports: ['8080:80']}\n"
+        await team.wait(await team.commit(**files), 6, "--timeout 60s")
+        await asyncio.sleep(30)
+        assert team.manager.view.service_named(f"{taker}_proxy") is None
+        assert images(team) == ("app:1", "app:1")
+
+    tell(story)
+
+
 def test_a_volume_that_both_stacks_keep_does_not_link_them(tell):
     async def story(team):
         await team.push(shop=app_with("volume", "app:1"))
