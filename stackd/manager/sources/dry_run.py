@@ -1,4 +1,4 @@
-"""Finds the stacks of a commit that the cluster would refuse, for sources with `on_error: skip-stack`.
+"""Finds the stacks of a commit that the cluster would refuse, so that the others can be deployed without them.
 
 The engine admits a commit whole or not at all, and doesn't always say which stack is at fault. So the stacks are tried one by
 one on a copy of the state.
@@ -47,11 +47,16 @@ def refused_stacks(copy: Store, prepared: PreparedStacks, command: DeployCommit)
         (reply,) = forecast(copy, (given,), copy.view.now, ahead=False).replies
         return reply if isinstance(reply, Rejected) else None
 
-    stage = StageContent(specs=prepared.specs, blobs=prepared.blobs)
+    # Staging verifies each digest, which would make a commit to one stack pay for all the others.
+    specs = tuple(row for row in prepared.specs if row.digest not in copy.view.specs)
+    blobs = tuple(row for row in prepared.blobs if row.digest not in copy.view.blobs)
+    stage = StageContent(specs=specs, blobs=blobs)
     if is_admitted(copy, (stage, command)):
         return {}
     refusal(stage)
-    refusal(replace(command, stacks=()))  # the removals free names and ports
+    removals = replace(command, stacks=())  # they free names and ports
+    if refusal(removals) is not None and refusal(replace(removals, prune=())) is not None:
+        return {}  # no stack is to blame if the source may deploy nothing at all, as while it is suspended
     waiting = command.stacks
     while True:
         refused = {one.name: why for one in waiting if (why := refusal(replace(command, stacks=(one,), prune=()))) is not None}

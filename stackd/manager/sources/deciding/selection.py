@@ -24,7 +24,7 @@ from stackd.manager.sources.deciding.pending_changes import REMOVED
 from stackd.manager.sources.deciding.renamed_stacks import hint_after_renames, rename_warnings
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.promotion.commits import promotion_state
-from stackd.spec.defaults import ALL_STACKS
+from stackd.spec.defaults import ALL_STACKS, ALONE
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +56,8 @@ class Selection:
         """Return each stack whose `revert_group` isn't `all`, with that value. Removed and skipped stacks have one too."""
         snapshot = self.snapshot
         files = {**{broken.name: broken.file for broken in snapshot.broken}, **self.owned, **snapshot.stack_files}
+        if not snapshot.settings.has_revert_groups:  # spares each commit a look at every stack's rules
+            return tuple((stack, ALONE) for stack in sorted(files))
         chosen = ((stack, snapshot.settings.rules_for(stack, file).revert_group) for stack, file in sorted(files.items()))
         return tuple((stack, group) for stack, group in chosen if group != ALL_STACKS)
 
