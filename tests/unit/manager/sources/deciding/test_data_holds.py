@@ -135,7 +135,7 @@ def test_only_the_plan_of_the_commit_that_causes_the_hold_is_refused():
     with_source(story, settings=TOGETHER)
 
 
-@pytest.mark.parametrize(("settings", "readme"), [(TOGETHER, 1), ("", 0)], ids=["all", "alone"])
+@pytest.mark.parametrize(("settings", "readme"), [(TOGETHER, 1), ("revert_group: alone\n", 0)], ids=["all", "alone"])
 @pytest.mark.parametrize("gate", ["", "stacks: {shop: {approval: manual}}"], ids=["open", "approval"])
 def test_the_held_commit_fails_and_later_ones_succeed(tell, settings, readme, gate):
     async def story(team):

@@ -70,7 +70,7 @@ def test_an_abandoned_volume_is_protected_from_a_later_definition():
 def test_a_waiting_adoption_takes_no_later_stack_and_keeps_manual_changes():
     async def story(source):
         await source.manager.apply(a_stack("chat", a_service()), a_stack("mail", a_service()))
-        await source.change(source.window, chat=app("v2"))
+        await source.change(f"{source.window}\non_error: stop", chat=app("v2"))
         await source.poll(adopt=True)
         await source.manager.writer.execute(ScaleService(name="shop_web", replicas=3, principal=SYSTEM, override=True))
         await source.change(mail=app("v2"))

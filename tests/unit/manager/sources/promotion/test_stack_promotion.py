@@ -57,7 +57,7 @@ def test_stacks_go_together_only_while_an_unpromoted_commit_links_them():
         await teams.push(shop="bad", blog="v2")
         await teams.push(blog="v3", mail="v3")
         assert await teams.released() == {}
-        assert (await teams.waits())["mail"] == "it goes with shop, which has failed on staging"
+        assert (await teams.waits())["mail"] == "it goes with shop, which was rolled back on staging"
         await teams.push(shop="v1")
         assert await teams.released() == {"blog": "v3", "mail": "v3"}
         await teams.push(shop="bad")
