@@ -8,12 +8,14 @@ from __future__ import annotations
 import json
 import threading
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 from stackd.api.control.service import SYNC, SyncRequest
+from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from tests.released.life import run
 from tests.released.mixed_cluster import MANAGERS, MixedCluster
@@ -81,7 +83,7 @@ class Site:
         for node in self._cluster.nodes:
             node.load_image(busybox_image(name=IMAGE))
         run(self._node, "node", "update", "--entry", "on", self._node.name)
-        files = {".stackd.yaml": "on_error: skip", **self.stacks.shop(1), **self.stacks.simple("blog", 1, defaults="1.3")}
+        files = {".stackd.yaml": "on_error: skip-stack", **self.stacks.shop(1), **self.stacks.simple("blog", 1, defaults="1.3")}
         for stack in ("held", "broken", "gated", "skipped"):
             files |= self.stacks.simple(stack, 1)
         self.ops.commit(files)
@@ -99,7 +101,7 @@ class Site:
         self.ops.commit(self.stacks.simple("broken", 2, script="exit 1", deploy=rolls_back))
         assert self._node.cli("sync", "ops", "--wait").code == 6
         run(self._node, "rollback", "held", "--yes")
-        self.ops.commit({".stackd.yaml": "{on_error: skip, stacks: {gated: {approval: manual}}}"})
+        self.ops.commit({".stackd.yaml": "{on_error: skip-stack, stacks: {gated: {approval: manual}}}"})
         self.poll()
         self.ops.commit(self.stacks.simple("gated", 2) | self.stacks.simple("skipped", 2, defaults="1.6"))
         self.strict.commit(self.stacks.simple("refused", 2, defaults="1.6"))
@@ -108,13 +110,18 @@ class Site:
     def poll(self):
         """Make the leader read both repositories, and wait until it has done what it then decides."""
 
-        def has_polled():
-            with self._node.client() as client:
-                client.call(SYNC, SyncRequest(only_news=True))
-            return True
-
-        self._cluster.eventually(has_polled, "the sources are polled")
+        for source in ("ops", "strict"):
+            self._cluster.eventually(partial(self._has_polled, source), f"{source} is polled")
         self._cluster.eventually(lambda: all(one.converged for one in self._node.services().values()), "all services converge")
+
+    def _has_polled(self, source):
+        try:
+            with self._node.client() as client:
+                client.call(SYNC, SyncRequest(source=source, only_news=True))
+        except StackdError as error:
+            if not error.code.startswith(("source.", "spec.")):  # a poll that refuses a file has taken place too
+                raise
+        return True
 
     def observe(self):
         directories = [path for node in self._cluster.nodes for path in node.data.glob("process/tasks/*")]
