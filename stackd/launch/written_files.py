@@ -8,8 +8,8 @@ from pathlib import PurePosixPath
 
 from stackd.launch.application import Application, Service, words
 from stackd.launch.repository import contains, joined, relative
+from stackd.spec.volumes.mount_targets import UPLOAD_FOLDERS
 
-UPLOAD_FOLDERS = frozenset({"attachments", "avatars", "media", "mediafiles", "upload", "uploads"})
 DATA_FOLDERS = UPLOAD_FOLDERS | {"data", "instance", "storage"}
 
 SQLITE_FILE = re.compile(r"[\w./-]*\w\.(?:sqlite3?|db)(?![\w./-])")

@@ -29,6 +29,7 @@ from stackd.spec.extension.key import ExtensionKey, Scope
 from stackd.spec.extension.table import EXTENSION_KEYS
 from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.stack import MountType
+from stackd.spec.stack.loose_pins import DEFAULT_IMAGE_PIN
 from stackd.spec.syntax.durations import duration_text
 from stackd.spec.volumes.host_paths import host_path
 from stackd.spec.yaml.value import EXTENSION
@@ -114,7 +115,7 @@ class _Renderer:
         rendered = {name: value for name, value in _record(service).items() if name not in _HIDDEN}
         if service.depends_on and not any(service.depends_on.values()):
             rendered["depends_on"] = list(service.depends_on)
-        if extension := _extension(service.extension, _SERVICE_KEYS):
+        if extension := _extension(_without_default_pin(service.extension), _SERVICE_KEYS):
             rendered[EXTENSION] = extension
         if service.volumes:
             rendered["volumes"] = [self._mount(section.value) for section in service.volumes]
@@ -138,6 +139,13 @@ class _Renderer:
         if is_file and not item.external:
             rendered["file"] = posixpath.normpath(posixpath.join(self._directory or "", item.file))
         return rendered
+
+
+def _without_default_pin(extension: Extension) -> Extension:
+    """Leave out a `pin_image` that the file lacks. Once written, it would also pin a service without data."""
+    if DEFAULT_IMAGE_PIN not in extension.loose_pins:
+        return extension
+    return msgspec.structs.replace(extension, pin_image=None)
 
 
 def _extension(extension: Extension, keys: Iterable[ExtensionKey]) -> dict[str, Any]:

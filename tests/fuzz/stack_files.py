@@ -38,8 +38,9 @@ from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedDocument, load_document, load_stack
 from stackd.spec.load_context import FileText, LoadContext
 from stackd.spec.render import render
-from stackd.spec.stack import StackSpec
+from stackd.spec.stack import ServiceSpec, StackSpec
 from stackd.spec.stack.digest import spec_digest
+from stackd.spec.stack.loose_pins import DEFAULT_IMAGE_PIN
 from stackd.spec.yaml.writer import yaml_text
 from tests.support.builders.spec import ENVIRONMENT
 from tests.support.stack_files.mutated_stacks import STACK, Case, case, kept_case, seeds
@@ -135,15 +136,20 @@ def _check_canonical_form(loaded: LoadedDocument, expected: StackSpec) -> None:
         if {problem.code for problem in error.problems} == {"spec.list.duplicate"}:
             return  # as in the Docker CLI, merging two files can duplicate a list item
         raise FuzzFailure(f"the canonical form is rejected: {error}") from error
-    # The canonical form has the keys that the defaults filled in, so none of them is a correction there.
-    services = tuple(structs.replace(service, filled_fields=(), loose_pins=()) for service in expected.services)
-    expected = structs.replace(expected, services=services)
+    expected = structs.replace(expected, services=tuple(map(_as_written_out, expected.services)))
     if again != expected:
         raise FuzzFailure(f"the canonical form is not equivalent: {_first_difference(expected, again)}")
     if [spec_digest(each.task) for each in again.services] != [spec_digest(each.task) for each in expected.services]:
         raise FuzzFailure("equal specs have different digests")
     if _rendered(load_document(text, context)) != rendered:
         raise FuzzFailure("the canonical form does not render to itself")
+
+
+def _as_written_out(service: ServiceSpec) -> ServiceSpec:
+    """Return a service as its canonical form loads, which has each key that the defaults filled in but `pin_image`."""
+    if DEFAULT_IMAGE_PIN in service.loose_pins:
+        return structs.replace(service, filled_fields=("pin_image",), loose_pins=(DEFAULT_IMAGE_PIN,))
+    return structs.replace(service, filled_fields=(), loose_pins=())
 
 
 def _rendered(loaded: LoadedDocument) -> dict[str, Any]:

@@ -52,7 +52,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `places`: the position of each key in the stack files.
     - `reverts`: on failure, roll back to the last successful deployment.
     - `alone`: create each stack as a single service with the stack's name.
-    - `as_written`: don't resolve image tags to digests. `refreshes_images`: resolve those of unchanged services too.
+    - `as_written`: don't resolve image tags to digests. `refreshes_images`: resolve all, even pinned ones.
+    - `follows_tags`: resolve the tags of unchanged services too, unless they are pinned.
     - `homes`: the nodes that already have the volumes' data.
     - `lists_compose_keys`: the client has filled in `ServiceSpec.compose_keys`; clients of older versions don't.
     - `environment`, `suffix`: the environment that the stacks were loaded for, and the suffix that was appended to their names.
@@ -88,6 +89,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     """Those for which it has taken an existing image, because a build has failed."""
     revert_groups: tuple[tuple[str, str], ...] = ()
     """Each stack whose `revert_group` isn't `all`, with that value."""
+    follows_tags: bool = False
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -122,6 +124,7 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     suffix: str = ""
     refreshes_images: bool = False
     origins: tuple[StackOrigin, ...] = ()
+    follows_tags: bool = False
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):

@@ -200,9 +200,8 @@ def resolve_option(command: Decorated) -> Decorated:
     return click.option(
         "--resolve-image",
         type=click.Choice(("always", "changed", "never")),
-        default="changed",
-        show_default=True,
-        help="Which image tags to resolve to digests: all, even with pin_image; those of new and changed services; or none.",
+        help="Which image tags to resolve to digests: all; those of new and changed services that aren't pinned; or none. "
+        "If omitted, all but those of pinned services, which by default are those with data.",
     )(command)
 
 

@@ -320,7 +320,10 @@ async def run_manager(
                 return {}
             return await find_local_copies(manager.writer.view, manager.role.session, images)
 
-        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve, submit, find_copies)
+        async def find_volumes(service: str) -> tuple[str, ...] | None:
+            return await manager.paths.image_volumes(service)
+
+        tags = TagResolver(lambda: manager.writer.view, tag_lookup.resolve, submit, find_copies, find_volumes)
         previews = MirrorPreviews(source_controller.open_reader, lambda: manager.writer, lambda: contents)
         builds = BuildRunner(
             source_controller.last_snapshot, lambda source, commit: previews.read(source, "", commit), keys.cluster

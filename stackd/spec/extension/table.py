@@ -60,10 +60,10 @@ EXTENSION_KEYS = (
         "pin_image",
         kinds.FLAG,
         "With `true`, new tasks [use the same image digest](../guides/images-and-registries.md#pin-an-image) until you"
-        " change `image`, even if the tag moves.",
+        " change `image`, even if the tag moves. With `false`, deployments follow the tag, even if the service has data.",
         Stored("pin_image"),
         scope=Scope.BOTH,
-        default=False,
+        default_text="`true` for a service with data, and for the services of its stack with the same tag",
     ),
     ExtensionKey(
         "drain",

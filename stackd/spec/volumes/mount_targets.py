@@ -1,4 +1,4 @@
-"""The well-known paths in containers that hold logs, caches or a database (design/volumes). Pure."""
+"""The well-known paths in containers that hold logs, caches, uploads or a database (design/volumes). Pure."""
 
 from __future__ import annotations
 
@@ -31,6 +31,9 @@ LOG_AND_CACHE_TARGETS = frozenset(
 """Exact paths, because no word or prefix is safe: Kafka keeps its data in `kafka-logs`, BIND in `/var/cache/bind`, and MySQL
 its binary logs in `/var/log/mysql`.
 """
+
+UPLOAD_FOLDERS = frozenset({"attachments", "avatars", "media", "mediafiles", "upload", "uploads"})
+"""The usual names of the folders in which an application keeps its users' files."""
 
 _GENERATED_FOLDERS = frozenset({".cache", "assets", "cache", "log", "logs", "static", "staticfiles"})
 

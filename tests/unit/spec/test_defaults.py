@@ -39,7 +39,6 @@ def test_usual_service_gets_exactly_the_keys_of_the_table():
     assert filled["x-stackd"] == written["x-stackd"] | {
         "executor": "container",
         "on_failure": "revert-unless-data",
-        "pin_image": True,
         "max_restart_delay": "1m0s",
         "update": {"max_crashes": 3, "switch_at_once": True, "finish_time": "1m0s"},
     }
@@ -235,7 +234,7 @@ def test_the_default_pin_and_group_leave_out_logs_and_caches(settings, logs_and_
 
 def test_only_the_pins_that_the_file_omits_are_loose():
     folder = "volumes: ['/srv/tmp:/tmp']\n"
-    assert web(folder).loose_pins == ("host_folders",)
+    assert web(folder).loose_pins == ("default_pin_image", "host_folders")
     assert web(folder + "x-stackd: {pin_image: true, volumes: {host_folders: local}}").loose_pins == ()
 
 

@@ -101,7 +101,7 @@ def apply(
     fail_fast: bool,
     retry: bool,
     preview: Duration,
-    resolve_image: str,
+    resolve_image: str | None,
     dry_run: bool,
     yes: bool,
     detach: bool,
@@ -118,13 +118,15 @@ def apply(
         raise click.UsageError("--fail-fast cannot be combined with --detach, which doesn't wait")
     if (refreshes_images := resolve_image == "always") and in_place:
         raise click.UsageError("--resolve-image always cannot be combined with --in-place, which keeps the containers")
+    follows_tags = resolve_image is None and not in_place
     if dry_run:
         if retry:
             raise click.UsageError("--dry-run cannot be combined with --retry")
         if build or resolve_image == "never":
             raise click.UsageError("--dry-run cannot be combined with --build or --resolve-image never")
-        shared = {"adopt": adopt, "in_place": in_place, "preview": preview, "refreshes_images": refreshes_images}
-        click.get_current_context().invoke(plan_command, **asdict(selection), **shared)
+        shared = {"adopt": adopt, "in_place": in_place, "preview": preview}
+        images = {"refreshes_images": refreshes_images, "follows_tags": follows_tags}
+        click.get_current_context().invoke(plan_command, **asdict(selection), **shared, **images)
         return
     is_chosen = click.get_current_context().get_parameter_source("on_failure") is ParameterSource.COMMANDLINE
     job = ci_job(invocation.environment)
@@ -132,6 +134,7 @@ def apply(
         adopt=adopt,
         as_written=resolve_image == "never",
         refreshes_images=refreshes_images,
+        follows_tags=follows_tags,
         environment=selection.environment,
         suffix=selection.suffix,
         preview=preview,

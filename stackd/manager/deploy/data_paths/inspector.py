@@ -14,6 +14,7 @@ from stackd.api.agent.messages import HAS_FILES, IMAGE_SETTINGS
 from stackd.api.agent.query import A, Q, Query
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.services.executor_choice import chosen_executor
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import NodeState, PushedImage
@@ -54,7 +55,7 @@ class Inspection(NamedTuple):
 
 
 class PathInspector:
-    """Finds the data that a deployment would hide from its services. An older node isn't asked, and holds nothing back."""
+    """Finds the data that a deployment would hide from its services."""
 
     def __init__(self, view: Callable[[], View], session_of: SessionLookup) -> None:
         self._view = view
@@ -68,6 +69,21 @@ class PathInspector:
                 by_node[change.node_id].append(change)
         found = await asyncio.gather(*(self._inspect(node_id, own, inspection) for node_id, own in by_node.items()))
         return tuple(dict.fromkeys(loss for losses in found for loss in losses))
+
+    async def image_volumes(self, name: str) -> tuple[str, ...] | None:
+        """Return the `VOLUME` paths of the image of the service `name`, or None if the node that runs it can't tell."""
+        view = self._view()
+        service = view.service_named(name)
+        if service is None:
+            return None
+        spec = spec_of(view, service.submitted.spec)
+        tasks = (task for task in view.each_task_of_service(service.id) if task.spec == service.submitted.spec)
+        statuses = (view.node_statuses.get(task.node_id) for task in tasks if task.node_id)
+        node = next((status for status in statuses if status is not None and status.state is NodeState.READY), None)
+        if node is None or chosen_executor(service, spec) == "process":
+            return None
+        settings = await self._read_image(ImageSettingsRequest(container=image_of(spec), node_id=node.id))
+        return None if settings is None else settings.volumes
 
     async def _inspect(self, node_id: NodeId, changes: Sequence[ReplicaChange], inspection: Inspection) -> list[OrphanedVolume]:
         await self._wait_for_session(node_id)

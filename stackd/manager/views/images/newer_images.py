@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from stackd.api.views import NewerImageView
 from stackd.api.views.status import KeptBuildView
+from stackd.engine.state.dirty import JOB_MODES
+from stackd.engine.state.images.image_pins import tag_users
 from stackd.engine.state.images.local_builds import LocalBuild, is_other_build, reason_to_keep
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.builds import Build
@@ -14,23 +16,45 @@ from stackd.engine.state.view import View
 from stackd.spec.builds.recipe import dependent_inputs
 
 
-def update_command(view: View, image: str, service: str) -> str:
-    """Return the command that gives a service the present image of its tag."""
-    row = view.service_named(service)
-    stack = view.stacks.get(row.stack) if row is not None else None
-    if stack is not None and stack.owner.source:
-        return f"stackd service update --override --image {image} {service}"
-    return f"stackd service update --image {image} {service}"
+def update_command(view: View, image: str, services: Sequence[Service]) -> str:
+    """Return the command that gives some services of one stack the present image of their tag."""
+    stack = view.stacks.get(services[0].stack)
+    options = "--override --image" if stack is not None and stack.owner.source else "--image"
+    # A job is likely to be a migration, which the other services need.
+    ordered = sorted(services, key=lambda service: (service.settings.mode not in JOB_MODES, service.name))
+    return " && ".join(f"stackd service update {options} {image} {service.name}" for service in ordered)
+
+
+def services_by_stack(view: View, names: Iterable[str]) -> list[list[Service]]:
+    """Return the services with these names, in one list for each stack."""
+    by_stack: dict[str, list[Service]] = {}
+    for service in filter(None, map(view.service_named, names)):
+        by_stack.setdefault(service.stack, []).append(service)
+    return list(by_stack.values())
 
 
 def newer_image_views(view: View, newer: Mapping[str, tuple[str, ...]]) -> Iterator[NewerImageView]:
     """Yield a notice for each moved tag and each stack among its services, so that a command stays within its stack."""
     for image, names in newer.items():
-        by_stack: dict[str, list[str]] = {}
-        for service in filter(None, map(view.service_named, names)):
-            by_stack.setdefault(service.stack, []).append(service.name)
-        for services in by_stack.values():
-            yield NewerImageView(image=image, services=tuple(services), command=update_command(view, image, services[0]))
+        for services in services_by_stack(view, names):
+            behind = tuple(service.name for service in services)
+            yield NewerImageView(image=image, services=behind, command=update_command(view, image, services))
+
+
+def describe_outdated(image: str, names: Iterable[str], reason: str) -> str:
+    """Say that a tag has moved without the services `names`. `reason` says which of them is pinned, if any."""
+    message = f"the tag {image} has moved to a newer image, which is not deployed to {', '.join(names)}"
+    return f"{message}: {reason}" if reason else message
+
+
+def kept_digest_view(view: View, image: str, services: Sequence[Service], reason: str) -> KeptBuildView:
+    """Describe why some services of one stack don't run the image that their tag has in its registry."""
+    return KeptBuildView(
+        service=services[0].name,
+        stack=services[0].stack,
+        message=describe_outdated(image, (service.name for service in services), reason),
+        hint=f"to deploy it, run `{update_command(view, image, services)}`",
+    )
 
 
 def newer_base_views(view: View, outdated: Iterable[tuple[Build, str]]) -> Iterator[NewerImageView]:
@@ -57,11 +81,12 @@ def _services_from(view: View, build: Build) -> Iterator[str]:
 def kept_build_view(view: View, service: Service, build: LocalBuild) -> KeptBuildView:
     """Describe why a service doesn't run `build`, with the command that deploys it."""
     reason = reason_to_keep(view, service, build) or "it hasn't been updated since the new build"
+    behind = [user for user, spec in tag_users(view, service, build.image) if is_other_build(spec, build)]
     return KeptBuildView(
         service=service.name,
         stack=service.stack,
         message=f"{service.name} keeps an older build of {build.image}: {reason}",
-        hint=f"to deploy the new build, run `{update_command(view, build.image, service.name)}`",
+        hint=f"to deploy the new build, run `{update_command(view, build.image, behind or [service])}`",
     )
 
 

@@ -13,6 +13,7 @@ from stackd.engine.admit.commands.services.one_offs import _node_constraint
 from stackd.engine.slots.nodes.task_moves import drains_start_first
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.images.image_pins import describe_data
 from stackd.engine.state.services.restart_rules import has_movable_data
 from stackd.engine.state.volumes.disposable import disposable_targets, writes_only_disposable
 from stackd.engine.state.volumes.exclusive_data import exclusive_data, exclusive_volume_targets
@@ -24,7 +25,6 @@ from stackd.engine.update.standby import lockable_sources
 from stackd.launch.application import Service as LaunchedService
 from stackd.launch.sharing import data_mounts
 from stackd.manager.control.one_offs import _shared_volume_warning
-from stackd.manager.deploy.moved_tags import reason_to_stay
 from stackd.manager.rebuild.gaps import _service_gaps
 from stackd.spec import defaults
 from stackd.spec.canary_conflicts import canary_conflicts
@@ -105,7 +105,7 @@ def decisions(mount):
     return {
         "no-canary": list(canary_conflicts(spec, service.settings.mode)),
         "no-move": not drains_start_first(SlotSet(Draft(view, view.now, None), service, None)),
-        "keeps-tag": reason_to_stay(spec, is_pinned=False),
+        "keeps-tag": describe_data(view, service, service.settings, spec),
         "stateful": is_stateful(spec),
         "lock": lockable_sources(service.settings, spec),
         "movable": has_movable_data(spec, service.settings),
@@ -122,7 +122,7 @@ def file_rules(mount):
     service = ServiceDocument(name="web", path="services.web", image="v1", volumes=(Located("", written, None),))
     volumes = {mount.source: VolumeDocument(driver=mount.driver, driver_opts=dict(mount.driver_options))}
     stack = StackDocument(services={"web": service}, volumes=volumes)
-    filled = defaults._filled(service, stack, "1.3", as_compose=False, is_tier=True)
+    filled = defaults._filled(service, stack, as_compose=False, is_tier=True)
     update = filled.deploy.update_config
     return {
         "written": defaults._written_mounts(service),
@@ -181,11 +181,11 @@ DECISIONS = """
 tmpfs                .         .       .         .        .    .       .       .          .         .   .
 image                .         w       .         .        w    w       .       .          .         .   .
 pipe                 .         w       .         .        w    w       .       .          .         .   .
-cluster-volume       w         w       .         .        w    w       .       .          .         .   x
+cluster-volume       w         w       w         .        w    w       .       .          .         .   x
 anonymous            .         w       w         .        .    .       .       .          .         .   .
-anonymous-cache      .         w       w         .        .    .       .       .          .         .   .
+anonymous-cache      .         w       .         .        .    .       .       .          .         .   .
 named                w         x       w         w        w    .       w       .          w         .   x
-named-cache          w         x       w         w        w    .       w       .          w         .   x
+named-cache          w         x       .         w        w    .       w       .          w         .   x
 named-like-socket    w         x       w         w        .    .       w       .          w         .   x
 seeded               w         x       w         w        w    .       w       .          w         .   x
 per-slot             w         x       w         w        w    .       .       .          w         .   x
@@ -196,22 +196,22 @@ on-nfs               w         w       w         w        w    w       w       .
 on-device            w         x       w         w        w    .       w       .          w         .   x
 plugin               w         w       w         w        w    w       w       .          w         .   x
 from-git             .         .       .         .        .    .       .       .          .         .   .
-log-folder           w         w       w         w        w    w       w       x          .         .   x
+log-folder           w         w       .         w        w    w       w       x          .         .   x
 /srv/db              w         w       w         w        w    w       w       x          .         .   x
 ./db                 w         w       w         w        w    w       .       x          .         w   x
 /srv/{{.Task.ID}}    w         w       w         w        .    w       .       x          .         w   x
-/srv/php.sock        w         w       w         w        .    w       .       x          .         w   .
-/var/run/docker.sock .         w       w         .        .    w       .       x          .         .   .
-/run                 w         w       w         w        w    w       .       x          .         .   x
-/run/lock            w         w       w         .        w    w       .       x          .         .   x
+/srv/php.sock        w         w       .         w        .    w       .       x          .         w   .
+/var/run/docker.sock .         w       .         .        .    w       .       x          .         .   .
+/run                 w         w       .         w        w    w       .       x          .         .   x
+/run/lock            w         w       .         .        w    w       .       x          .         .   x
 /run/../srv          w         w       w         .        w    w       w       x          .         .   x
-/dev/dri             w         w       w         .        w    w       .       x          .         .   .
-/proc                w         w       w         .        .    w       .       x          .         .   x
+/dev/dri             w         w       .         .        w    w       .       x          .         .   .
+/proc                w         w       .         .        .    w       .       x          .         .   x
 /processed           w         w       w         w        w    w       w       x          .         .   x
-/etc/localtime       w         w       w         w        .    w       .       x          .         .   x
-/etc/timezone        w         w       w         w        .    w       .       x          .         w   x
-/var/lib/docker      w         w       w         w        w    w       .       x          .         w   x
-/                    w         w       w         w        w    w       .       x          .         w   x
+/etc/localtime       w         w       .         w        .    w       .       x          .         .   x
+/etc/timezone        w         w       .         w        .    w       .       x          .         w   x
+/var/lib/docker      w         w       .         w        w    w       .       x          .         w   x
+/                    w         w       .         w        w    w       .       x          .         w   x
 /tmp                 w         w       w         w        w    w       .       x          .         .   x
 /tmp/db              w         w       w         w        w    w       w       x          .         .   x
 /var/log/            w         w       w         w        w    w       .       x          .         w   x

@@ -270,8 +270,9 @@ def test_plan_says_that_a_tag_has_moved_and_resolve_always_deploys_it(pin_image:
         await manager.apply(stack := shop(web, a_service("db", "redis:7")))
         assert (await outdated(manager, stack), (await apply_always(manager, stack)).changed) == ([], False)
         manager.registry = {"nginx:1": NEW}
+        reason = ": shop_web has `pin_image: true`" if pin_image else ""
         assert await outdated(manager, stack) == [
-            "the tag nginx:1 has moved to a newer image, which is not deployed to shop_web"
+            f"the tag nginx:1 has moved to a newer image, which is not deployed to shop_web{reason}"
         ]
         assert not (await manager.apply(stack)).changed
         await apply_always(manager, stack)

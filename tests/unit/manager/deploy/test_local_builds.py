@@ -25,7 +25,6 @@ from stackd.api.rpc.method import Empty
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
-from stackd.engine.slots.slots import is_live
 from stackd.images.reference import kept_ids
 from stackd.manager.images.retention import retained_images
 from stackd.spec.stack import ServiceSettings, StackSpec
@@ -47,8 +46,8 @@ def recorded(manager: LiveManager, name: str = "shop_web") -> dict[str, str]:
     return dict(manager.view.specs[manager.service(name).submitted.spec].spec.container.local_ids)
 
 
-async def ready(manager: LiveManager, level: int = FEATURE_LEVEL) -> None:
-    await manager.submit(RaiseLevel(level=level))
+async def ready(manager: LiveManager) -> None:
+    await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
     manager.local_images.add(TAG)
     build(manager, OLD)
 
@@ -88,16 +87,6 @@ def test_rebuilt_image_is_reported_and_deployed_by_the_next_change(pull_policy: 
     play(story)
 
 
-def test_task_with_a_recorded_image_runs_on_a_node_of_an_earlier_release() -> None:
-    async def story(manager: LiveManager) -> None:
-        await ready(manager)
-        await manager.apply(app())
-        assert recorded(manager)
-        assert [task.node_id for task in manager.view.tasks.values() if is_live(task)] == [NODE]
-
-    play(story)
-
-
 def test_node_that_gains_the_image_or_is_silent_replaces_no_task() -> None:
     async def story(manager: LiveManager) -> None:
         await ready(manager)
@@ -112,11 +101,10 @@ def test_node_that_gains_the_image_or_is_silent_replaces_no_task() -> None:
     play(story)
 
 
-def test_service_from_before_the_upgrade_is_replaced_only_once_its_image_is_rebuilt() -> None:
+def test_service_without_a_recorded_build_is_replaced_only_once_its_image_is_rebuilt() -> None:
     async def story(manager: LiveManager) -> None:
-        await ready(manager, level=8)
-        await manager.apply(app())
-        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await ready(manager)
+        await manager.calls.call(APPLY, ApplyRequest(stacks=(app(),), files=("stack.yaml",), as_written=True), ANN)
         build(manager, OLD, running=OLD)
         assert not await is_told_of_moved_tag(manager, app())
         assert not await refresh(manager, app())
@@ -201,11 +189,7 @@ async def kept_builds(manager: LiveManager) -> list[str]:
 
 
 @pytest.mark.parametrize("command", [None, restart, change_variable, stop_and_start, restart_in_dashboard])
-@pytest.mark.parametrize(
-    ("extension", "expected"),
-    [("", NEW), ("defaults: '1.2'", NEW), ("defaults: '1.3'", OLD), ("defaults: '1.2', pin_image: true", OLD)],
-    ids=["no line", "1.2", "1.3", "written"],
-)
+@pytest.mark.parametrize(("extension", "expected"), [("", NEW), ("pin_image: true", OLD)], ids=["default", "written"])
 def test_a_command_takes_the_new_build_or_says_that_it_is_pinned(extension, expected, command) -> None:
     async def story(manager: LiveManager) -> None:
         await ready(manager)
@@ -221,27 +205,15 @@ def test_a_command_takes_the_new_build_or_says_that_it_is_pinned(extension, expe
     play(story)
 
 
-def test_the_line_1_2_still_pins_a_registrys_digest() -> None:
-    async def story(manager: LiveManager) -> None:
-        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-        for release, digest in enumerate((OLD, NEW)):
-            manager.registry[TAG] = digest
-            await manager.apply(from_file("defaults: '1.2'", release))
-        await restart(manager)
-        assert manager.view.specs[manager.service().spec].spec.container.digest == OLD
-
-    play(story)
-
-
-@pytest.mark.parametrize(("by_restart", "level"), [(False, 9), (False, FEATURE_LEVEL), (True, FEATURE_LEVEL)])
+@pytest.mark.parametrize("by_restart", [False, True])
 @pytest.mark.parametrize(
     "rollback",
     [(ROLLBACK, NameRequest(name="shop_web")), (ROLLBACK_STACK, RollbackStackRequest(stack="shop"))],
     ids=["service", "stack"],
 )
-def test_restarts_keep_a_rollback_until_the_next_build(rollback, by_restart, level) -> None:
+def test_restarts_keep_a_rollback_until_the_next_build(rollback, by_restart) -> None:
     async def story(manager: LiveManager) -> None:
-        await ready(manager, level)
+        await ready(manager)
         await manager.apply(app())
         await asyncio.sleep(60)
         build(manager, NEW)
@@ -292,7 +264,7 @@ def test_a_one_off_command_and_a_job_that_is_started_by_hand_take_the_new_build(
 
 def test_a_source_keeps_the_build_of_a_restart_and_takes_the_next_with_a_change() -> None:
     def files(release: int) -> dict[str, str]:
-        return {"shop.yaml": f"x-stackd: {{defaults: '1.2'}}\nservices: {{web: {{image: '{TAG}', user: '{release}'}}}}"}
+        return {"shop.yaml": f"services: {{web: {{image: '{TAG}', user: '{release}'}}}}"}
 
     async def story(manager: LiveManager) -> None:
         source = await PlannedSource(manager).add()

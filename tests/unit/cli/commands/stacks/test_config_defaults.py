@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from stackd.spec.stack.loose_pins import DEFAULT_IMAGE_PIN
 from tests.support.builders.spec import load
 
 STACK = """\
@@ -29,7 +30,13 @@ def test_printed_stack_has_the_defaults(stackd, tmp_path, dialect):
     printed = stackd("config", "-f", str(tmp_path / "shop.yaml")).out
     assert ("order: start-first" in printed, "defaults:" in printed) == (True, False)
     filled = load(f"{STACK}x-stackd: {rules}", directory=str(tmp_path)).spec
-    written_out = tuple(replace(service, corrections=(), loose_pins=()) for service in filled.services)  # now in the file
+    assert printed.count("pin_image") == 1, "a default pin would bind more once it is written"
+    written_out = tuple(  # the other defaults are now in the file
+        replace(service, filled_fields=("pin_image",), loose_pins=(DEFAULT_IMAGE_PIN,))
+        if service.name == "db"
+        else replace(service, filled_fields=(), loose_pins=())
+        for service in filled.services
+    )
     assert load(printed).spec == replace(filled, services=written_out)
     (tmp_path / "shop.yaml").write_text(printed)
     assert stackd("config", "-f", str(tmp_path / "shop.yaml")).out == printed
