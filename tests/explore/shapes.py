@@ -131,6 +131,8 @@ class Shape:
     """`web` ignores SIGTERM and keeps listening, until a release gives it `init`."""
     has_canary: bool = False
     has_worker: bool = False
+    pauses_worker: bool = False
+    """The worker has `failure_action: pause`."""
     shares_build: bool = False
     """A good release gives the worker the build of `web`."""
     has_database: bool = False
@@ -274,6 +276,8 @@ class Shape:
             web["x-stackd"]["update"] = update | {"canary": {"time": "5s"}}
         if release.worker:
             services[release.worker_name] = program("worker", release.worker) | {"x-stackd": {"update": update}}
+            if self.pauses_worker:
+                services[release.worker_name]["deploy"] = {"update_config": {"failure_action": "pause"}}
         if self.has_migration:
             services["migrate"] = program("migrate", build) | job
             web["depends_on"] = {"migrate": {"condition": "service_completed_successfully"}}
@@ -523,7 +527,9 @@ SHAPES = {
         _small("uploads", "scale-up crash new-leader", shares_files=True, order="start-first", **_RETURNS),
         _small("public-ports", "crash stack-rollback new-leader", lists_ports=True, **_RETURNS),
         _small("crowded", "crash kill-task new-leader", prelude=("drain", "activate"), spans_nodes=True, **_COMPOSE_REPLICAS),
-        _small("half-failing", "worker-crash git-revert stack-rollback", has_worker=True, has_migration=True),
+        _small(
+            "half-failing", "worker-crash git-revert stack-rollback", has_worker=True, pauses_worker=True, has_migration=True
+        ),
         _small(
             "rolling-back",
             "crash unlucky git-revert readme empty redeploy retry rollback service-rollback",

@@ -174,6 +174,7 @@ class SimulatedWorld:
         self._manager.controllers = self._wire_manager
         if not checks_invariants:
             self.cluster.checker.check_entry = lambda *_: None
+            self.cluster.data.turn_off()
         self._hosts = [node.host for node in self.cluster.nodes]
         for node in self.cluster.nodes:
             node.labels = (("disk", "true"),) * (node.host is self._hosts[0]) + ((ENTRY_LABEL, "on"),) * shape.has_route

@@ -4,10 +4,12 @@ import asyncio
 import json
 import re
 import shlex
+from unittest import mock
 
 import pytest
 
 from stackd.images.model import ImageSettings
+from stackd.manager.deploy.data_paths.inspector import PathInspector
 from tests.explore import virtual_cli
 from tests.explore.hints.server import Server
 from tests.explore.search import replay
@@ -325,5 +327,5 @@ def test_the_search_finds_no_loss(scenario):
 
 
 def test_the_search_finds_the_loss_without_the_check(monkeypatch):
-    monkeypatch.setattr("stackd.agent.node_describer.DATA_PATHS_FEATURE", "other")
+    monkeypatch.setattr(PathInspector, "find_losses", mock.AsyncMock(return_value=()))
     assert "7: started on other data" in replay("folder swap-storage")

@@ -151,7 +151,7 @@ def test_wait_that_begins_during_a_revert_reports_it():
         await run.perform(Step("early-crash"))
         while not any(row.back_from for row in await run.history()):
             await asyncio.sleep(0.25)
-        return await read(run, run.world, "wait", STACK)
+        return await read(run, "wait", STACK)
 
     with simulation(shape_named("database"), 1) as (run, advance):
         check_against_processes(run, [advance(story(run))])

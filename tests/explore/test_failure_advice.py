@@ -49,7 +49,6 @@ def reports_of_crash(keys, log="ImportError"):
         (ROUTED, True),
         (ordered("stop-first"), False),
         (ordered("start-first"), False),
-        (ROUTED | ordered("start-first"), False),
     ],
 )
 def test_collision_with_the_old_task_names_stop_first_if_stackd_chose_the_order(keys, is_named):

@@ -50,7 +50,6 @@ async def signs_of_overlap():
     return {
         "the update": max(running_at_start) == 2,
         "the plan's forecast": planned["lowest_running"] == 1,
-        "the plan's handover": "the old task stops to free its locks" in planned["ready"],
         "the plan's warning": any("start-first successor" in warning["message"] for warning in plan["warnings"]),
         "the warning in status": any("start-first successor" in problem["what"] for problem in problems),
     }

@@ -16,7 +16,7 @@ SCENARIOS = {
     "window sick service-rollback": "a sync doesn't restore a failed release while its fix waits for the window",
     "window close-window git-reset": "a used approval opens no window",
     "window bad-service lose-node 14+bad-service": "the automatic rollback of a worker needs no window",
-    "window unplaceable git-revert open-window": "an alarm ends when the window lets its fix in",
+    "window unplaceable git-revert +open-window": "an alarm ends when the window lets its fix in",
     "pipeline good +good": "a second commit waits for the running migration",
     "pipeline wrong service-rollback": "a reverted release is no target for a rollback",
     "start-first new-port +rollback": "each task gets requests on the port of its own version",

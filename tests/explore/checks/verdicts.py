@@ -139,7 +139,12 @@ class Verdicts(Check):
 
     def _judged_stacks(self, commit):
         push = self.run.pushes[commit]
-        return push.stacks or push.overlays or self.shape.stacks
+        are_independent = self.exempt(
+            self.shape.has_partner and not push.is_group,
+            "is judged only by the stacks that have `all`",
+            "reference/source-settings.md",
+        )
+        return push.stacks or push.overlays or (() if are_independent else self.shape.stacks)
 
     def _works(self, suffix=""):
         stacks = self._judged_stacks(self.run.newest_commit)

@@ -6,14 +6,11 @@ import hashlib
 from collections.abc import Iterator
 from dataclasses import replace
 
-from msgspec import structs
-
 from stackd.api.control.plans import PlanSourceRequest
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
 from stackd.engine.state.model import Source
-from stackd.engine.state.nodes.features import FETCHES_FILES, LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.git.mirror import TreeEntry
 from stackd.gitops.reader import StackReader
@@ -57,10 +54,6 @@ class PlannedSource:
 
     async def add(self, location: str = "x", level: int = 0, **settings) -> PlannedSource:
         source = Source(name=self.name, kind=SourceKind.GIT, location=location, **settings)
-        node = self.manager.registration()
-        features = (*node.description.features, FETCHES_FILES, LEVEL_7_SPECS, LEVEL_9_SPECS)
-        description = structs.replace(node.description, features=features)
-        await self.manager.submit(structs.replace(node, description=description))
         await self.manager.submit(RaiseLevel(level=level or FEATURE_LEVEL))
         await self.manager.writer.execute(PutSource(source=source, principal=SYSTEM, with_credentials=True))
         return self

@@ -24,7 +24,6 @@ from typing import NamedTuple
 
 from stackd.agent.tasks.lease import LeaseRecord
 from stackd.agent.tasks.state_store import StoredTask
-from stackd.api.agent.volumes import REMOVES_VOLUMES
 from stackd.base.ids import ServiceId, TaskId
 from stackd.base.records import decoder, encode
 from stackd.base.time import Instant
@@ -224,7 +223,7 @@ class FakeHost:
             resources=CAPACITY,
             executors=("fake",),
             engine_version="1",
-            features=("ports-map", REMOVES_VOLUMES),
+            features=("ports-map",),
         )
         self.containers: dict[TaskId, Container] = {}
         self.volumes: dict[str, FakeVolume] = {}

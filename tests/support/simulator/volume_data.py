@@ -45,8 +45,14 @@ class VolumeDataChecker:
         """Tasks that may still start or write on an unreachable host after their replica was allowed to move on without its
         volume, by host, replica and volume. The data check ignores them.
         """
+        self._hosts = hosts
         for host in hosts:
             host.watchers.append(self._check_start)
+
+    def turn_off(self) -> None:
+        """Stop watching the hosts. Without calls of `observe`, a start that a user has allowed would be a finding."""
+        for host in self._hosts:
+            host.watchers.remove(self._check_start)
 
     def observe(self, past: View, present: View, changes: Changes) -> None:
         """Note from a Raft log entry which replicas may now start without their volume data."""
