@@ -36,7 +36,7 @@ def order_builds(
     """Return a stack's builds, each after those whose images it uses. `suffix` is that of its environment.
 
     A service of an inactive profile is among them if another build uses its image. If the names in the Dockerfiles can't be
-    followed, they are left to Docker, as in stackd 1.3, and `warn` is told why. Raises StackdError.
+    followed, they are left to Docker, and `warn` is told why. Raises StackdError.
     """
     active = {}
     for service in stack.spec.services:

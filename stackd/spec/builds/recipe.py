@@ -160,7 +160,7 @@ def dependent_inputs(recipes: Mapping[str, BuildRecipe], inputs: str) -> list[st
 
 
 def own_inputs(inputs: str) -> str:
-    """Return the hash of a build's inputs without its bases, by which stackd 1.3 knew it."""
+    """Return the hash of a build's inputs without its bases."""
     return inputs[:DIGITS]
 
 

@@ -25,8 +25,7 @@ EXTENSION_KEYS = (
         " without the image. With `auto`, the choice depends on the node.",
         Stored("executor", record=TaskSpec, shown_as="executor"),
         scope=Scope.BOTH,
-        default="",
-        default_text="`container`",
+        default="container",
     ),
     ExtensionKey(
         "fence",
@@ -35,7 +34,7 @@ EXTENSION_KEYS = (
         " its replacement](../specification/semantics.md#17-agent).",
         Stored("fence", record=TaskSpec, shown_as="fence"),
         scope=Scope.BOTH,
-        default=False,
+        default_text="`true` for a service with data and `when_lost: restore`",
     ),
     ExtensionKey(
         "hold_connections",
@@ -54,7 +53,7 @@ EXTENSION_KEYS = (
         " service just follows its `update_config.failure_action`, as in Swarm.",
         Stored("on_failure"),
         scope=Scope.BOTH,
-        default="keep",
+        default_text="`revert-unless-data`, or `keep` if you write `failure_action: pause` or `continue`",
     ),
     ExtensionKey(
         "pin_image",
@@ -91,7 +90,7 @@ EXTENSION_KEYS = (
         " up to this limit. `0s` turns backoff off.",
         Stored("max_restart_delay_ns", to_agent=ToAgent.OPTIONAL_COPY),
         scope=Scope.BOTH,
-        default="0s",
+        default_text="`1m`, or `0s` if you write `restart_policy.delay`",
     ),
     ExtensionKey(
         "unhealthy",
@@ -202,6 +201,7 @@ EXTENSION_KEYS = (
         " system](../operations/high-availability.md#numbered-services), such as `db1`, `db2` and `db3`. stackd stops the"
         ' replicas of a group in turn, rather than together. `""` means no group.',
         Stored("update_group"),
+        default_text="the service's own name, if its replicas have data on their nodes",
     ),
     ExtensionKey(
         "update.max_crashes",
@@ -209,8 +209,7 @@ EXTENSION_KEYS = (
         "A service's first deployment fails once a replica has crashed this many times. Crashes count only after the"
         " services in `depends_on` have converged. stackd keeps restarting the replica after the deployment has failed.",
         Stored("max_crashes"),
-        default=0,
-        default_text="`0`: no limit",
+        default_text="`3` with `depends_on` or for the only service of a stack, otherwise `0`: no limit",
     ),
     ExtensionKey(
         "update.switch_at_once",
@@ -219,7 +218,7 @@ EXTENSION_KEYS = (
         " task](../specification/routes.md#two-versions-during-a-release) after its first response. With `false`, the two"
         " tasks share the requests.",
         Stored("switches_at_once"),
-        default=False,
+        default_text="`true`",
     ),
     ExtensionKey(
         "update.wait_for_ports",
@@ -235,7 +234,7 @@ EXTENSION_KEYS = (
         " you list here return to Swarm's defaults, `stop-first` and `pause`. You can list `update_config.order`,"
         " `rollback_config.order` and `update_config.failure_action`.",
         Stored("unless_data"),
-        default=[],
+        default_text="with `dialect: compose`, those of these settings that stackd has chosen",
     ),
     ExtensionKey(
         "update.finish_time",
@@ -243,7 +242,7 @@ EXTENSION_KEYS = (
         "In a start-first update, how long the old task gets to finish its [requests in"
         " progress](../specification/routes.md#requests-in-progress).",
         Stored("finish_time_ns"),
-        default="0s",
+        default_text="`1m`, or `0s` with `drain_time` or `fence`",
     ),
     ExtensionKey(
         "update.unless_silent",
@@ -251,7 +250,7 @@ EXTENSION_KEYS = (
         "Keeps a background worker's old and new task from running together. With `[update_config.order]`, a replica that"
         " listens on no port is always updated stop-first. Add `rollback_config.order` to cover rollbacks too.",
         Stored("unless_silent"),
-        default=[],
+        default_text="for a service behind a route, the orders that stackd has chosen",
     ),
     ExtensionKey(
         "update.members",
@@ -315,7 +314,7 @@ EXTENSION_KEYS = (
         " stopped](../specification/releases.md#a-dependent-stops-before-its-database). With `stops_before: [db]` on"
         " `worker`, a release that replaces both stops `worker` first. Indirect dependencies may be listed too.",
         Stored("stops_before"),
-        default=[],
+        default_text="its databases, unless it serves a route or starts first",
     ),
     ExtensionKey(
         "based_on",

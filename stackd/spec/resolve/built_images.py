@@ -23,7 +23,7 @@ def builds_in(document: StackDocument) -> dict[str, BuildDocument]:
 
 
 def with_bare_builds(document: StackDocument) -> StackDocument:
-    """Give `build: {}` the default context. Beside an `image` it builds nothing, as in the files that stackd 1.3 deployed."""
+    """Give `build: {}` the default context. Beside an `image` it builds nothing."""
     services = dict(document.services)
     for name, service in document.services.items():
         if not service.build.is_bare:
