@@ -7,12 +7,15 @@ are tuples of pairs sorted by key (`Pairs`), so equal records have equal bytes a
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, ClassVar, dataclass_transform
+from typing import Annotated, Any, ClassVar, dataclass_transform
 
 import msgspec
 
 Pairs = tuple[tuple[str, str], ...]
 """A string-to-string mapping, stored as (key, value) pairs sorted by key."""
+
+ListedPairs = Annotated[Pairs, "listed"]
+"""Pairs that JSON output shows as a list of pairs, where it shows others as an object. Scripts rely on each field's form."""
 
 
 @dataclass_transform(frozen_default=True, kw_only_default=True, field_specifiers=(msgspec.field,))
