@@ -24,9 +24,6 @@ from tests.released.facts import REQUIRES, Fact
 _TEXT_TYPES = ("path", "file", "directory", "filename")
 """click parameter types that are recorded as text, because they differ from it only in validation."""
 
-_RENAMED = {"stackd": ("release",), "stackd volume": ("release",)}
-"""Former names that a group no longer lists."""
-
 
 def command_facts() -> Iterator[Fact]:
     """Yield the facts of `stackd` and all its subcommands."""
@@ -59,10 +56,10 @@ def _command(command: click.Command, context: click.Context) -> Iterator[Fact]:
                 yield f"{path} {form}", _kind(option) + (", repeatable" if option.multiple else "")
                 yield from _details(f"{path} {form}", option)
     if isinstance(command, click.Group):
-        for name in dict.fromkeys((*command.list_commands(context), *_RENAMED.get(path, ()))):
+        for name in command.list_commands(context):
             inner = command.get_command(context, name)
-            if inner is not None:  # the first releases lack the renamed commands
-                yield from _command(inner, click.Context(inner, info_name=name, parent=context))
+            assert inner is not None
+            yield from _command(inner, click.Context(inner, info_name=name, parent=context))
 
 
 def _kind(param: click.Parameter) -> str:

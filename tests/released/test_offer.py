@@ -23,7 +23,19 @@ from tests.released.releases import PREVIOUS_RELEASE, RECORDED
 
 pytestmark = pytest.mark.quick
 
-BREAKS: dict[str, tuple[str, ...]] = {}
+BREAKS = {
+    "The hidden `release` aliases are gone.": ("*stackd release*", "*stackd volume release*"),
+    "`defaults` takes any version, and does nothing.": ("key x-stackd.defaults may say *",),
+    "Files have one reading, so the stack's `.env` always wins.": ("error code spec.variable.shadowed",),
+    "The list of a line's corrections now names all filled fields.": (
+        "spec.ServiceSpec.corrections*",
+        "spec.ServiceSpec, field 6",
+    ),
+    "Unless a user chooses, only services with data keep their image when its tag moves.": (
+        "key *x-stackd.pin_image, by default",
+        "stackd * --resolve-image, by default",
+    ),
+}
 """Each deliberate break, with patterns for the names of the facts that it changes. Empty this when a release is recorded."""
 
 

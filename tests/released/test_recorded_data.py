@@ -43,6 +43,7 @@ VOLATILE_FIELDS = (
     "*.effect",
     "*.next",
     "validation.warnings",
+    "plan.warnings",  # they concern the file, which is read with the current defaults
 )
 """Patterns of JSON fields whose value depends on the machine, the time or the version. The fields must still be present."""
 
@@ -50,12 +51,13 @@ MAY_GROW = (
     "validation.items",
     "nodes.items.executors",
     "node.executors",
-    "plan.warnings",
+    "plan.services.changes",  # a service that is replaced anyway also gains the current defaults
+    "plan.services.entries",
     "stacks.items.warnings",
     "status.stacks.warnings",
     "status.problems",
 )
-"""JSON lists that a later release may extend with new warnings or executors. The recorded items must remain."""
+"""JSON lists that a later release may extend with new warnings, executors or defaults. The recorded items must remain."""
 
 COMPARED_AFTER_RESTORE = ("service", "networks", "network", "configs", "config", "secrets", "secret", "users")
 """The recorded commands to compare after a restore. They show no nodes, because the restored node has a new identity."""
@@ -132,10 +134,10 @@ def test_daemon_opens_the_data_directory_of_an_earlier_release_and_prints_the_sa
     node: ClusterNode, recorded: dict[str, Any]
 ) -> None:
     start(node)
-    assert_output_preserved(recorded, command_outputs(node))
     context = ("--context", str(node.home / "ann.json"))
     remote_output = json.loads(node.host_of.run(*node.program, "service", "ls", "-o", "json", *context))
     assert_output_preserved({"services": recorded["services"]["items"]}, {"services": remote_output["items"]})
+    assert_output_preserved(recorded, command_outputs(node))  # last, because its `apply` gives the stack the current defaults
 
 
 @pytest.mark.needs("root", "net")
