@@ -80,6 +80,9 @@ services:
       - |{self.program.format(records=records)}{self.health.format(records=records)}
     volumes:
       - {records}:{records}
+    x-stackd:  # all hosts see the same folder, and the replicas are no database
+      volumes: {{host_folders: synced}}
+      update: {{members: never}}
     stop_grace_period: 2s
     deploy:
       replicas: {self.replicas}

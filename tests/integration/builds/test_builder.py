@@ -145,7 +145,7 @@ def test_commits_are_built_on_a_worker_and_run_on_every_node(site, tmp_path):
 @pytest.mark.parametrize("site", [1], indirect=True)
 def test_a_hotfix_is_built_and_a_rebuild_uses_a_base_image_that_only_the_builder_has(site):
     site.cluster.form(1)
-    site.commit("one", files={".stackd.yaml": "{build: true, promote: stack, environments: {staging: {}, production: {}}}"})
+    site.commit("one", files={".stackd.yaml": "{build: true, environments: {staging: {}, production: {}}}"})
     add = ("source", "add", "--git", site.repository.path, "--builder", site.builder.name)
     site.run(*add, "staging", "--environment", "staging", "--suffix", "-staging")
     site.run("sync", "staging", "--wait")

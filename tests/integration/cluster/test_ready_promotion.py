@@ -39,7 +39,7 @@ def files():
     wrong_port = web | {"x-stackd": {"ready": {"path": "/up", "port": 9}}}
     route = {"host": "staging.test", "port": 8000, "tls": "off"}
     documents = {
-        ".stackd.yaml": {"promote": "stack", "environments": {"staging": {}, "live": {}}},
+        ".stackd.yaml": {"environments": {"staging": {}, "live": {}}},
         "shop/stack.yaml": {"x-stackd": {"executor": "auto"}, "services": {"web": web, "other": wrong_port}},
         "shop/stack.staging.yaml": {"services": {"web": {"x-stackd": {"route": [route]}}}},
     }

@@ -26,7 +26,7 @@ def test_busy_port_and_missing_program_or_user_fail_the_release_and_spare_the_ol
         for key, cause in causes.items():
             file.write_text(with_key(key))
             done = node.cli("apply", "-f", file)
-            assert done.code == 5, done
+            assert done.code == 6, done
             assert cause in done.err
             assert alive(old.pid), key
 

@@ -52,5 +52,5 @@ networks: {{back: {{driver: {driver}, ipam: {{config: [{{subnet: {prefix}.0/24}}
     assert apply("name: outer", "10.78.0", user=1)[0] == 0
     assert has_address("10.78.0.53")
     tasks = running()
-    assert apply("name: outer", "10.78.0", user="no-such-user")[0] == 5
+    assert apply("name: outer", "10.78.0", user="no-such-user")[0] == 6
     assert running() == tasks
