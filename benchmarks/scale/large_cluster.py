@@ -17,6 +17,7 @@ from typing import NamedTuple
 import msgspec
 
 from benchmarks.support.figures import ratio
+from stackd import __version__
 from stackd.api.agent import messages
 from stackd.api.agent.networks import ROUTING_MESH_FEATURE, NetworkBarrier, NetworkBarrierAck
 from stackd.base.ids import NodeId, TaskId
@@ -59,7 +60,7 @@ class AnsweringNode:
     async def run(self) -> None:
         stream = self.wire.agent_end
         description = NodeDescription(hostname=self.id, executors=("docker",), features=FEATURES)
-        await stream.send(messages.Hello(node_id=self.id, description=description, version="benchmark"))
+        await stream.send(messages.Hello(node_id=self.id, description=description, version=__version__))
         while True:
             message = await stream.receive()
             self.received += len(encode(message))

@@ -50,7 +50,7 @@ def measure_in_place() -> None:
             project.run("web", IMAGE, *SERVE, options=("-p", f"{port}:80"))
             try:
                 with Requests(port) as requests:
-                    for command in (("apply", "-f", file, "--in-place", "--yes"), ("release", "shop")):
+                    for command in (("apply", "-f", file, "--in-place", "--yes"), ("stack", "hand-back", "shop")):
                         done = node.cli(*command)
                         assert done.code == 0, done.err
                         time.sleep(1)

@@ -46,7 +46,7 @@ def _move_all(hosts: SwarmHosts, outside: Host, stacks: Path) -> None:
     hosts.do("import", "swarm", "--docker-host", hosts.engines[0].url, "--to", stacks)
     for name, commands in (
         ("takeover", [("apply", "-f", stacks / one, "--in-place", "--yes") for one in STACKS]),
-        ("return", [("release", one) for one in STACKS]),
+        ("return", [("stack", "hand-back", one) for one in STACKS]),
     ):
         began = time.monotonic()
         with sending_requests(outside, DB, address) as db:

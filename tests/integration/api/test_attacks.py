@@ -11,6 +11,7 @@ import grpc
 import grpc.aio
 import pytest
 
+from stackd import __version__
 from stackd.api.agent.messages import Goodbye, Hello
 from stackd.api.cluster import BecomeManagerRequest, JoinTokenRequest, RenewRequest, UpdateNodeRequest
 from stackd.api.rpc import codec
@@ -70,7 +71,7 @@ async def _open_session_once(manager: Attacked, material: TlsMaterial, node: Nod
     async with secure_channel(manager.address, material) as channel:
         try:
             stream = await open_session(channel)
-            await stream.send(Hello(node_id=node, description=NodeDescription(hostname="x"), version="x"))
+            await stream.send(Hello(node_id=node, description=NodeDescription(hostname="x"), version=__version__))
             answer = await stream.receive()
         except (StackdError, grpc.aio.AioRpcError) as exc:
             return str(exc)
@@ -152,7 +153,7 @@ def test_removed_node_is_denied_access_with_its_old_certificate() -> None:
         material = manager.material(worker)
         async with secure_channel(manager.address, material) as channel:
             stream = await open_session(channel)
-            await stream.send(Hello(node_id=worker.node_id, description=NodeDescription(hostname="x"), version="x"))
+            await stream.send(Hello(node_id=worker.node_id, description=NodeDescription(hostname="x"), version=__version__))
             await stream.receive()
             remove = RemoveNode(id=worker.node_id, principal=ANN.principal, force=True)
             await manager.host.manager.writer.submit(remove)

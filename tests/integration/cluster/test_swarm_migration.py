@@ -32,7 +32,7 @@ def test_stack_migrates_from_swarm_and_back_without_failed_requests(tmp_path: Pa
             read = ("exec", task.container_id, "cat", "/data/starts")
             wait_until(lambda: len(hosts.engines[home].docker(*read).split()) == 2, 60, "the migrated task has the volume data")
 
-            hosts.do("release", "shop")
+            hosts.do("stack", "hand-back", "shop")
             assert hosts.running("shop_web") == [0, 1, 2]
         assert (web["faults"], own["faults"]) == ([], [])
         assert web["answered"] > 100

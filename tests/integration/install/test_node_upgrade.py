@@ -13,7 +13,7 @@ from stackd import __version__
 from tests.integration.install.conftest import package_in
 from tests.integration.install.servers_support import ON_GUESTS, SLOWDOWN, current_package, laptop_and_servers, login_with_sudo
 from tests.manual.pages import Page
-from tests.released.releases import Release
+from tests.released.releases import PREVIOUS_RELEASE, Release
 from tests.support.hosts.booted_debian import CACHE, server_tree
 from tests.support.hosts.debian_tree import package_relations
 
@@ -23,7 +23,6 @@ pytestmark = [
     pytest.mark.timeout(1800),
 ]
 
-RELEASE = "5c74b7c"
 STACK = """
 name: shop
 services:
@@ -45,11 +44,13 @@ FENCED_SERVICE = """
 
 def released_tree():
     """Return a server's tree with Docker and the release's package."""
-    folder = CACHE / f"package-{RELEASE}"
+    folder = CACHE / f"package-{PREVIOUS_RELEASE}"
     if not list(folder.glob("*.deb")):
-        subprocess.run([sys.executable, Release(RELEASE).source / "packaging/deb/build.py", "--out", folder], check=True)
+        subprocess.run(
+            [sys.executable, Release(PREVIOUS_RELEASE).source / "packaging/deb/build.py", "--out", folder], check=True
+        )
     package = package_in(folder)
-    tree = server_tree("trixie", RELEASE, "docker.io", "docker-cli", "sudo", *package_relations(package, "Depends"))
+    tree = server_tree("trixie", PREVIOUS_RELEASE, "docker.io", "docker-cli", "sudo", *package_relations(package, "Depends"))
     if not (tree.root / "usr/bin/stackd").exists():
         shutil.copy(package, tree.root / "tmp")
         tree.run(f"dpkg --install /tmp/{package.name}; rm /tmp/{package.name}")
@@ -124,7 +125,7 @@ def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_re
             assert versions(laptop) == {__version__}
             assert laptop.servers[2].run("stat --format=%a /var/backups/stackd/*") == "600\n"
 
-            old_package = laptop.copy(package_in(CACHE / f"package-{RELEASE}"))
+            old_package = laptop.copy(package_in(CACHE / f"package-{PREVIOUS_RELEASE}"))
             assert "newer than 1.6.0" in laptop.run(f"stackd node upgrade {first.login} --package {old_package}", code=3)
 
 

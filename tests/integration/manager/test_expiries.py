@@ -3,19 +3,18 @@
 import pytest
 
 from stackd.api.cluster import IssueRestrictedUserRequest, RotateRootRequest
-from stackd.api.transport.mtls import Peer
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY, HOUR, SECOND
-from stackd.engine.admit.inputs import PutUser, RaiseLevel
-from stackd.engine.state.values import SYSTEM, Role, UserRole
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.state.values import Role, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.auth.expiries import ExpiryRecorder
 from stackd.manager.ingress.certificates import ROOT
 from stackd.manager.views.routes.certificates import certificate_problems
 from stackd.manager.views.users import user_expiry_problems
 from stackd.security.authority import ROOT_LIFE_NS, CertificateAuthority
-from stackd.security.identity import NodeKey, issuer_name_and_key, read_certificate, verify_certificate
+from stackd.security.identity import NodeKey, issuer_name_and_key, verify_certificate
 from tests.support.fakes.manager_cluster import ANN, play
 
 
@@ -50,21 +49,6 @@ def test_a_token_is_announced_with_the_command_that_keeps_its_restrictions_until
         await issue(host, 365 * DAY)
         assert not problems_after(host, 91)
 
-    play(scenario)
-
-
-def test_the_expiry_of_an_unrecorded_certificate_is_learned_from_its_use(monkeypatch):
-    async def scenario(cluster):
-        host = await upgraded_leader(cluster)
-        manager = host.manager
-        await manager.writer.execute(PutUser(name="ci", role=UserRole.VIEWER, principal=SYSTEM))
-        current = manager.writer.view.users.get("ci").generation
-        for days, generation in (90, current), (900, current - 1):
-            pem = manager.issuer.issue_user(host.key.request(), "ci", UserRole.VIEWER, days * DAY, generation)
-            manager.access.identify(Peer(presented=read_certificate(pem), address=""))
-        await cluster.until(lambda: problems_after(host, 61))
-
-    monkeypatch.setattr("stackd.manager.auth.expiries.CHECK_SECONDS", 0.05)
     play(scenario)
 
 

@@ -103,7 +103,7 @@ def test_running_compose_containers_are_taken_over_as_tasks_and_handed_back_with
         assert [one.id for one in node.tasks("shop_web")] == [task.id]
         assert node.cli("plan", "-f", file, "--exit-code").code == 0
 
-        released = node.cli("release", "shop")
+        released = node.cli("stack", "hand-back", "shop")
         assert released.code == 0, f"{released.err}\n{node.report()}"
         assert pid(engine, "shop-web-1") == web
     assert requests.failed == []
@@ -156,5 +156,5 @@ def test_apply_takes_over_no_running_containers_without_the_in_place_option(
     before = pid(engine, "shop-web-1")
     assert node.cli("apply", "-f", file).code == 0
     assert pid(engine, "shop-web-1") == before
-    assert node.cli("release", "shop").code == 1
+    assert node.cli("stack", "hand-back", "shop").code == 1
     assert len(node.tasks("shop_web")) == 1

@@ -85,7 +85,7 @@ def test_swarm_stack_moves_to_stackd_and_back_with_its_data(engine: PrivateDocke
     (task,) = node.tasks("shop_db")
     wait_until(lambda: starts(engine, f"shop_db.1.{task.id}") == 2, 60, "the new task has the old data")
 
-    released = node.cli("release", "shop")
+    released = node.cli("stack", "hand-back", "shop")
     assert released.code == 0, f"{released.err}\n{node.report()}"
     wait_until(lambda: running(engine, "shop_db") and running(engine, "shop_agent"), 60, "Swarm runs the stack again")
     wait_until(lambda: starts(engine, running(engine, "shop_db")[0]) == 3, 60, "Swarm's task has the data of both")

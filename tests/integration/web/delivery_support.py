@@ -5,12 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
-from stackd.api.agent.networks import INGRESS_FEATURE, ROUTE_RULES_FEATURE
+from stackd.api.agent.networks import INGRESS_FEATURE
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel, RegisterNode, ReportSource, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL, Source
-from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind
 from stackd.engine.state.values.environments import DeployEnvironment
 from stackd.manager.core.reply import accepted
@@ -63,14 +62,7 @@ def a_cluster(stacks):
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     cluster.put(replace(cluster.view.cluster, name="example"))
     for number in (1, 2):
-        features = (
-            CLUSTER_NETWORKS_FEATURE,
-            INGRESS_FEATURE,
-            OVERLAY_FEATURE,
-            ROUTE_RULES_FEATURE,
-            LEVEL_6_SPECS,
-            LEVEL_7_SPECS,
-        )
+        features = (CLUSTER_NETWORKS_FEATURE, INGRESS_FEATURE, OVERLAY_FEATURE)
         described = cluster.view.node_statuses.get(f"node{number}").description
         described = replace(described, features=(*described.features, *features))
         cluster.submit(RegisterNode(id=f"node{number}", description=described, address=f"192.0.2.{number}"))
