@@ -90,7 +90,7 @@ _SERVICE_KEYS = {
     "expose": [[], ["90"]],
     "labels": [{}, _ROUTER, _ROUTER | {"traefik.http.middlewares.zip.compress": "true"}],
 }
-_SETTINGS = ["{}", "{}", "on_error: skip-stack", "stacks: {d: {approval: manual}}"]
+_SETTINGS = ["{}", "on_error: stop", "revert_group: all", "stacks: {d: {approval: manual}}"]
 
 
 class History:

@@ -58,7 +58,7 @@ async def one_push(source):
 
 
 async def separate_pushes_with_skipping(source):
-    await source.change(f"on_failure: revert\non_error: skip-stack\n{source.window}", shop=app("v2"))
+    await source.change(f"on_failure: revert\n{source.window}", shop=app("v2"))
     await source.change(blog=app("bad"))
     yield
 

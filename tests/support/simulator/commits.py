@@ -37,6 +37,7 @@ from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.manager.views.releases.revisions import history
 from stackd.spec.files import DictFiles
+from tests.support.builders.live_manager import at_once
 from tests.support.simulator.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster, Violation
 from tests.support.simulator.faults import FaultInjector
 from tests.support.simulator.loop import VirtualClock, run
@@ -244,7 +245,7 @@ class CommitSimulation:
         while not commit.answered:
             try:
                 async with asyncio.timeout(COMMAND_TIMEOUT_SECONDS):
-                    proposals = SourceDeployer(self.cluster.leader.writer, self.cluster.key)
+                    proposals = SourceDeployer(self.cluster.leader.writer, self.cluster.key, off_loop=at_once)
                     await SourceWatcher(NAME, self, proposals, VirtualClock()).sync_now(SyncOptions(approve_prune=True))
                 if commit.is_broken:
                     self._report(f"commit {commit.label} was accepted although it contains an invalid file")

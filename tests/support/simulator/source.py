@@ -22,6 +22,7 @@ from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.load import LoadedStack
+from tests.support.builders.live_manager import at_once
 from tests.support.simulator.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster
 from tests.support.simulator.loop import VirtualClock
 from tests.support.simulator.spec_generator import GOOD_IMAGES, LAST_IMAGE
@@ -110,7 +111,7 @@ class SimulatedSource:
         while True:
             try:
                 async with asyncio.timeout(COMMAND_TIMEOUT_SECONDS):
-                    proposals = SourceDeployer(self._cluster.leader.writer, self._cluster.key)
+                    proposals = SourceDeployer(self._cluster.leader.writer, self._cluster.key, off_loop=at_once)
                     await SourceWatcher(NAME, self, proposals, VirtualClock()).sync_now(SyncOptions(approve_prune=approve))
                 break
             except TimeoutError:
