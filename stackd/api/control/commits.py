@@ -45,6 +45,17 @@ class SyncStacksRequest(Message, frozen=True, kw_only=True):
     stacks: tuple[str, ...]
 
 
+class RereadRequest(Message, frozen=True, kw_only=True):
+    """Request to deploy a source's `stacks`, or all, as this release reads their files, although nobody has changed these.
+
+    `variables` may take another value in services with data.
+    """
+
+    source: str
+    stacks: tuple[str, ...] = ()
+    variables: tuple[str, ...] = ()
+
+
 class RemovalView(View, frozen=True, kw_only=True):
     """The `services` that a commit has removed from a stack. With `is_whole`, it has removed the stack."""
 
@@ -114,6 +125,7 @@ class Retried(Message, frozen=True, kw_only=True):
 _STACKS_OF_SOURCE = Scope(lambda request: Targets(shared_sources=(request.source,), stacks=request.stacks))
 
 SYNC_STACKS = Unary("Control.SyncStacks", SyncStacksRequest, Empty, needs=UserRole.DEPLOYER, scope=_STACKS_OF_SOURCE)
+REREAD = Unary("Control.Reread", RereadRequest, Empty, needs=UserRole.DEPLOYER, timeout_seconds=PLAN_SECONDS)
 COMMIT_RESULT = Unary(
     "Control.CommitResult",
     CommitResultRequest,

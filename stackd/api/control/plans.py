@@ -62,6 +62,8 @@ class PlanSourceRequest(Message, frozen=True, kw_only=True):
     approves: bool = False
     """Leave out the waits that `stackd approve` is about to end, and with `at_once` those that its `--now` ends."""
     at_once: bool = False
+    rereads: bool = False
+    """Plan `stackd sync --reread`."""
 
 
 class CommandPlan(View, frozen=True, kw_only=True):

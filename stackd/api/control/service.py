@@ -54,6 +54,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `alone`: create each stack as a single service with the stack's name.
     - `as_written`: don't resolve image tags to digests. `refreshes_images`: resolve all, even pinned ones.
     - `follows_tags`: resolve the tags of unchanged services too, unless they are pinned.
+    - `accepted_variables`: those that services with data may take from an encrypted file that an earlier release ignored.
     - `homes`: the nodes that already have the volumes' data.
     - `lists_compose_keys`: the client has filled in `ServiceSpec.compose_keys`; clients of older versions don't.
     - `environment`, `suffix`: the environment that the stacks were loaded for, and the suffix that was appended to their names.
@@ -90,6 +91,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     revert_groups: tuple[tuple[str, str], ...] = ()
     """Each stack whose `revert_group` isn't `all`, with that value."""
     follows_tags: bool = False
+    accepted_variables: tuple[str, ...] = ()
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -125,6 +127,7 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     refreshes_images: bool = False
     origins: tuple[StackOrigin, ...] = ()
     follows_tags: bool = False
+    accepted_variables: tuple[str, ...] = ()
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):

@@ -26,6 +26,7 @@ from stackd.manager.control.log_handlers import LogHandlers
 from stackd.manager.control.networks import NetworkHandlers
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.control.one_offs import OneOffHandlers
+from stackd.manager.control.rereading import RereadHandlers
 from stackd.manager.control.runs import RunHandlers
 from stackd.manager.control.services import ServiceHandlers
 from stackd.manager.control.stacks import StackHandlers
@@ -133,6 +134,7 @@ class Control(DaemonHandlers):
             PreviewHandlers(writer, sealer, off_loop),
             WebhookHandlers(writer, sealer, sources, lambda: status.current().sources),
             HotfixHandlers(writer, planner, SourceDeployer(writer, sealer, replicate, tags, off_loop, paths)),
+            RereadHandlers(writer, sources),
             plans,
             ActionHandlers(writer, plans, planner, sources, revisions, tags),
             DriftHandlers(writer, sealer, planner, off_loop),

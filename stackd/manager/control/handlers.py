@@ -16,6 +16,7 @@ from stackd.engine.admit.inputs import RemoveStack
 from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.store import View
 from stackd.manager.core.writer import Writer
+from stackd.manager.sources.options import Reread
 
 
 class SourceControl(Protocol):
@@ -31,9 +32,10 @@ class SourceControl(Protocol):
         insist: bool,
         abandoned: tuple[str, ...] = (),
         precondition: Precondition | None = None,
+        reread: Reread | None = None,
     ) -> None:
         """Poll a git or directory source ("" for all) and submit its stacks. With `insist`, submit them even if they are
-        unchanged. The volumes in `abandoned` may be replaced with empty ones.
+        unchanged. The volumes in `abandoned` may be replaced with empty ones. `reread` also deploys what an upgrade changes.
 
         Raises NotFound, StalePlan if `precondition` doesn't hold, or the source's own error.
         """

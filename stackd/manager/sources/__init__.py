@@ -6,6 +6,7 @@ Each package imports only the packages below it in this list:
 - `plans`: predicts the effect of a commit.
 - `watching`: the loop that polls each source.
 - `deciding`: decides which stacks of a commit are deployed, wait or are removed.
+- `upgrade`: keeps an upgrade of stackd from changing a stack.
 - `builds`: finds the builds that a commit needs.
 - `promotion`: takes commits from another source, as production does from staging.
 - `cluster_file`: applies the cluster's own settings from a commit.

@@ -7,6 +7,14 @@ from dataclasses import dataclass
 from stackd.engine.admit.precondition import Precondition
 
 
+@dataclass(frozen=True, slots=True)
+class Reread:
+    """Asks to deploy `stacks`, or all, as this release reads them, and to let their `variables` take another value."""
+
+    stacks: tuple[str, ...] = ()
+    variables: tuple[str, ...] = ()
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SyncOptions:
     """The request that a decision answers. The defaults are those of `stackd sync`.
@@ -17,6 +25,7 @@ class SyncOptions:
     - `is_plan`: draft the whole commit as if no gate were closed.
     - `is_hotfix`: the stacks pass no gate.
     - `new_images`: if False, only the tags that are deployed already are looked up.
+    - `reread`: also deploy what only an upgrade of stackd has changed.
     """
 
     force: bool = True
@@ -28,6 +37,7 @@ class SyncOptions:
     is_plan: bool = False
     is_hotfix: bool = False
     new_images: bool = True
+    reread: Reread | None = None
 
     @property
     def has_consent(self) -> bool:

@@ -82,6 +82,13 @@ from stackd.cli.wait.verdict import RolloutExpectation
 )
 @click.option("--fail-fast", is_flag=True, help="Exit with 5 at a service's third crash. The deployment continues.")
 @click.option("--retry", is_flag=True, help="Try a paused update or a failed migration again, although its file is unchanged.")
+@click.option(
+    "--accept-variable",
+    "variables",
+    multiple=True,
+    metavar="NAME",
+    help="After an upgrade of stackd, let a service with data take another value of this variable. Can be repeated.",
+)
 @preview_option
 @resolve_option
 @click.option("--dry-run", is_flag=True, help="Only show the changes, as `stackd plan` does.")
@@ -100,6 +107,7 @@ def apply(
     revert_group: str | None,
     fail_fast: bool,
     retry: bool,
+    variables: tuple[str, ...],
     preview: Duration,
     resolve_image: str | None,
     dry_run: bool,
@@ -124,7 +132,7 @@ def apply(
             raise click.UsageError("--dry-run cannot be combined with --retry")
         if build or resolve_image == "never":
             raise click.UsageError("--dry-run cannot be combined with --build or --resolve-image never")
-        shared = {"adopt": adopt, "in_place": in_place, "preview": preview}
+        shared = {"adopt": adopt, "in_place": in_place, "preview": preview, "accepted_variables": variables}
         images = {"refreshes_images": refreshes_images, "follows_tags": follows_tags}
         click.get_current_context().invoke(plan_command, **asdict(selection), **shared, **images)
         return
@@ -143,6 +151,7 @@ def apply(
         revert_group=revert_group or "",
         fails_fast=fail_fast,
         retries=retry,
+        accepted_variables=variables,
         asks=not yes,
         waits=not detach,
         author=job.actor,

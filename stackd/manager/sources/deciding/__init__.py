@@ -7,6 +7,7 @@ The decision is a pure function, which asks for the facts that it lacks:
 - `facts`: the questions and their answers.
 - `deployer`: calls `decide` until it has every answer, and submits the result.
 - `lookups`: the I/O that answers the questions.
+- `baselines`: the I/O that finds what the previous release of stackd has made of the files.
 
 The stacks to deploy, skip and remove:
 

@@ -1,4 +1,7 @@
-"""Decides what the changed stacks of a commit wait for: their promotion, a build, an approval, a window or an image. No I/O."""
+"""Decides what the changed stacks of a commit wait for: their promotion, a build, an approval, a window or an image.
+
+During an upgrade of the managers, some also wait for its end. No I/O.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND, Instant
+from stackd.base.waiting import UPGRADE
 from stackd.engine.admit.inputs import ReportDefinitions
 from stackd.engine.state.sources.approvals import CommitApproval
 from stackd.engine.state.sources.stack_groups import RevertGroups
@@ -20,6 +24,7 @@ from stackd.gitops.settings.windows import next_opening
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.pending_changes import CommitChanges
 from stackd.manager.sources.promotion.gate import PromotionGate
+from stackd.manager.sources.upgrade.mixed_managers import may_get_older_leader, stacks_read_alike
 
 MIN_POLL_DELAY_SECONDS = 1.0
 """Minimum time to sleep when the next poll is timed for the opening of a gate."""
@@ -75,13 +80,15 @@ class Gates:
         self._now = now
         offer = stack_offer(view, self._source) if self._source is not None else None
         self._offer = offer if offer is not None and offer.label == commit.snapshot.label else None
+        self._is_upgrading = may_get_older_leader(view)
+        self._read_alike = stacks_read_alike(commit.snapshot).union(commit.unchanged) if self._is_upgrading else set()
         self._images: dict[str, list[Wait]] = {}
         for wait in images:
             self._images.setdefault(wait.stack, []).append(wait)
 
     @property
     def may_defer(self) -> bool:
-        return bool(self._snapshot.settings.may_defer or self._images or self._offer)
+        return bool(self._snapshot.settings.may_defer or self._images or self._offer or self._is_upgrading)
 
     def is_gated(self, stack: str) -> bool:
         """Return True if a change to a stack may have to wait."""
@@ -147,6 +154,8 @@ class Gates:
             return [Wait(stack=stack, reason=WaitReason.APPROVAL)]
         if builds:
             return builds  # only approved code gets the secrets
+        if self._is_upgrading and stack not in self._read_alike:
+            return [Wait(stack=stack, reason=WaitReason.WINDOW, why=UPGRADE.reason)]
         if self._source is not None and self._source.preview_of is not None:
             return self._images.get(stack, [])  # windows protect visitors, and a preview has none
         opens = next_opening(rules.windows, self._now.wall)

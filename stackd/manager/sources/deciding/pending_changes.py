@@ -24,20 +24,20 @@ class CommitChanges:
     """The definitions of one commit, beside the changes that were `pending` before it. Digests are computed on demand."""
 
     def __init__(self, commit: SourceCommit, pending: Iterable[PendingChange], sealer: SecretSealer) -> None:
-        self._commit = commit
+        self.commit = commit
         self._sealer = sealer
         self._digests: dict[str, str] = {}
         self.earlier = {change.stack: change for change in pending}
 
     @cached_property
     def _stacks(self) -> dict[str, LoadedStack]:
-        snapshot = self._commit.snapshot
+        snapshot = self.commit.snapshot
         return {stack.spec.name: stack for stack in (*snapshot.stacks, *snapshot.refused)}
 
     def digest_of(self, stack: str) -> str:
         """Hash a stack with its built images. An approval is for this digest."""
         if stack not in self._stacks:
-            is_broken = any(broken.name == stack for broken in self._commit.snapshot.broken)
+            is_broken = any(broken.name == stack for broken in self.commit.snapshot.broken)
             return "broken" if is_broken else REMOVED
         if stack not in self._digests:
             self._digests[stack] = stack_digest(self._stacks[stack], self._sealer)
@@ -46,30 +46,26 @@ class CommitChanges:
     def definition_of(self, stack: str) -> str:
         """Hash a stack as it was read, so that the arrival of a built image doesn't make it another change."""
         if stack == WHOLE_COMMIT:
-            return cluster_file_digest(self._commit.snapshot, self._sealer)
-        if stack in self._commit.unbuilt:
-            return stack_digest(self._commit.unbuilt[stack], self._sealer)
+            return cluster_file_digest(self.commit.snapshot, self._sealer)
+        if stack in self.commit.unbuilt:
+            return stack_digest(self.commit.unbuilt[stack], self._sealer)
         return self.digest_of(stack)
 
     @cached_property
     def unchanged(self) -> dict[str, PendingChange]:
-        """Return the pending changes that the commit still asks for. Earlier releases identified them by `digest_of`."""
-        return {
-            stack: change
-            for stack, change in self.earlier.items()
-            if change.definition in (self.definition_of(stack), self.digest_of(stack))
-        }
+        """Return the pending changes that the commit still asks for."""
+        return {stack: change for stack, change in self.earlier.items() if change.definition == self.definition_of(stack)}
 
     def origin_of(self, stack: str) -> str:
         """Return the commit that brought a stack's definition, which may have waited while others arrived."""
         change = self.unchanged.get(stack)
         if change is not None and change.commit:
             return change.commit
-        return self._commit.snapshot.label
+        return self.commit.snapshot.label
 
     def origins(self) -> tuple[tuple[str, str], ...]:
         """Return each stack whose definition has waited since an earlier commit, with that commit."""
-        label = self._commit.snapshot.label
+        label = self.commit.snapshot.label
         return tuple((stack, self.origin_of(stack)) for stack in self.unchanged if self.origin_of(stack) != label)
 
     def is_approved(self, stack: str) -> bool:
@@ -87,7 +83,7 @@ class CommitChanges:
         """Return the group of each pending stack, once those of the `changed` ones that are new have joined them."""
         groups = {stack: change.group for stack, change in self.earlier.items() if change.group}
         arrived = [stack for stack in changed if stack not in self.unchanged or stack not in groups]
-        return groups_after_push(groups, arrived, self._commit.snapshot.label)
+        return groups_after_push(groups, arrived, self.commit.snapshot.label)
 
     def pending_after(
         self,
@@ -106,7 +102,7 @@ class CommitChanges:
         groups = self.groups_with([*held, *(stack for stack in gates if self._needs_group(gates[stack][0]))])
         pending = {}
         for stack in dict.fromkeys((*gates, *consents, *held)):
-            change = self.unchanged.get(stack) or PendingChange(stack=stack, definition="", commit=self._commit.snapshot.label)
+            change = self.unchanged.get(stack) or PendingChange(stack=stack, definition="", commit=self.commit.snapshot.label)
             pending[stack] = replace(
                 change,
                 definition=self.definition_of(stack),

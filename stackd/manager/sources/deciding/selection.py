@@ -56,13 +56,15 @@ class Selection:
         """Return each stack whose `revert_group` isn't `all`, with that value. Removed and skipped stacks have one too."""
         snapshot = self.snapshot
         files = {**{broken.name: broken.file for broken in snapshot.broken}, **self.owned, **snapshot.stack_files}
+        if len(files) == 1:
+            return ()  # there is nothing to divide, and the only stack decides the result of every commit
         if not snapshot.settings.has_revert_groups:  # spares each commit a look at every stack's rules
             return tuple((stack, ALONE) for stack in sorted(files))
         chosen = ((stack, snapshot.settings.rules_for(stack, file).revert_group) for stack, file in sorted(files.items()))
         return tuple((stack, group) for stack, group in chosen if group != ALL_STACKS)
 
     def holding(self, problems: Mapping[str, Problem]) -> Selection:
-        """Skip the stacks that wait for a decision about data, whether the commit changes or removes them."""
+        """Skip the stacks that wait for a user's decision, whether the commit changes or removes them."""
         prune = tuple(stack for stack in self.removals.prune if stack not in problems)
         snapshot = self.without(problems).snapshot
         held_first = sorted(snapshot.broken, key=lambda stack: stack.name not in problems)  # the source's error quotes one
@@ -82,6 +84,9 @@ def select_stacks(view: View, commit: SourceCommit, facts: Facts, options: SyncO
     selection = _with_removals(view, commit, facts, options)
     if not isinstance(selection, Selection):
         return selection
+    concerned = {*selection.snapshot.stack_names(), *selection.removals.prune}
+    if withheld := {stack: problem for stack, problem in commit.withheld.items() if stack in concerned}:
+        selection = selection.holding(withheld)
     if facts.refused:
         selection = selection.without(facts.refused)
     earlier = refused_stacks_of(view.source_statuses.get(commit.source))

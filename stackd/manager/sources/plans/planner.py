@@ -59,9 +59,12 @@ from stackd.manager.sources.deciding.approvals import deployed_manifests
 from stackd.manager.sources.deciding.decision import Decision, PreparedDeployment
 from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.dry_run import approved_copy
-from stackd.manager.sources.options import SyncOptions
+from stackd.manager.sources.options import Reread, SyncOptions
+from stackd.manager.sources.plans.gains import gain_warnings
 from stackd.manager.sources.plans.text import outline, with_positions
 from stackd.manager.sources.promotion.commits import commit_to_plan
+from stackd.manager.sources.upgrade.baseline import NO_BASELINE
+from stackd.manager.sources.upgrade.effects import advance_baseline, apply_baseline
 from stackd.manager.sources.watching.commit_review import deployed_commit, review_commit
 from stackd.manager.views.hints import retry_command
 from stackd.manager.views.releases.commit_builds import build_hint
@@ -153,6 +156,7 @@ class SourcePlanner:
             is_plan=True,
             is_hotfix=bool(request.stacks and request.hotfix),
             new_images=values or request.checkout is None,  # a viewer must not make the manager contact other hosts
+            reread=Reread() if request.rereads else None,
         )
         async with self._lock:
             decision = await self._decide(source.name, preview, options)
@@ -166,6 +170,8 @@ class SourcePlanner:
             source=source.name, id=snapshot.label, author=snapshot.author, subject=snapshot.subject, merged_into=preview.base
         )
         warnings = (*_source_warnings(source, snapshot, removals, is_merge=bool(request.ref)), *plan.warnings)
+        if not request.ref:  # a pull request's plan is about its own changes
+            warnings += tuple(gain_warnings(decision.selection.commit))
         if plan.changes:
             warnings += await self._review(source, snapshot)
         skipped = tuple(one.name for one in snapshot.broken)
@@ -212,6 +218,10 @@ class SourcePlanner:
         view = self._writer.view
         now = self._writer.deadline_time()
         commit, _ = match_builds(view, name, preview.snapshot, now, is_before_builds=preview.is_before_builds)
+        if not options.is_hotfix:
+            baseline = await self._deployer.baselines.baseline(name, preview.snapshot, may_fetch=False) or NO_BASELINE
+            view = self._writer.view
+            commit = apply_baseline(view, commit, advance_baseline(view, commit, baseline, options, self._sealer), self._sealer)
         return await self._deployer.decide(commit, options, view.now)
 
     async def _public(self, source: Source, plan: PlanView, snapshot: SourceSnapshot) -> PlanView:
@@ -448,6 +458,6 @@ def _is_ended_by(request: PlanSourceRequest, wait: Wait) -> bool:
 def _describe_wait(wait: Wait, source: str) -> str:
     if wait.reason is WaitReason.APPROVAL:
         return APPROVAL.describe(wait.stack, source)
-    if wait.reason is not WaitReason.WINDOW:
+    if wait.reason is not WaitReason.WINDOW or wait.why:
         return wait.describe()
     return f"{wait.stack} is {WINDOW.state} ({rfc3339(wait.until) or 'never open'}); {WINDOW.hint(source)}"

@@ -24,7 +24,7 @@ from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.writer import Writer
-from stackd.manager.sources.options import SyncOptions
+from stackd.manager.sources.options import Reread, SyncOptions
 from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.util.retry import wait_event
 
@@ -98,6 +98,7 @@ class SyncController(ABC):
         insist: bool,
         abandoned: tuple[str, ...] = (),
         precondition: Precondition | None = None,
+        reread: Reread | None = None,
     ) -> None:
         """Poll a source now, or with "" all but previews. Raises NotFound, Refused if it is suspended, or the poll's error."""
         known = self._writer.view.sources.get(source)
@@ -112,6 +113,7 @@ class SyncController(ABC):
             takes_volumes=takes_volumes,
             abandoned=abandoned,
             precondition=precondition,
+            reread=reread,
         )
         earlier = {row.id for row in revisions_of(self._writer.view, source)}
         has_cluster_file = managing_source(self._writer.view) is not None

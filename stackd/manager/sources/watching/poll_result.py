@@ -20,7 +20,7 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.sources.broken_stacks import skipped_error
 from stackd.manager.core.interfaces import SecretSealer
 from stackd.manager.deploy.orphaned_volumes import ORPHANED
-from stackd.manager.sources.deciding.decision import Decision, progress_after
+from stackd.manager.sources.deciding.decision import Decision, PreparedDeployment, progress_after
 from stackd.manager.sources.deciding.renamed_stacks import with_rename_hints
 from stackd.manager.sources.new_warnings import with_new_warnings
 from stackd.manager.sources.reports import (
@@ -31,6 +31,7 @@ from stackd.manager.sources.reports import (
     refusal_error,
     skipped_files,
 )
+from stackd.manager.sources.upgrade.baseline import Baseline
 
 _NON_COMMIT_ERRORS = ("source.suspended", "source.not_found", "source.changing")
 """Codes of the refusals that are due to the source, and don't count against its commit."""
@@ -45,6 +46,7 @@ class PollResult:
 
     source: str
     snapshot: SourceSnapshot | None = None
+    baseline: Baseline | None = None
     decision: Decision | None = None
     reply: Reply | None = None
     stale_files: Sequence[Problem] = ()
@@ -55,6 +57,16 @@ class PollResult:
     @property
     def is_refused(self) -> bool:
         return isinstance(self.reply, Rejected) and self.reply.code not in DEFERRAL_CODES
+
+    @property
+    def deployed_as_read(self) -> set[str]:
+        """Return the stacks that the poll has given the definition which this release reads from their files."""
+        if not isinstance(self.reply, Applied) or self.decision is None:
+            return set()
+        deployment = self.decision.outcome
+        assert isinstance(deployment, PreparedDeployment)
+        commit = self.decision.selection.commit
+        return set(commit.snapshot.stack_names()).difference(commit.unchanged, deployment.command.left)
 
     @property
     def error(self) -> StackdError | None:

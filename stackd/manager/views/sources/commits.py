@@ -21,8 +21,9 @@ from stackd.base.waiting import (
     APPROVAL,
     LOSS_APPROVAL,
     RESUMPTION,
-    WINDOW,
+    Awaited,
     awaited_after_rollback,
+    awaited_window,
     describe_wait,
     held_removal_hint,
 )
@@ -62,7 +63,6 @@ _NO_FAULT_OF_THE_COMMIT = (
     "source.suspended",
 )
 
-_AWAITED = {WaitReason.APPROVAL: APPROVAL, WaitReason.WINDOW: WINDOW}
 """The waits that a command ends. Images and promotions arrive by themselves."""
 
 _UNDEPLOYED = Finding(CommitState.PENDING, "waiting to be deployed")
@@ -364,7 +364,7 @@ class _Commit:
             return building
         if waits := [one for one in own if not (approval.for_stack(one.stack) and one.reason is WaitReason.APPROVAL)]:
             state = CommitState.PENDING if any(one.reason is WaitReason.IMAGE for one in waits) else CommitState.BLOCKED
-            hints = (_AWAITED[one.reason].hint(source.name) for one in waits if one.reason in _AWAITED)
+            hints = (awaited.hint(source.name) for awaited in filter(None, map(_awaited_from_user, waits)))
             return Finding(state, "; ".join(dict.fromkeys((*map(self._describe_wait, waits), *hints))))
         if own:
             return Finding(CommitState.PENDING, "approved")
@@ -419,3 +419,9 @@ class _Commit:
             return there._replace(message=f"not promoted from {upstream.name}: {there.message}")
         state = CommitState.BLOCKED if there.state in (CommitState.BLOCKED, CommitState.PAUSED) else CommitState.PENDING
         return there._replace(state=state, message=f"waiting for {upstream.name}: {there.message}")
+
+
+def _awaited_from_user(wait: Wait) -> Awaited | None:
+    if wait.reason is WaitReason.APPROVAL:
+        return APPROVAL
+    return awaited_window(wait.why) if wait.reason is WaitReason.WINDOW else None

@@ -112,7 +112,11 @@ function gates(source) {
       `${wait.stack} is waiting: ${wait.message}`,
       until(wait.until),
     ]),
-    waits.has('window') && ['idle', 'Waiting for a deployment window', until(waits.get('window')[0].until)],
+    waits.has('window') && [
+      'idle',
+      `Waiting for ${waits.get('window')[0].message || 'a deployment window'}`,
+      until(waits.get('window')[0].until),
+    ],
     waits.has('image') && ['progress', 'Waiting for the image ', waits.get('image')[0].image],
     ...(waits.get('build') ?? []).map((wait) => {
       if (wait.build_state === 'failed') return ['bad', link(source.seen), `: build failed for ${wait.message}`];

@@ -68,7 +68,7 @@ DEPLOYER = f"""{VIEWER}
     Control: SyncStacks RetryCommit BuildOrders RebuildImages PushBuild FailBuild FailCheckedBuild
     Control: CommitResult CreateConfig CreateSecret RemoveObject UpdateContent SuspendSource ResumeSource ApproveSource GoBack
     Control: SetStopped Pause PushImages UnpushImage TryNews WriteDocker BackUpVolume RestoreVolume MoveVolume
-    Control: ResumeBackups PlanAction RunAction SkipBackup Rehearse StopRehearsal RollbackStack
+    Control: ResumeBackups PlanAction RunAction SkipBackup Rehearse StopRehearsal RollbackStack Reread
     Content: Send
 """
 LIMITED = """

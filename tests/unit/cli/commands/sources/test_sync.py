@@ -4,7 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.api.control.commits import COMMIT_RESULT, SYNC_STACKS, CommitResultView, CommitState, SyncStacksRequest
+from stackd.api.control.commits import (
+    COMMIT_RESULT,
+    SYNC_STACKS,
+    CommitResultView,
+    CommitState,
+    RereadRequest,
+    SyncStacksRequest,
+)
 from stackd.api.control.revisions import EvidenceView
 from stackd.api.control.service import SyncRequest
 from stackd.api.rpc.method import Empty
@@ -42,3 +49,11 @@ def test_sync_of_a_commit_repairs_only_the_stacks_that_it_changed(stackd):
         SyncRequest(source="main", only_news=True),
         SyncStacksRequest(source="main", stacks=("blog",)),
     ]
+
+
+def test_reread_names_its_stacks_and_variables_and_undoes_no_change_by_hand(stackd):
+    stackd.control.state = a_status(sources=(a_source(),))
+    assert stackd("sync", "--reread", "--stack", "shop", "--accept-variable", "PASSWORD").code == 0
+    sent = [one for one in stackd.control.requests if isinstance(one, SyncRequest | RereadRequest)]
+    assert sent == [RereadRequest(source="main", stacks=("shop",), variables=("PASSWORD",))]
+    assert stackd("sync", "main", "--accept-variable", "PASSWORD").code == 64
