@@ -33,7 +33,7 @@ def is_public_definition(view: View, definition: ServiceManifest) -> bool:
 
 
 def outline_of(view: View, service: Service) -> ServiceDocument:
-    """Return the parts of a service's file by which the `defaults` line recognizes its kind."""
+    """Return the parts of a service's file by which the defaults recognize its kind."""
     container = spec_of(view, service.spec).container
     return ServiceDocument(
         name=service.name.removeprefix(f"{service.stack}_"),

@@ -61,7 +61,7 @@ def _has_at_most_one_copy(view: View, service: Service, name: str) -> bool:
 def _needs_separate_nodes(view: View, service: Service, spec: TaskSpec) -> bool:
     """Return True if the replicas are databases, or also write to data that isn't listed as shared.
 
-    Being members says nothing here, because the `defaults` line makes members of all replicas with a volume.
+    Being members says nothing here, because the defaults make members of all replicas with a volume.
     """
     unlisted = [target for target in exclusive_data(view, service, spec) if not is_made_by_each_replica(target)]
     if any(holds_database(spec.container, target) for target in unlisted):

@@ -121,7 +121,7 @@ def _may_lose(settings: ServiceSettings, mount: Mount) -> bool:
     """Return True unless a service's settings pin or back up a mount of this kind."""
     kind = mount_kind(mount)
     if kind in HOST_PATHS or kind is MountKind.PACKED_FILES:
-        # The `defaults` line sets `host_folders: local`, and exempts logs and caches with one of these two values.
+        # The defaults set `host_folders: local`, and exempt logs and caches with one of these two values.
         if settings.logs_and_caches in (LogsAndCaches.DISPOSABLE, LogsAndCaches.SHARED):
             return True
         return settings.host_folders is not HostFolders.LOCAL

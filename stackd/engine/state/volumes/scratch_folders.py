@@ -45,9 +45,9 @@ def _is_scratch_for(view: View, service: Service, path: str) -> bool:
 
 
 def _is_pinned_by_file(view: View, service: Service) -> bool:
-    """Return True if the stack file itself sets `host_folders: local`. A value from the `defaults` line doesn't count."""
+    """Return True if the stack file itself sets `host_folders: local`. A default doesn't count."""
     if service.settings.host_folders is not HostFolders.LOCAL:
         return False
     stack = view.stacks.get(service.stack)
-    # `loose_pins` lists the settings that come only from the `defaults` line.
+    # `loose_pins` lists the settings that come only from a default.
     return stack is None or (service.name, HOST_FOLDERS) not in stack.loose_pins
