@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY, Instant
-from stackd.engine.admit.inputs import RaiseLevel, RecordAction, Rejected, UpdateCluster
+from stackd.engine.admit.inputs import RecordAction, Rejected, UpdateCluster
 from stackd.engine.state.draft import EVENTS_MAX
 from stackd.engine.state.events import audit
-from stackd.engine.state.model import AUDIT_LEVEL
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind
 from tests.support.builders.engine import TEST_USER, ToyCluster
 from tests.unit.engine.step_cost_support import Lookups
@@ -94,18 +92,6 @@ def test_long_audit_message_is_truncated_in_bytes() -> None:
     (event,) = audit.audit_events_after(cluster.view, 0)
     assert len(event.message.encode()) <= audit.MESSAGE_BYTES
     assert (event.message[:8], event.message[-4:]) == ("exec of ", " end")
-
-
-def test_audit_log_stores_nothing_until_all_managers_support_it() -> None:
-    cluster = ToyCluster(level=AUDIT_LEVEL - 1)
-    act(cluster, BOB)
-    flush_ring(cluster)
-    act(cluster, ANN)
-    assert (len(cluster.view.audit_entries), subjects(cluster, ANN)) == (0, ["0"])
-    assert cluster.submit(UpdateCluster(principal=ANN, audit_days=7)).code == "cluster.upgrading"
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    flush_ring(cluster)
-    assert subjects(cluster, ANN) == ["0"]
 
 
 def test_recording_an_event_does_not_scan_a_full_audit_log(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -148,6 +148,8 @@ def test_deployer_may_change_a_service_run_without_docker_unless_it_can_read_the
 ) -> None:
     cluster.describe_node(1, executors=("process",))
     deploy(cluster, owner, spec := an_agent(command=("sh", "/script")))
+    cluster.put(msgspec.structs.replace(cluster.service(), default_executor="process"))
+    cluster.new_leader()
     assert isinstance(CHANGES[name](cluster, spec, ANN), expected)
 
 
@@ -191,7 +193,9 @@ def test_deployer_cannot_restore_the_volume_of_a_privileged_service_of_an_earlie
         check_volume_change(cluster.view, ANN, UserRole.DEPLOYER, "data")
 
 
-@pytest.mark.parametrize(("executor", "expected"), [("", Rejected), ("auto", Rejected), ("container", Applied)])
+@pytest.mark.parametrize(
+    ("executor", "expected"), [("process", Rejected), ("auto", Rejected), ("", Applied), ("container", Applied)]
+)
 def test_deployer_cannot_change_the_config_of_an_earlier_commits_service_that_would_run_on_the_host(
     cluster, executor, expected
 ):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
 
 from stackd.base.ids import BlobDigest
@@ -154,7 +153,7 @@ def test_changing_a_spec_requires_permission_for_the_host_paths_and_privileges_i
         assert isinstance(reply, Rejected)
         assert reply.code == "policy.path"
     assert isinstance(deploy(cluster, ANN, a_bind(SOCKET), replicas=3), Applied)
-    assert isinstance(set_spec(cluster, ANN, a_bind(SOCKET), replicas=4), Applied)
+    assert isinstance(set_spec(cluster, ANN, cluster.view.specs[cluster.service().spec].spec, replicas=4), Applied)
     assert cluster.service().allowed == EVERYTHING
 
 
@@ -220,23 +219,10 @@ def test_allowlist_with_too_many_entries_is_rejected(cluster: ToyCluster) -> Non
     assert cluster.view.cluster.allowed == ("/srv",)
 
 
-def test_setting_an_allowlist_is_rejected_until_all_managers_are_upgraded() -> None:
-    cluster = ToyCluster(level=1)
-    reply = cluster.submit(UpdateCluster(principal=TEST_USER, allow=("/srv",), disallow=EVERYTHING))
-    assert isinstance(reply, Rejected)
-    assert reply.code == "cluster.upgrading"
-    assert msgspec.structs.replace(cluster.view.cluster, allowed=EVERYTHING) == cluster.view.cluster
-
-
-def test_mounting_files_from_git_needs_no_host_permission_but_needs_upgraded_managers(
-    cluster: ToyCluster,
-) -> None:
+def test_mounting_files_from_git_needs_no_host_permission(cluster: ToyCluster) -> None:
     mount = Mount(type=MountType.BIND, source="./html", target="/www", read_only=True, content="a1" * 32)
     spec = TaskSpec(container=ContainerSpec(image="v1", mounts=(mount,)), restart=NO_WAIT)
     assert isinstance(deploy(cluster, REPOSITORY, spec), Applied)
-    reply = ToyCluster(level=3).submit(StageContent(specs=(SpecRow(digest=spec_digest(spec), spec=spec),)))
-    assert isinstance(reply, Rejected)
-    assert reply.code == "cluster.upgrading"
 
 
 def test_stack_may_use_a_manually_created_secret_but_not_one_from_another_git_source(cluster: ToyCluster) -> None:

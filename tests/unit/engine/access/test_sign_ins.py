@@ -99,13 +99,6 @@ def test_user_at_the_limit_loses_unused_links_first_and_displaces_nobody_else(cl
     assert stored(cluster) == {"a", "b", "e"}
 
 
-def test_cluster_with_an_older_manager_refuses_the_settings_and_links():
-    cluster = ToyCluster(level=6)
-    cluster.submit(ADD_ANN)
-    settings = (cluster.submit(UpdateCluster(principal=TEST_USER, **{name: "ui.test"})) for name in ("name", "dashboard"))
-    assert {reply.code for reply in (create(cluster, "a"), *settings)} == {"cluster.upgrading"}
-
-
 @pytest.mark.parametrize(
     "setting",
     [{"name": "a\nb"}, {"name": "x" * 64}, *({"dashboard": one} for one in ("*.a.test", "https://a.test", "10.0.0.1"))],

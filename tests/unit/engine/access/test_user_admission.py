@@ -48,15 +48,6 @@ def test_invalid_user_restriction_is_refused(fields: dict[str, Any]) -> None:
     assert "ci" not in cluster.view.users
 
 
-def test_user_restrictions_are_refused_while_a_manager_is_too_old_to_enforce_them() -> None:
-    cluster = ToyCluster(level=5)
-    assert [put(cluster, limit=SHOP), put(cluster, oidc=binding()), put(cluster)] == [
-        "cluster.upgrading",
-        "cluster.upgrading",
-        "",
-    ]
-
-
 def test_updating_a_user_without_repeating_its_stack_limit_or_oidc_login_is_refused() -> None:
     cluster = ToyCluster()
     assert put(cluster, limit=SHOP, oidc=binding()) == ""

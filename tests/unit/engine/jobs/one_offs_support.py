@@ -23,7 +23,7 @@ def start(cluster: ToyCluster, name: str = NAME, **fields: Any) -> Reply:
 def with_service(spec: TaskSpec | None = None, replicas: int = 1, nodes: int = 1, **fields: Any) -> ToyCluster:
     cluster = ToyCluster(nodes)
     for number in range(1, nodes + 1):
-        cluster.describe_node(number, features=("ports-map", "specs-level-6"))
+        cluster.describe_node(number, features=("ports-map",))
     cluster.run(spec, settings(replicas, **fields))
     cluster.settle()
     return cluster

@@ -3,9 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND
-from stackd.engine.admit.inputs import ForceUpdate, RaiseLevel, RemoveStack, RollbackService, ScaleService, StartRun, StopRun
+from stackd.engine.admit.inputs import ForceUpdate, RemoveStack, RollbackService, ScaleService, StartRun, StopRun
 from stackd.engine.forecast import STOPPED, forecast
 from stackd.engine.slots.jobs.attempts import PULL_PATIENCE
 from stackd.engine.state.task_state import TaskState
@@ -13,7 +12,7 @@ from stackd.manager.views.services.runs import run_problems
 from stackd.spec.stack import Dependency, ServiceMode
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
 from tests.support.builders.engine import BAD, ENDING, TEST_USER, ToyCluster, a_node, a_spec, on, once, settings
-from tests.support.builders.jobs import code_of, finished, next_minute, scheduled
+from tests.support.builders.jobs import finished, next_minute, scheduled
 
 pytestmark = pytest.mark.slow
 
@@ -28,9 +27,9 @@ def release(cluster, version, image=ENDING, *, job=JOB, name="migrate", migratio
     return cluster.deploy(*services, *([("db", a_spec(db), settings())] if db else ()), **{"label": version} | fields)
 
 
-def migrating(nodes=1, level=7, **fields):
+def migrating(nodes=1, **fields):
     """Return a cluster that runs v1, and the running migration of v2."""
-    cluster = ToyCluster(nodes, level=level)
+    cluster = ToyCluster(nodes)
     release(cluster, "v1", **fields)
     cluster.settle()
     release(cluster, "v2", SLOW, **fields)
@@ -54,10 +53,9 @@ def result_of(cluster, reply):
     return cluster.view.revisions.get(reply.revision).state
 
 
-@pytest.mark.parametrize("level", [6, 7])
 @pytest.mark.parametrize("end", [TaskState.COMPLETE, TaskState.FAILED])
-def test_only_the_newest_change_is_applied_after_the_running_attempt_and_nothing_is_retried(end, level):
-    cluster, task = migrating(level=level)
+def test_only_the_newest_change_is_applied_after_the_running_attempt_and_nothing_is_retried(end):
+    cluster, task = migrating()
     release(cluster, "v3")
     release(cluster, "v4", SLOW)
     cluster.new_leader()
@@ -235,11 +233,6 @@ def test_stopped_migration_fails_its_release_stays_listed_and_can_be_run_again()
     cluster.until(lambda: cluster.running("shop_migrate"))
 
 
-def test_stopping_a_migration_is_refused_until_all_managers_are_upgraded():
-    cluster, _ = migrating(level=6)
-    assert code_of(cluster.submit(StopRun(**MIGRATE))) == "cluster.upgrading"
-
-
 def test_timeout_survives_a_new_leader_and_a_longer_one_runs_the_job_again():
     cluster, task = migrating(job=replace(JOB, job_timeout_ns=MINUTE))
     cluster.new_leader()
@@ -278,7 +271,7 @@ def test_rollback_drops_a_queued_migration_and_lets_the_running_one_finish(end):
 
 def with_broken_second_release():
     """Return a cluster in which the migration of v2 has completed, but its `web` has never worked."""
-    cluster = ToyCluster(level=FEATURE_LEVEL)
+    cluster = ToyCluster()
     release(cluster, "v1")
     cluster.settle()
     deploy_broken_web(cluster)
@@ -314,7 +307,7 @@ def test_second_rollback_repeats_no_migration_that_a_failed_release_had_complete
 
 
 def test_rollback_to_a_release_whose_migration_was_only_queued_runs_it_first():
-    cluster, task = migrating(level=FEATURE_LEVEL)
+    cluster, task = migrating()
     release(cluster, "v3")
     release(cluster, "v4")
     release(cluster, "v3", back_from="v4")
@@ -359,16 +352,6 @@ def test_rollback_does_not_run_a_migration_that_the_undone_release_had_renamed()
         reply = release(cluster, version, **fields)
         cluster.settle()
     assert (attempts(cluster), cluster.images(), result_of(cluster, reply)) == ([], ["v1"], "converged")
-
-
-def test_git_revert_runs_no_migration_after_a_rollback_from_before_the_upgrade():
-    cluster = ToyCluster(level=6)
-    for version, back_from in (("v1", ""), ("v2", ""), ("v1", "v2")):
-        release(cluster, version, back_from=back_from)
-        cluster.settle()
-    cluster.submit(RaiseLevel(level=7))
-    reply = release(cluster, "v1", label="git revert")
-    assert (attempts(cluster), result_of(cluster, reply)) == (["v1", "v2"], "converged")
 
 
 def test_plan_says_that_a_removed_migration_completes_first_however_short_its_timeout():

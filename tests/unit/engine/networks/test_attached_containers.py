@@ -158,14 +158,6 @@ def test_worker_cannot_detach_or_rename_the_container_of_another_node() -> None:
     assert isinstance(cluster.submit(DetachContainer(container="other", **as_node("node1"))), Applied)
 
 
-def test_attach_is_rejected_until_all_managers_are_upgraded() -> None:
-    cluster = ToyCluster(level=4)
-    make(cluster, FRONT)
-    refused = attach(cluster, "shell-1")
-    assert isinstance(refused, Rejected)
-    assert refused.code == "cluster.upgrading"
-
-
 def test_attached_containers_survive_node_registration_and_snapshot_restore() -> None:
     cluster = ToyCluster()
     make(cluster, FRONT)

@@ -139,9 +139,9 @@ def test_service_that_no_entry_node_reaches_fails_its_deployment_until_the_path_
     assert (cluster.health().health, cluster.last_revision().state) == ("healthy", RevisionState.CONVERGED)
 
 
-@pytest.mark.parametrize("case", ["no entry node", "no route", "unprobed", "older manager", "another task", "entry is down"])
+@pytest.mark.parametrize("case", ["no entry node", "no route", "unprobed", "another task", "entry is down"])
 def test_service_on_an_isolated_node_is_judged_as_before_otherwise(case):
-    cluster = ProbedCluster(has_entry=case != "no entry node", level=8 if case == "older manager" else 9)
+    cluster = ProbedCluster(has_entry=case != "no entry node")
     cluster.register(1, has_report=case != "unprobed")
     cluster.register(2, [1, 3])
     if case == "entry is down":

@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import ForceUpdate
-from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ContainerSpec, Mount, MountType, UpdateOrder
 from tests.support.builders.engine import BAD, QUICK, TEST_USER, ToyCluster, settings
@@ -14,12 +13,10 @@ from tests.support.builders.network import FRONT, a_spec_on, address_of
 class Members(ToyCluster):
     """Three replicas on a network. No two running tasks may ever have one address."""
 
-    def __init__(self, volume="data-{{.Task.Slot}}", features=SPEC_FEATURES, **options):
+    def __init__(self, volume="data-{{.Task.Slot}}", **options):
         super().__init__(3)
         self.mounts = (Mount(type=MountType.VOLUME, source=volume, target="/data"),) if volume else ()
         self.options = options
-        for number in (1, 2, 3):
-            self.describe_node(number, features=tuple(features.values()))
         self.release("v1")
         self.settle()
 
@@ -65,10 +62,9 @@ def test_release_that_cannot_be_prepared_stops_no_member_and_costs_no_address():
     "options",
     [
         {"volume": ""},
-        {"features": {8: SPEC_FEATURES[8]}},
         {"volume": "", "update_group": "db", "update": replace(QUICK, order=UpdateOrder.START_FIRST)},
     ],
-    ids=["no member", "older node", "start-first"],
+    ids=["no member", "start-first"],
 )
 def test_other_tasks_get_new_addresses(options):
     cluster = Members(**options)

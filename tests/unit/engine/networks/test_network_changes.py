@@ -168,12 +168,12 @@ def test_a_task_with_a_fixed_address_does_not_stop_for_a_successor_that_cannot_s
 
 
 @pytest.mark.parametrize(
-    ("subnet", "address", "level"),
-    [(SUBNET, ADDRESS, 11), (SUBNET, ADDRESS, 10), ("172.30.1.0/29", "172.30.1.6", 11)],
-    ids=["stand-in", "older managers", "no spare address"],
+    ("subnet", "address"),
+    [(SUBNET, ADDRESS), ("172.30.1.0/29", "172.30.1.6")],
+    ids=["stand-in", "no spare address"],
 )
-def test_an_update_passes_on_a_fixed_address_and_no_task_runs_without_it(subnet, address, level) -> None:
-    cluster = ToyCluster(level=level)
+def test_an_update_passes_on_a_fixed_address_and_no_task_runs_without_it(subnet, address) -> None:
+    cluster = ToyCluster()
     for image in ("v1", "v2", "v3"):
         services = (("dns", fixed(address=address, image=image), settings()), ("web", a_spec_on("shop_back"), settings(2)))
         cluster.deploy(*services, objects={"networks": (a_network("shop_back", subnet),)})

@@ -12,7 +12,7 @@ from stackd.engine.admit.inputs import RegisterNode, ReportNode, UpdateCluster
 from stackd.engine.state.networks.encryption import current_stage
 from stackd.engine.state.networks.network_keys import KEY, NEXT, active_key, ready_feature
 from stackd.engine.state.nodes.addresses import host_of
-from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE, LEVEL_9_SPECS, OVERLAY_FEATURE
+from stackd.engine.state.nodes.features import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE
 from stackd.engine.state.values import NodeState, NodeWarning, PathReport
 from stackd.engine.state.values.tunnel_stage import ERROR, MESH_IN_CLEAR_TEXT, MESH_IN_TUNNEL, STAGE, TUNNEL_PATH, TunnelStage
 from stackd.manager.views.nodes.encryption import encryption_problems, encryption_view
@@ -61,7 +61,7 @@ class Nodes:
         own = f"192.168.1.{number}" if address.startswith("198.51.100.") else address
         if paths is None:
             paths = [PathReport(path=TUNNEL_PATH)] if self.stage is CHECKING else []
-        features = (*NETWORKS, LEVEL_9_SPECS, f"{KEY}key-{number}", f"addresses={own}", f"{STAGE}{self.stage.value}", *more)
+        features = (*NETWORKS, f"{KEY}key-{number}", f"addresses={own}", f"{STAGE}{self.stage.value}", *more)
         self.register(number, features=features, paths=tuple(paths))
 
     def step(self) -> TunnelStage:
@@ -99,12 +99,11 @@ def test_a_single_node_encrypts_at_once_and_a_later_node_gets_the_next_address()
 @pytest.mark.parametrize(
     ("fields", "cause"),
     [
-        ({"features": (*NETWORKS, f"{KEY}old")}, "its version of stackd is too old"),
-        ({"features": (*NETWORKS, LEVEL_9_SPECS, f"{ERROR}wg is missing")}, "wg is missing"),
-        ({"features": (LEVEL_9_SPECS,)}, "it has no overlay networks, which need root and nftables"),
+        ({"features": (*NETWORKS, f"{ERROR}wg is missing")}, "wg is missing"),
+        ({"features": ()}, "it has no overlay networks, which need root and nftables"),
         (
             {
-                "features": (LEVEL_9_SPECS,),
+                "features": (),
                 "warnings": (NodeWarning(code="net.mode.docker_networks", effect="", cause="not root", hint=""),),
             },
             "not root",
@@ -193,10 +192,10 @@ def test_nodes_behind_one_router_get_different_names() -> None:
     assert {host_of(nodes.status(number)) for number in (2, 3)} == {"240.83.0.2", ROUTER}
 
 
-def test_a_downgraded_node_is_left_out_and_reported_and_does_not_prevent_turning_encryption_off() -> None:
+def test_a_node_that_can_no_longer_encrypt_is_left_out_and_reported_and_does_not_prevent_turning_encryption_off() -> None:
     nodes = Nodes()
     nodes.encrypt()
-    nodes.register(2, features=(*NETWORKS, f"{KEY}old"))
+    nodes.register(2, features=(*NETWORKS, f"{ERROR}wg is missing"))
     assert (host_of(nodes.status(2)), nodes.problems) == ("", ["net.encryption.unsupported"])
     nodes.set(False)
     for _ in range(3):

@@ -114,17 +114,16 @@ def test_task_that_was_given_up_gets_no_traffic_and_is_not_adopted(give_up):
 
 
 @pytest.mark.parametrize(
-    ("spec", "wanted", "level"),
+    ("spec", "wanted"),
     [
-        (replace(DATABASE, fence=True), settings(), 7),
-        (DATABASE, settings(when_lost=WhenLost.EMPTY), 7),
-        (mounting(MountType.BIND, "/mnt/shared"), settings(), 7),
-        (DATABASE, settings(), 6),
+        (replace(DATABASE, fence=True), settings()),
+        (DATABASE, settings(when_lost=WhenLost.EMPTY)),
+        (mounting(MountType.BIND, "/mnt/shared"), settings()),
     ],
-    ids=["fenced", "starts empty", "shared storage", "older managers"],
+    ids=["fenced", "starts empty", "shared storage"],
 )
-def test_task_loses_its_traffic_with_its_node(spec, wanted, level):
-    cluster, _ = silenced(spec, wanted, level=level)
+def test_task_loses_its_traffic_with_its_node(spec, wanted):
+    cluster, _ = silenced(spec, wanted)
     assert backends(cluster) == []
 
 

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import DAY, SECOND
-from stackd.engine.admit.inputs import FullPass, RaiseLevel, ReportNode
+from stackd.engine.admit.inputs import FullPass, ReportNode
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import HOST_SHUTDOWN, Availability, NodeCondition, NodeState
 from stackd.spec.stack import Mount, MountType, ServiceMode
@@ -160,17 +160,6 @@ def test_unhealthy_node_stays_down_across_a_leader_change() -> None:
     cluster.submit(FullPass())
     assert state_of(cluster) == (NodeState.DOWN, ENGINE_DOWN.reason)
     cluster.report_condition(1, ENGINE_DOWN)  # the agent was restarted, so the condition is not yet marked as lasting
-    assert state_of(cluster) == (NodeState.DOWN, ENGINE_DOWN.reason)
-
-
-def test_unhealthy_node_keeps_its_tasks_until_all_managers_are_upgraded() -> None:
-    cluster = a_cluster(level=1)
-    before = {task.id for task in cluster.live()}
-    cluster.report_condition(1, ENGINE_LONG_DOWN)
-    assert state_of(cluster) == (NodeState.DISCONNECTED, ENGINE_DOWN.reason)
-    assert {task.id for task in cluster.live()} == before
-    cluster.submit(RaiseLevel(level=2))
-    cluster.report_condition(1, ENGINE_LONG_DOWN)
     assert state_of(cluster) == (NodeState.DOWN, ENGINE_DOWN.reason)
 
 

@@ -3,12 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.errors import Refused
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import (
     ForceUpdate,
-    RaiseLevel,
     Rejected,
     ReleaseVolume,
     RestartVolumeUsers,
@@ -21,7 +18,6 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.plan_failures import crash_outcomes, node_loss
 from stackd.manager.views.nodes.members import drain_warnings, member_problems, member_warnings
-from stackd.manager.volumes.backups import check_users_known
 from stackd.spec.stack import (
     Dependency,
     DependencyCondition,
@@ -203,18 +199,6 @@ def test_hint_releases_one_of_two_lost_copies():
     assert [len(db.view.volumes.get(f"data@node{one}").holders) for one in (2, 3)] == [1, 0]
 
 
-def test_upgrade_gives_each_slot_its_own_record_and_moves_no_task():
-    cluster = ToyCluster(2, level=7)
-    cluster.run(with_volume("v1", "{{.Service.Name}}-{{.Task.Slot}}"), settings(3))
-    cluster.settle()
-    cluster.crash(2)
-    tasks = cluster.live()
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    found = {copy.key: [one.slot for one in copy.holders] for copy in cluster.view.volumes.values() if copy.since}
-    assert found == {"shop_web-1@node1": [1], "shop_web-2@node2": [2], "shop_web-3@node1": [3]}
-    assert cluster.live() == tasks
-
-
 def test_forecast_of_a_drain_names_a_service_whose_other_member_is_still_starting():
     db = Database("slots")
     db.report(db.serving()[0], TaskState.FAILED)
@@ -235,9 +219,3 @@ def test_queued_update_does_not_hide_a_lost_member():
     db.crash(3)
     db.deploy(("db", spec, replace(wanted, depends_on=needs)), ("other", a_spec(), settings()))
     assert "stackd volume abandon data-3" in db.health("shop_db").message
-
-
-def test_older_node_is_not_asked_to_back_up_a_task_that_it_cannot_find():
-    db = Database("slots")
-    with pytest.raises(Refused, match="host1 runs an older stackd"):
-        check_users_known(db.view, db.view.volumes.get("data-1@node1"), "back up")

@@ -241,15 +241,6 @@ def test_started_condition_does_not_delay_updates() -> None:
     assert "service.waits" not in cluster.event_kinds()
 
 
-def test_updates_do_not_wait_for_dependencies_until_all_managers_support_it() -> None:
-    cluster = ToyCluster(level=3)
-    deploy_with_migration(cluster, "v1")
-    cluster.settle()
-    deploy_with_migration(cluster, "v2")
-    assert cluster.service().next is None
-    cluster.settle()
-
-
 def test_redeploying_an_update_that_waits_for_its_dependencies_is_a_no_op() -> None:
     cluster = ToyCluster()
     deploy_with_migration(cluster, "v1")

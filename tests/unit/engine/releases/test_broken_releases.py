@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import PauseService, RaiseLevel, RollbackService, ScaleService
+from stackd.engine.admit.inputs import PauseService, RollbackService, ScaleService
 from stackd.engine.slots.readiness import consecutive_failures
 from stackd.engine.slots.slots import Slot
 from stackd.engine.state.dirty import slot_key
@@ -83,9 +83,8 @@ def test_drains_do_not_spread_a_broken_release(fault, mode, order, left):
     assert len(shop.serving()) >= left
 
 
-@pytest.mark.parametrize("level", [6, 7])
-def test_crashed_and_added_replicas_of_a_paused_release_get_the_working_version(level):
-    shop = Shop(level=level)
+def test_crashed_and_added_replicas_of_a_paused_release_get_the_working_version():
+    shop = Shop()
     shop.release("sick1")
     shop.release("sick2")
     shop.report(shop.running()[0], TaskState.FAILED)
@@ -163,12 +162,11 @@ def test_scaling_down_keeps_zones_even():
     assert sum(task.node_id == "node1" for task in cluster.running()) == 3
 
 
-@pytest.mark.parametrize("level", [6, 7])
 @pytest.mark.parametrize(
     ("fault", "action"), [("sick", FailureAction.PAUSE), ("hung", FailureAction.PAUSE), ("crash", FailureAction.CONTINUE)]
 )
-def test_rollback_skips_versions_that_never_worked_and_keeps_their_scaling(fault, action, level):
-    shop = Shop(2, failure_action=action, level=level)
+def test_rollback_skips_versions_that_never_worked_and_keeps_their_scaling(fault, action):
+    shop = Shop(2, failure_action=action)
     shop.release(f"{fault}1")
     shop.release(f"{fault}2")
     shop.command(ScaleService, replicas=3)
@@ -222,20 +220,12 @@ def test_drains_neither_use_nor_need_nor_restore_restart_attempts(mode):
         ({"spec": with_container(mounts=(Mount(type=MountType.BIND, source="/a", target="/a"),))}, 0),
         ({"extra": {"drain_stop_first": True}}, 0),
         ({"nodes": 1}, 0),
-        ({"level": 6}, 0),
     ],
 )
 def test_drain_follows_the_update_order_where_that_is_safe_and_possible(options, lowest):
     shop = Shop(1, order=START_FIRST, **options)
     shop.maintain(1)
     assert (shop.lowest, shop.serving()) == (lowest, ["v1"])
-
-
-def test_upgrade_alone_does_not_change_the_order_of_a_drain():
-    shop = Shop(1, order=START_FIRST, level=6)
-    shop.submit(RaiseLevel(level=7))
-    shop.maintain(1)
-    assert shop.lowest == 0
 
 
 def test_paused_global_release_puts_no_earlier_version_on_a_node_that_it_excludes():

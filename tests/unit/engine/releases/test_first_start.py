@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.spec.stack import Mount, MountType
@@ -14,9 +13,9 @@ pytestmark = pytest.mark.slow
 VOLUME = {"mounts": (Mount(type=MountType.VOLUME, source="data", target="/data"),)}
 
 
-def play(steps, level=8, nodes=3, **update):
+def play(steps, nodes=3, **update):
     """Play the steps on three replicas. With three nodes, each has its own copy of the volume."""
-    site = Site(container=VOLUME, level=level, nodes=nodes, **update)
+    site = Site(container=VOLUME, nodes=nodes, **update)
     for step in steps.split():
         if step in ("stop", "start"):
             site.set_stopped(step == "stop")
@@ -45,14 +44,13 @@ def on_v1(site):
         "stop 2 hung start 5 crash-2",
     ],
 )
-@pytest.mark.parametrize("level", [8, FEATURE_LEVEL])
-def test_failed_release_keeps_only_the_first_batch(steps, parallelism, spared, level):
-    site = play(f"{steps} 20", level, parallelism=parallelism)
+def test_failed_release_keeps_only_the_first_batch(steps, parallelism, spared):
+    site = play(f"{steps} 20", parallelism=parallelism)
     assert (on_v1(site), site.progress) == (spared, RolloutState.PAUSED)
 
 
 def test_a_replica_that_shares_the_opened_copy_does_not_return():
-    site = play("stop 2 crash-2 start 20", FEATURE_LEVEL, nodes=2)
+    site = play("stop 2 crash-2 start 20", nodes=2)
     first, second, third = sorted(site.live(), key=lambda task: task.slot)
     assert third.node_id in ("", first.node_id)
     assert [site.view.specs[task.spec].spec.container.image for task in (first, second, third)] == ["crash-2", "v1", "crash-2"]
@@ -95,7 +93,7 @@ class Quorum(Site):
 
 
 def test_members_join_a_first_batch_that_needs_a_quorum_with_their_working_version():
-    site = Quorum(container={"mounts": (replace(VOLUME["mounts"][0], source="data{{.Task.Slot}}"),)}, level=8)
+    site = Quorum(container={"mounts": (replace(VOLUME["mounts"][0], source="data{{.Task.Slot}}"),)})
     site.set_stopped(True)
     site.release("v2")
     site.set_stopped(False)

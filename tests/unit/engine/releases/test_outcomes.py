@@ -7,9 +7,8 @@ from itertools import permutations
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveService, RollbackService, ScaleService
+from stackd.engine.admit.inputs import PutSource, RemoveService, RollbackService, ScaleService
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.outcomes import CauseKind, OutcomeState
@@ -193,11 +192,10 @@ def test_outcome_is_deleted_with_its_service():
     assert len(cluster.view.outcomes) == 0
 
 
-@pytest.mark.parametrize("level", [6, FEATURE_LEVEL])
-def test_result_does_not_depend_on_the_names_of_the_services(level):
+def test_result_does_not_depend_on_the_names_of_the_services():
     careful, found = settings(update=replace(BRIEF, failure_action=FailureAction.ROLLBACK)), set()
     for db, web in permutations("ab"):
-        cluster = ToyCluster(level=level)
+        cluster = ToyCluster()
         for images in (("v1", "v1"), (FLAPPING, "v2")):
             cluster.deploy(*sorted([(db, a_spec(images[0]), careful), (web, a_spec(images[1]), after(db))]))
             wait(cluster, 20)
@@ -286,17 +284,6 @@ def release_with_crashing_new_service(cluster):
     wait(cluster, 10)
     release(cluster, "two", ("web", a_spec("v2"), ONE), ("worker", a_spec(FLAPPING), ONE))
     wait(cluster, 30)
-
-
-@pytest.mark.parametrize("story", [release_with_failing_smoke_test, release_with_crashing_new_service])
-def test_upgrade_alone_reverts_nothing(story):
-    cluster = ToyCluster(level=6)
-    story(cluster)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    wait(cluster, 30)
-    cluster.new_leader()
-    wait(cluster, 10)
-    assert (states(cluster), cluster.images()) == (["converged", "failed"], ["v2"])
 
 
 def test_source_does_not_retry_a_rolled_back_service_whose_dependent_has_failed_the_commit():

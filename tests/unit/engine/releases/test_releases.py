@@ -1,12 +1,11 @@
-"""Tests of each stack's list of releases: what adds one, what is retained, and what an upgrade finds."""
+"""Tests of each stack's list of releases: what adds one, and what is retained."""
 
 from __future__ import annotations
 
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, ScaleService, SuspendSource
+from stackd.engine.admit.inputs import RemoveStack, ScaleService, SuspendSource
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.releases.history import release_images, releases_of
 from stackd.spec.stack import FailureAction, UpdateConfig
@@ -42,36 +41,11 @@ def test_commit_adds_a_release_only_to_the_stacks_whose_definition_it_changes():
     assert latest_revision(cluster.view, "infra").changed == ("blog", "wiki")
 
 
-def test_upgrade_stores_the_releases_that_the_revisions_imply():
-    cluster = a_cluster_with_source(7)
-    push(cluster, "one", shop="v1", blog="v1")
-    push(cluster, "two", shop="v1", blog="v2")
-    push(cluster, "bad", shop=BAD, blog="v2")
-    implied, tasks = releases_of(cluster.view, "shop"), cluster.running()
-    assert listed(cluster) == [(1, "one", "v1"), (2, "bad", BAD), (3, "one", "v1")]
-    assert [(one.state, one.restores) for one in implied] == [("converged", 0), ("failed", 0), ("converged", 1)]
-    assert not cluster.view.releases
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    assert (cluster.view.stored_releases("shop"), cluster.running()) == (implied, tasks)
-
-
-def test_upgrade_of_many_stacks_continues_in_further_log_entries(monkeypatch):
-    cluster, names = a_cluster_with_source(7), [f"s{number}" for number in range(8)]
-    for image in ("v1", "v2"):
-        push(cluster, image, settings(0), rounds=8, **dict.fromkeys(names, image))
+def test_every_new_stack_gets_its_release_even_if_the_log_entry_is_full(monkeypatch):
     monkeypatch.setattr("stackd.engine.state.draft.CHANGES_MAX", 6)
-    entries = cluster.entries
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    assert (len(cluster.view.releases), cluster.entries - entries > 2) == (16, True)
-
-
-def test_upgrade_rebuilds_a_running_release_whose_definition_was_evicted():
-    cluster = ToyCluster(level=7)
-    cluster.run(a_spec("v1"), label="one")
-    cluster.settle()
-    cluster.put(replace(latest_revision(cluster.view, ""), manifests=()))
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    assert listed(cluster) == [(1, "one", "v1")]
+    cluster, names = a_cluster_with_source(), [f"s{number}" for number in range(8)]
+    push(cluster, "one", settings(0), rounds=8, **dict.fromkeys(names, "v1"))
+    assert [listed(cluster, name) for name in names] == [[(1, "one", "v1")]] * 8
 
 
 @pytest.mark.parametrize(("source", "images"), [("infra", ["v1", "v2"]), ("", ["v2"])])
@@ -88,12 +62,10 @@ def running(cluster):
     return {row.name: "".join(cluster.images(f"{row.name}_web")) for row in cluster.view.stacks.values()}
 
 
-@pytest.mark.parametrize("level", [7, FEATURE_LEVEL])
-def test_revert_holds_changed_added_and_removed_stacks_through_other_commits_and_an_upgrade(level):
-    cluster = a_cluster_with_source(level)
+def test_revert_holds_changed_added_and_removed_stacks_through_other_commits():
+    cluster = a_cluster_with_source()
     push(cluster, "one", shop="v1", blog="v1", old="v1")
     push(cluster, "bad", shop=BAD, blog="v1", new="v1")
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     assert cluster.view.sources.get("infra").hold.commit == "bad"
     push(cluster, "blog", shop=BAD, blog="v2", new="v1")
     assert running(cluster) == {"shop": "v1", "blog": "v2", "old": "v1"}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import Applied, FullPass, Rejected
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
@@ -108,12 +107,11 @@ def test_revert_neither_reruns_nor_waits_for_jobs() -> None:
     assert results(cluster)[-1][1] == "converged"
 
 
-@pytest.mark.parametrize("level", [7, FEATURE_LEVEL])
 @pytest.mark.parametrize("origin", [{}, {"source": "infra", "principal": INFRA}], ids=["apply", "git"])
-def test_deployments_of_other_stacks_do_not_evict_the_revert_target(monkeypatch, origin, level) -> None:
+def test_deployments_of_other_stacks_do_not_evict_the_revert_target(monkeypatch, origin) -> None:
     monkeypatch.setattr("stackd.engine.slots.releases.manifest_retention.REVISIONS_KEPT_WHOLE", 2)
     monkeypatch.setattr("stackd.engine.outcome.revisions.REVISIONS_KEPT", 3)
-    cluster = a_cluster_with_source(level)
+    cluster = a_cluster_with_source()
     cluster.deploy(("web", a_spec("v1"), settings(1)), label="good", **origin)
     cluster.settle()
     for number in range(5):

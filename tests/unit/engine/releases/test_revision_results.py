@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 
 import msgspec
-import pytest
 
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ForceUpdate, PauseService, RemoveService, ReportTasks, ScaleService, UpdateNode
-from stackd.engine.outcome.revisions import has_converged, last_good_revision, latest_revision
+from stackd.engine.outcome.revisions import last_good_revision, latest_revision
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import Availability, RevisionState
+from stackd.engine.state.values import Availability
 from stackd.spec.stack import FailureAction, RestartPolicy, ServiceMode, UpdateConfig
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_spec, after
@@ -244,25 +243,7 @@ def test_failure_after_a_rollback_does_not_return_to_the_commit_that_was_rolled_
     assert last_good_revision(cluster.view, "infra").label == "one"
 
 
-def record_as_earlier_releases_did(cluster, label):
-    """Mark a revision as converged because of the services that it changed, whatever became of the others."""
-    (row,) = (row for row in cluster.view.revisions.values() if row.label == label)
-    cluster.put(msgspec.structs.replace(row, state=RevisionState.CONVERGED, message="", covers_all_services=False))
-
-
-def test_commit_that_an_older_stackd_marked_converged_despite_a_failed_migration_is_not_a_rollback_target():
-    cluster = ToyCluster()
-    release(cluster, "one", "v1")
-    release(cluster, "two", "v2", migration=FLAPPING)
-    release(cluster, "unrelated", "v2", migration=FLAPPING, proxy="p2")
-    release(cluster, "three", "v3", proxy="p2")
-    record_as_earlier_releases_did(cluster, "unrelated")
-    assert last_good_revision(cluster.view, "infra").label == "one"
-    assert not has_converged(cluster.view, "infra", "unrelated")
-
-
-@pytest.mark.parametrize(("is_from_earlier_release", "last_version"), [(True, "v2"), (False, "v3")])
-def test_commit_is_a_rollback_target_if_the_failed_migration_is_known_to_have_run_since(is_from_earlier_release, last_version):
+def test_commit_is_a_rollback_target_if_the_failed_migration_is_known_to_have_run_since():
     cluster = ToyCluster()
     release(cluster, "one", "v1")
     cluster.broken.add(ENDING)
@@ -271,9 +252,7 @@ def test_commit_is_a_rollback_target_if_the_failed_migration_is_known_to_have_ru
     cluster.broken.clear()
     cluster.submit(ForceUpdate(name="shop_migrate", principal=TEST_USER))
     cluster.settle()
-    release(cluster, "three", last_version, proxy="p3")
-    if is_from_earlier_release:
-        record_as_earlier_releases_did(cluster, "unrelated")
+    release(cluster, "three", "v3", proxy="p3")
     assert last_good_revision(cluster.view, "infra").label == "unrelated"
 
 
@@ -281,7 +260,7 @@ def test_commit_and_release_are_judged_without_the_stacks_of_others():
     async def story(manager):
         source = await PlannedSource(manager).add()
         for shop, blog in (("app:1", "app:1"), ("app:2", "bad"), ("app:3", "bad")):
-            source.commit({"shop.yaml": app(shop), "blog.yaml": app(blog)})
+            source.commit({"shop.yaml": app(shop), "blog.yaml": app(blog, "deploy: {update_config: {failure_action: pause}}")})
             await source.sync()
             await asyncio.sleep(60)
         assert states(manager) == ["converged", "failed", "converged"]

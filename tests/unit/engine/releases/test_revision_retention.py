@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE
 from stackd.engine.admit.commands.releases.changed_keys import CHANGES_KEPT
-from stackd.engine.admit.inputs import RaiseLevel, RemoveStack, StageContent
+from stackd.engine.admit.inputs import RemoveStack, StageContent
 from stackd.engine.slots.releases import manifest_retention
 from stackd.engine.state.model import Blob, Revision, SpecRow
 from stackd.engine.state.model.manifest import FileManifest
@@ -150,15 +149,3 @@ def test_long_list_of_changes_in_the_deployment_history_is_truncated() -> None:
     cluster.deploy(*services, label="c1")
     found = revision(cluster, "c1")
     assert (len(found.changes), found.unlisted) == (CHANGES_KEPT, 5)
-
-
-def test_stack_definitions_and_changes_are_not_kept_until_all_managers_support_it() -> None:
-    cluster = ToyCluster(level=1)
-    cluster.run(a_spec("v1"), label="c1")
-    cluster.settle()
-    assert (revision(cluster, "c1").manifests, revision(cluster, "c1").changes) == ((), ())
-    assert len(cluster.view.manifests) == 0
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    cluster.run(a_spec("v2"), label="c2")
-    cluster.settle()
-    assert len(revision(cluster, "c2").manifests) == 1

@@ -164,20 +164,12 @@ def test_rollback_skips_only_a_version_that_never_left_its_crash_loop(before, cr
     assert ("release 2 of shop is skipped: web only ever ran in a crash loop" in warnings) == (expected == "v1")
 
 
-def test_cluster_with_a_manager_of_version_1_2_returns_to_the_last_converged_release(fail):
-    cluster = with_releases("v1", "v2", level=8)
-    fail(cluster)
-    assert cluster.images() == ["v2"]
-    assert not any(release.served for release in cluster.view.releases.values())
-
-
-@pytest.mark.parametrize(("level", "expected"), [(9, "v1"), (10, "v2")])
-def test_failed_revert_is_corrected_only_if_it_has_recorded_what_it_displaced(level, expected):
-    cluster = ToyCluster(level=level)
+def test_failed_revert_is_corrected_with_the_version_that_it_displaced():
+    cluster = ToyCluster()
     release(cluster, web="v1", worker="w1")
     cluster.deploy(
         ("web", a_spec("v2"), settings(1)), ("worker", a_spec(FLAPPING), settings(1, update=UpdateConfig())), reverts=True
     )
     cluster.broken.add("v1")
     cluster.rounds(100)
-    assert defined(cluster) == {"web": expected, "worker": "w1"}
+    assert defined(cluster) == {"web": "v2", "worker": "w1"}

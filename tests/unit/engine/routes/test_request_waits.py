@@ -107,7 +107,7 @@ def test_clients_are_refused_if_no_task_comes_in_time(end):
 
 
 def test_service_stops_holding_connections_during_a_release_while_its_requests_still_wait():
-    shop = Shop(1, level=9, spec=a_spec(ports=(Port(target=80, published=8080),)))
+    shop = Shop(1, spec=a_spec(ports=(Port(target=80, published=8080),)))
     shop.release("hung", rounds=10)
     mesh = MeshPorts(shop.view)
     assert mesh.message("").waiting == (8080,)

@@ -47,8 +47,8 @@ def test_a_release_awaits_its_own_targets_of_the_ports_that_were_served(before, 
     assert awaited_by_newest(cluster) == AwaitedPorts(ports=expected, moved=tuple(set(expected) - set(listening)))
 
 
-@pytest.mark.parametrize(("protocol", "options"), [("udp", {}), ("tcp", {"address": "::1"}), ("tcp", {"level": 7})])
-def test_nothing_is_awaited_for_udp_after_a_loopback_socket_or_with_older_managers(protocol, options):
+@pytest.mark.parametrize(("protocol", "options"), [("udp", {}), ("tcp", {"address": "::1"})])
+def test_nothing_is_awaited_for_udp_or_after_a_loopback_socket(protocol, options):
     cluster = serving(publishing("v1", {53: 53}, protocol), [53], **options)
     cluster.run(publishing("v2", {53: 53}, protocol))
     assert awaited_by_newest(cluster) is None

@@ -5,9 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE, SECOND, Duration, Instant
-from stackd.engine.admit.inputs import RaiseLevel, ReportNode, ReportTasks, RollbackService, SetSpec, StageContent
+from stackd.engine.admit.inputs import ReportNode, ReportTasks, RollbackService, SetSpec, StageContent
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.services.restart_rules import counted_restarts
 from stackd.engine.state.task_state import TaskState
@@ -73,7 +72,6 @@ def delay_after_failure(cluster: ToyCluster) -> float:
 )
 def test_restart_delay_doubles_up_to_its_limit_until_a_task_lasts(delay: int, limit: int, expected: list[int]) -> None:
     cluster = ToyCluster(nodes=1)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     backs_off = msgspec.structs.replace(settings(1), max_restart_delay_ns=limit * SECOND)
     cluster.run(a_spec("v1", restart=policy(delay_ns=delay * SECOND)), backs_off)
     cluster.rounds(4)

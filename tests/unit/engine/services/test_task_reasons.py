@@ -7,7 +7,7 @@ import pytest
 from stackd.engine.slots.slot_set import REASON_LENGTH
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
-from tests.support.builders.engine import FLAPPING, ToyCluster, a_spec, settings
+from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 
 def by_age(cluster: ToyCluster) -> list[Task]:
@@ -63,11 +63,3 @@ def test_events_reference_the_deployment_that_caused_them() -> None:
     assert (found["stack.created"], found["service.created"]) == ("c1", "c1")
     assert (found["stack.changed"], found["service.changed"]) == ("c2", "c2")
     assert found["node.joined"] is None
-
-
-def test_reasons_for_creating_tasks_are_not_stored_until_all_managers_support_them() -> None:
-    cluster = ToyCluster(level=1)
-    cluster.run(a_spec(FLAPPING))
-    cluster.rounds(10)
-    assert {(task.why_made, task.why_stopped) for task in cluster.tasks()} == {("", "")}
-    assert {event.revision for event in cluster.view.events_after(0)} == {""}

@@ -2,9 +2,8 @@
 
 import pytest
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY, SECOND
-from stackd.engine.admit.inputs import RaiseLevel, RecordAction
+from stackd.engine.admit.inputs import RecordAction
 from stackd.engine.state.draft import EVENTS_MAX
 from stackd.engine.state.events.folding import SERVICE_EVENTS_MAX
 from stackd.engine.state.task_state import TaskState
@@ -17,7 +16,6 @@ pytestmark = pytest.mark.slow
 
 def a_cluster():
     cluster = ToyCluster(nodes=1)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     cluster.run(a_spec("v1", restart=RestartPolicy(delay_ns=0)), settings(1))
     cluster.settle()
     return cluster

@@ -2,34 +2,23 @@
 
 from __future__ import annotations
 
-from stackd.base.ids import NodeId
-from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import RaiseLevel, RegisterNode
+from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL, required_level
+from stackd.engine.admit.inputs import RaiseLevel
 from stackd.engine.step import step
-from tests.support.builders.engine import ToyCluster, a_description, settings
+from tests.support.builders.engine import ToyCluster, settings
 
 
-def registered(version: str) -> RegisterNode:
-    return RegisterNode(id=NodeId("node1"), description=a_description(1), version=version)
-
-
-def test_fields_that_not_all_managers_support_are_not_stored() -> None:
-    cluster = ToyCluster(level=1)
-    cluster.submit(registered("9.1"))
-    assert cluster.view.node_statuses.get("node1").version == ""
-
-
-def test_new_fields_are_stored_once_all_managers_support_them() -> None:
-    cluster = ToyCluster(level=1)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    cluster.submit(registered("9.1"))
-    assert cluster.view.node_statuses.get("node1").version == "9.1"
+def test_previous_release_can_read_all_that_is_stored_at_its_level() -> None:
+    cluster = ToyCluster(level=OLDEST_LEVEL)
+    cluster.run(wanted=settings(2))
+    cluster.settle()
+    assert all(required_level(row).level <= OLDEST_LEVEL for changes in cluster.history for row in changes.puts)
 
 
 def test_feature_level_never_decreases() -> None:
-    cluster = ToyCluster(level=1)
+    cluster = ToyCluster(level=OLDEST_LEVEL)
     cluster.run(wanted=settings(2))
     cluster.settle()
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    assert step(cluster.view, [RaiseLevel(level=1)], cluster.now, cluster.entropy).transaction is None
+    assert step(cluster.view, [RaiseLevel(level=OLDEST_LEVEL)], cluster.now, cluster.entropy).transaction is None
     assert cluster.view.cluster.feature_level == FEATURE_LEVEL

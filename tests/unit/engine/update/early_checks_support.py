@@ -5,7 +5,6 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND
-from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.spec.stack import Healthcheck, UpdateConfig
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 
@@ -21,9 +20,9 @@ def replicas(number, **update):
     return settings(number, update=UpdateConfig(monitor_ns=5 * SECOND, **update))
 
 
-def on_docker(spec, wanted, features=(LEVEL_7_SPECS,), kind=ToyCluster, **options):
+def on_docker(spec, wanted, kind=ToyCluster, **options):
     cluster = kind(**options)
-    cluster.describe_node(1, executors=("docker",), features=features)
+    cluster.describe_node(1, executors=("docker",))
     cluster.run(spec, wanted)
     cluster.settle()
     return cluster

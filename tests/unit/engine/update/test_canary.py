@@ -13,12 +13,11 @@ from stackd.engine.admit.inputs import (
     ScaleService,
     SetSpec,
     StageContent,
-    UpdateNode,
 )
 from stackd.engine.failure_forecast import forecast_crash, working_tasks
 from stackd.engine.forecast import forecast
 from stackd.engine.slots.health import service_health
-from stackd.engine.state.model import ENTRY_LABEL, Source, SpecRow
+from stackd.engine.state.model import Source, SpecRow
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RolloutState, SourceKind
 from stackd.engine.state.values.canary import CanaryPhase, CanaryVerdict
@@ -292,11 +291,9 @@ def test_forecasts_assume_that_a_canary_passes_unless_it_crashes(waits):
     assert working_tasks(crashed, service.id, crashing=(update.spec,)) == 3
 
 
-def test_canary_is_refused_for_an_at_most_once_service_and_with_an_outdated_ingress_node():
+def test_canary_is_refused_for_an_at_most_once_service():
     cluster = running(settings(3))
     assert cluster.submit(set_spec(cluster, a_spec("v2", fence=True), wanted())).code == "spec.canary.conflict"
-    cluster.submit(UpdateNode(id="node1", labels=((ENTRY_LABEL, "on"),), principal=TEST_USER))
-    assert cluster.submit(set_spec(cluster, a_spec("v2"), wanted())).code == "cluster.upgrading"
 
 
 @pytest.mark.parametrize(("is_canary", "finding"), [(True, "has the spec of a canary"), (False, "was stopped for a canary")])

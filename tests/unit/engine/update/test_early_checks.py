@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.engine.forecast import forecast
-from stackd.engine.state.nodes.features import LEVEL_7_SPECS, LEVEL_9_SPECS
 from stackd.engine.state.task_state import EarlyCheck, TaskState
 from stackd.engine.state.values import RolloutState
 from stackd.manager.networks.endpoints import takes_traffic
@@ -90,12 +89,11 @@ def test_first_start_on_a_writable_mount_gets_no_early_check(source, expected):
     assert grants(cluster) == [expected]
 
 
-@pytest.mark.parametrize(("options", "seconds"), [({}, 20), ({"level": 6}, 38), ({"features": ()}, 38)])
-def test_plan_follows_the_same_rules_also_before_the_upgrade(options, seconds):
-    cluster = on_docker(checked("v1"), replicas(3), **options)
+def test_plan_follows_the_same_rules():
+    cluster = on_docker(checked("v1"), replicas(3))
     release = cluster.deployment(("web", checked("v2"), replicas(3)))
     (took,) = forecast(cluster.store.fork(), [release], cluster.now).settled_after.values()
-    assert took / SECOND == pytest.approx(seconds, abs=1)
+    assert took / SECOND == pytest.approx(20, abs=1)
 
 
 @pytest.mark.parametrize("order", UpdateOrder)
@@ -122,21 +120,17 @@ def test_start_first_waits_once_for_an_early_crash_and_then_for_the_whole_delay(
     assert 0.5 <= (third - second) / SECOND - delay < 0.8
 
 
-@pytest.mark.parametrize("features", [(LEVEL_7_SPECS,), ()])
-def test_old_task_outlasts_the_monitor_period_of_an_unproven_image_that_has_its_own_check(features):
+def test_old_task_outlasts_the_monitor_period_of_an_unproven_image_that_has_its_own_check():
     wanted = replicas(3, order=UpdateOrder.START_FIRST)
-    cluster = on_docker(a_spec("v1"), wanted, features, CheckedImages)
+    cluster = on_docker(a_spec("v1"), wanted, CheckedImages)
     cluster.run(a_spec("v2"), wanted)
     cluster.until(lambda: "v2" in cluster.images())
     cluster.rounds(40)
     assert cluster.images() == ["v1", "v2", "v1", "v1"]
 
 
-@pytest.mark.parametrize(
-    ("features", "expected"), [((LEVEL_7_SPECS, LEVEL_9_SPECS), (SERVE, (80,))), ((LEVEL_7_SPECS,), (None, ()))]
-)
-def test_routed_task_on_a_new_mount_is_checked_early_once_it_listens_if_its_node_can_tell(features, expected):
+def test_routed_task_on_a_new_mount_is_checked_early_once_it_listens():
     mount = Mount(type=MountType.VOLUME, source="data", target="/data")
-    cluster = on_docker(checked("v1", mount), settings(routes=(Route(host="shop.test", port=80),)), features)
+    cluster = on_docker(checked("v1", mount), settings(routes=(Route(host="shop.test", port=80),)))
     (task,) = cluster.live()
-    assert (task.early_check, task.early_check_ports) == expected
+    assert (task.early_check, task.early_check_ports) == (SERVE, (80,))

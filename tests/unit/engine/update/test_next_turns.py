@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.base.time import MILLISECOND, SECOND
 from stackd.engine.state.task_state import TaskState
@@ -54,13 +53,6 @@ def test_no_task_is_announced_to_a_node_without_docker():
     cluster = ToyCluster()
     cluster.run(checked("v1"), wanted)
     cluster.settle()
-    assert notices(cluster, checked("v2"), wanted) == [0, 0]
-
-
-def test_no_task_is_announced_while_a_manager_could_not_store_that():
-    wanted = replicas(2, order=UpdateOrder.START_FIRST)
-    cluster = on_docker(checked("v1"), wanted)
-    cluster.put(replace(cluster.view.cluster, feature_level=8))
     assert notices(cluster, checked("v2"), wanted) == [0, 0]
 
 

@@ -17,11 +17,10 @@ pytestmark = pytest.mark.slow
 CHECK = Healthcheck(test=("CMD", "true"))
 
 
-@pytest.mark.parametrize("level", [6, 7])
 @pytest.mark.parametrize("check", [None, CHECK])
 @pytest.mark.parametrize(("order", "left"), [(UpdateOrder.STOP_FIRST, 2), (UpdateOrder.START_FIRST, 3)])
-def test_crash_within_the_monitor_period_costs_only_the_first_batch(order, left, check, level):
-    site = Site(order=order, monitor_ns=8 * SECOND, container={"healthcheck": check}, level=level)
+def test_crash_within_the_monitor_period_costs_only_the_first_batch(order, left, check):
+    site = Site(order=order, monitor_ns=8 * SECOND, container={"healthcheck": check})
     site.release("crash-7")
     site.wait(15)
     assert (site.untouched, site.progress) == (left, RolloutState.PAUSED)
@@ -195,7 +194,7 @@ class SilentSite(Site):
 
 
 def test_a_version_is_proven_only_when_the_node_confirms_that_its_task_still_runs():
-    site = SilentSite(level=8, order=UpdateOrder.START_FIRST)
+    site = SilentSite(order=UpdateOrder.START_FIRST)
     site.release("v2")
     task = site.first_new_task()
     site.wait(14)
@@ -207,17 +206,10 @@ def test_a_version_is_proven_only_when_the_node_confirms_that_its_task_still_run
 
 
 def test_a_dependency_without_a_health_check_is_healthy_only_when_its_node_confirms_it():
-    site = SilentSite(level=8)
+    site = SilentSite()
     needs_db = settings(depends_on=(Dependency(service="db", condition=DependencyCondition.HEALTHY),))
     site.deploy(("db", a_spec("v2"), settings(update=UpdateConfig())), ("app", a_spec("v1"), needs_db))
     site.wait(14)
     assert not site.tasks("shop_app")
     site.report(site.running("shop_db")[0], TaskState.RUNNING, unconfirmed_ns=0)
     assert site.tasks("shop_app")
-
-
-def test_nothing_waits_for_a_confirmation_that_older_managers_cannot_store():
-    site = SilentSite(level=7)
-    site.release("v2")
-    site.settle()
-    assert site.untouched == 0

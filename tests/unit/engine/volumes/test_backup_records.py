@@ -5,11 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Instant
 from stackd.engine.admit.inputs import (
     MoveVolumes,
-    RaiseLevel,
     RecordRestore,
     Rejected,
     ReportBackup,
@@ -46,7 +44,6 @@ def test_restarting_volume_users_replaces_tasks_regardless_of_restart_policy() -
 
 def test_failed_backup_keeps_the_record_of_the_last_successful_one() -> None:
     cluster = ToyCluster(nodes=1)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     cluster.run(a_database(), settings(1))
     cluster.settle()
     (copy,) = cluster.view.volumes.values()
@@ -69,7 +66,6 @@ def test_failed_backup_keeps_the_record_of_the_last_successful_one() -> None:
 
 def test_cluster_state_backup_is_recorded_in_the_cluster_record() -> None:
     cluster = ToyCluster(nodes=1)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     cluster.submit(UpdateCluster(principal=SYSTEM, backup=BackupSettings(schedule="@daily", to="nas")))
     for backup in (VolumeBackup(target="nas", snapshot="5f3a"), VolumeBackup(target="nas", error="no route to host")):
         cluster.submit(ReportBackup(name="", node="", backup=backup, principal=SYSTEM))
@@ -82,7 +78,6 @@ def test_cluster_state_backup_is_recorded_in_the_cluster_record() -> None:
 
 def test_restore_records_the_restored_volume_and_the_previous_data() -> None:
     cluster = ToyCluster(nodes=1)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     backup = VolumeBackup(target="nas", at=Instant(5), snapshot="5f3a")
     cluster.submit(RecordRestore(name="data", node="node1", backup=backup, kept="data.before-5f3a", principal=SYSTEM))
     found = {copy.name: copy.backup for copy in cluster.view.volumes.values()}
@@ -134,7 +129,6 @@ def test_task_pinned_to_a_drained_node_suggests_a_volume_move_and_starts_after_i
 
 def test_task_pinned_to_a_down_node_suggests_restoring_the_backup() -> None:
     cluster = ToyCluster(nodes=2)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     cluster.run(a_database(), settings(1))
     cluster.settle()
     (copy,) = cluster.view.volumes.values()
@@ -149,7 +143,6 @@ def test_task_pinned_to_a_down_node_suggests_restoring_the_backup() -> None:
 @pytest.mark.parametrize("is_borrowed", [True, False])
 def test_restore_of_another_clusters_snapshot_begins_a_trial_in_a_cluster_without_backups(is_borrowed: bool) -> None:
     cluster = ToyCluster(nodes=1)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     backup = VolumeBackup(target="nas", at=Instant(5), snapshot="5f3a")
     cluster.submit(RecordRestore(name="data", node="node1", backup=backup, is_borrowed=is_borrowed, principal=SYSTEM))
     history = data_history(cluster.view)

@@ -3,9 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
-from stackd.engine.admit.inputs import RaiseLevel, RecordRestore, RemoveStack, ReportVolumes
+from stackd.engine.admit.inputs import RecordRestore, RemoveStack, ReportVolumes
 from stackd.engine.slots.volumes import data_writers
 from stackd.engine.slots.volumes.data_guard import later_writes
 from stackd.engine.slots.volumes.data_writers import WRITERS_KEPT, program_of
@@ -15,9 +14,9 @@ from tests.support.builders.engine import TEST_USER, a_spec
 from tests.unit.engine.update.update_rule_support import Site
 
 
-def a_site(source="data", replicas=1, level=FEATURE_LEVEL, **update):
+def a_site(source="data", replicas=1, **update):
     mounts = (Mount(type=MountType.VOLUME, source=source, target="/data"),)
-    return Site(replicas, container={"mounts": mounts}, level=level, **update)
+    return Site(replicas, container={"mounts": mounts}, **update)
 
 
 def first_spec(site):
@@ -57,21 +56,6 @@ def test_a_restore_gives_the_copy_the_writers_of_its_snapshot():
 
     assert is_blocked_after_restore(of_later_data=True)
     assert not is_blocked_after_restore(of_later_data=False)
-
-
-@pytest.mark.parametrize(("image", "is_blocked"), [("crash-2", True), ("v1", False)])
-def test_the_tasks_answer_until_an_upgraded_cluster_has_a_record(image, is_blocked):
-    site = a_site(level=11)
-    site.release(image)
-    site.wait(10)
-    assert not site.view.data_writers
-    assert blocks_first_version(site) is is_blocked
-    site.submit(RaiseLevel(level=FEATURE_LEVEL))
-    assert blocks_first_version(site) is is_blocked
-    site.set_stopped(True)
-    site.wait(5)
-    assert not site.view.tasks
-    assert blocks_first_version(site) is is_blocked
 
 
 def test_the_record_is_bounded_and_still_refuses(monkeypatch):

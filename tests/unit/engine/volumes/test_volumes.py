@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import RaiseLevel, ReleaseVolume, RemoveService, RemoveStack, Wake
+from stackd.engine.admit.inputs import ReleaseVolume, RemoveService, RemoveStack, Wake
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.volumes.locations import hold_volumes, reconcile_volumes
 from stackd.engine.state.draft import drafting
@@ -151,47 +150,6 @@ def test_volume_of_a_task_that_ran_while_stopping_stays_pinned_after_it_is_reape
     cluster.drain(number_of(first.node_id))
     cluster.run(a_database("v2"), settings(1))
     assert pending_reason(cluster)[0] == "schedule.volume_elsewhere"
-
-
-def test_volumes_of_existing_tasks_are_recorded_when_an_upgrade_enables_volume_tracking() -> None:
-    cluster = a_running_database(level=1)
-    assert not len(cluster.view.volumes)
-    volume_node = running_on(cluster)
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    (copy,) = cluster.view.volumes.values()
-    assert (copy.name, copy.node_id) == ("shop_data", volume_node)
-    assert copy.since
-
-
-def test_volume_of_a_node_that_was_down_at_the_upgrade_has_data_when_its_replica_returns() -> None:
-    cluster = a_running_database(nodes=1, level=1)
-    cluster.crash(1)
-    cluster.rounds(2, 49 * 3600 * SECOND)
-    assert TaskState.ORPHANED in map(cluster.state, cluster.tasks())
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    cluster.recover(1)
-    (copy,) = cluster.view.volumes.values()
-    assert copy.since
-
-
-def test_volume_is_recorded_if_its_stack_is_removed_just_as_volume_tracking_is_enabled() -> None:
-    cluster = a_running_database(level=1)
-    volume_node = running_on(cluster)
-    cluster.submit(RemoveStack(name="shop", principal=SYSTEM), RaiseLevel(level=FEATURE_LEVEL))
-    cluster.settle()
-    assert [(copy.node_id, len(copy.holders)) for copy in cluster.view.volumes.values()] == [(volume_node, 1)]
-
-
-def test_replica_moving_just_as_volume_tracking_is_enabled_is_pinned_to_one_volume_copy() -> None:
-    cluster = a_running_database(nodes=2, level=1)
-    former = running_on(cluster)
-    cluster.drain(number_of(former), Availability.PAUSE)
-    cluster.run(a_database("v2"), settings(1))
-    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
-    cluster.settle()
-    present = running_on(cluster)
-    assert present != former
-    assert {copy.node_id: len(copy.holders) for copy in cluster.view.volumes.values()} == {former: 0, present: 1}
 
 
 def test_at_most_once_task_on_a_lost_node_does_not_pin_its_replica_to_a_released_volume() -> None:
