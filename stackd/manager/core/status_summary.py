@@ -52,7 +52,7 @@ def _affects_health(problem: ProblemView) -> bool:
     """
     return (
         problem.level == ACT
-        and problem.kind not in ("canary", "build", "build-failed")
+        and problem.kind not in ("canary", "build", "build-failed", "source")
         and (not problem.source or bool(problem.stack))
     )
 
