@@ -21,7 +21,7 @@ def test_stack_is_deployed_and_updated_and_a_crashing_release_is_rolled_back(pla
 
 def test_fail_fast_ends_the_wait_for_a_new_service_that_crashes_while_its_revision_goes_on(plain_node):
     file = plain_node.home / "work.yaml"
-    file.write_text(workers("bad", replicas=3, update="monitor: 1m"))
+    file.write_text(workers("bad", replicas=3, update="monitor: 1m", extra="    x-stackd: {update: {max_crashes: 0}}\n"))
 
     done = plain_node.cli("apply", "-f", file, "--fail-fast", "--timeout", "40s")
 

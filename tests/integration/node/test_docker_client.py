@@ -23,7 +23,7 @@ def test_docker_cli_swarm_commands_work_alongside_a_gitops_managed_stack(docker_
     run_all_commands(docker, node.home, image=IMAGE, node=socket.gethostname())
 
     assert 'stack "work" is owned by source "main"' in docker.refused("service update --replicas 2 work_job")
-    assert docker(f"run --rm {IMAGE} echo plain") == "plain\n"
+    assert docker(f"run --rm --network none {IMAGE} echo plain") == "plain\n"
     shell = node.cli("exec", "work_job", "sh", "-c", "echo here; exit 3")
     assert (shell.code, shell.out) == (3, "here\n"), shell.err
 

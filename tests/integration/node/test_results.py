@@ -12,7 +12,7 @@ from tests.support.hosts.node import RunningNode
 pytestmark = pytest.mark.usefixtures("shared_nodes")
 
 CRASHING = """
-x-stackd: {executor: auto}
+x-stackd: {executor: auto, update: {max_crashes: 0}}
 services:
   web:
     image: python:3-alpine
