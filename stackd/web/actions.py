@@ -2,31 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
 
-from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
 from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionRequest
 from stackd.api.control.plans import PLAN_SOURCE, CommandPlan, PlanSourceRequest
-from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
-from stackd.api.control.service import (
-    PAUSE,
-    ROLLBACK,
-    SCALE,
-    SYNC,
-    UPDATE,
-    NameRequest,
-    PauseRequest,
-    ScaleRequest,
-    SyncRequest,
-    UpdateRequest,
-)
-from stackd.api.control.sources import APPROVE_SOURCE, RESUME_SOURCE, ApproveSourceRequest, ResumeSourceRequest
+from stackd.api.control.sources import APPROVE_SOURCE, ApproveSourceRequest
 from stackd.api.rpc.method import Unary
 from stackd.base.errors import Refused
-from stackd.engine.state.values import Availability
 from stackd.web.cluster_client import ClusterClient
 
 
@@ -47,28 +31,6 @@ class ActionParams(msgspec.Struct, frozen=True, kw_only=True):
 
 ACTIONS = frozenset({"approve", *Action})
 
-_DIRECT_CALLS: Mapping[str, Callable[[ActionParams], tuple[Unary[Any, Any], Any]]] = {
-    "sync": lambda params: (SYNC, SyncRequest(source=params.source)),
-    "prune": lambda params: (SYNC, SyncRequest(source=params.source, approve_prune=True)),
-    "approve": lambda params: (
-        APPROVE_SOURCE,
-        ApproveSourceRequest(name=params.source, commit=params.commit, plan=params.plan),
-    ),
-    "follow": lambda params: (RESUME_SOURCE, ResumeSourceRequest(name=params.source)),
-    "revision": lambda params: (
-        ROLLBACK_REVISION,
-        RollbackRevisionRequest(revision=params.commit, source=params.source),
-    ),
-    "rollback": lambda params: (ROLLBACK, NameRequest(name=params.service, override=True)),
-    "restart": lambda params: (UPDATE, UpdateRequest(name=params.service, force=True, override=True)),
-    "scale": lambda params: (SCALE, ScaleRequest(name=params.service, replicas=params.value, override=True)),
-    "pause": lambda params: (PAUSE, PauseRequest(name=params.service)),
-    "resume": lambda params: (PAUSE, PauseRequest(name=params.service, resume=True)),
-    "drain": lambda params: (UPDATE_NODE, UpdateNodeRequest(name=params.node, availability=Availability.DRAIN)),
-    "activate": lambda params: (UPDATE_NODE, UpdateNodeRequest(name=params.node, availability=Availability.ACTIVE)),
-}
-"""The CLI's call for each action that may come without a plan, which managers of release 1.0 can't make."""
-
 
 async def plan_action(cluster: ClusterClient, action: str, params: ActionParams) -> CommandPlan:
     """Ask the cluster what one of `ACTIONS` would do. Raises StackdError, also if the action would be refused."""
@@ -83,8 +45,8 @@ async def plan_action(cluster: ClusterClient, action: str, params: ActionParams)
 
 def action_call(action: str, params: ActionParams) -> tuple[Unary[Any, Any], Any]:
     """Return the method and the request that run an action. The CLI's call for an approval takes a plan itself."""
-    if action == "approve" or (action in _DIRECT_CALLS and not params.plan and not params.stack):
-        return _DIRECT_CALLS[action](params)
+    if action == "approve":
+        return APPROVE_SOURCE, ApproveSourceRequest(name=params.source, commit=params.commit, plan=params.plan)
     return RUN_ACTION, _request(action, params)
 
 

@@ -34,7 +34,7 @@ async def follow_logs(cluster: ClusterClient, services: Sequence[str]) -> AsyncG
             request = LogsRequest(name=name, follow=True, tail=TAIL, blocks=True, skip_removed=True)
             async with aclosing(cluster.stream(LOGS, request)) as blocks:
                 async for lines in blocks:
-                    await queue.put(lines if isinstance(lines, tuple) else (lines,))
+                    await queue.put(lines)
         except StackdError as error:
             if error.code == "api.access.denied":
                 await queue.put(None)

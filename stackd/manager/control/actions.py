@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
@@ -38,6 +37,7 @@ from stackd.engine.state.sources.promotion import promotion_of
 from stackd.engine.state.values import Availability, Principal, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
+from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
 from stackd.manager.control.audit import sync_actions
 from stackd.manager.control.handlers import SourceControl
 from stackd.manager.control.held_losses import check_may_prune
@@ -185,8 +185,13 @@ class ActionHandlers:
         async def write() -> None:
             await resume()
             commit = dataclasses.replace(precondition, subject=None)  # resuming has changed the source
-            with suppress(StalePlan):  # the source's own polls now deploy whatever is newer
+            try:
                 await self._sources.sync_now(name, approve_prune=False, adopt=False, insist=True, precondition=commit)
+            except StalePlan:
+                pass  # the source's own polls now deploy whatever is newer
+            except StackdError as error:
+                if error.code != STACKS_SKIPPED:  # the plan has named those, and the source is resumed all the same
+                    raise
 
         return _Planned(plan, write)
 

@@ -265,7 +265,7 @@ def test_sync_after_staging_plans_the_promoted_commit_and_not_the_one_that_waits
         staging = await PlannedSource(manager, "staging").add(environment="staging", suffix="-staging")
         production = await dashboard.source.add(environment="production", after="staging", after_time_ns=HOUR)
         production.commits = staging.commits
-        staging.commit({".env.staging": "", ".env.production": ""})
+        staging.commit({".env.staging": "", ".env.production": "", ".stackd.yaml": "promote: commit"})
         with pytest.raises(Refused, match="no commit has passed staging"):
             await dashboard.plan("sync")
         await staging.push({"shop.yaml": app("app:1")})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator
-from contextlib import aclosing, nullcontext
+from contextlib import aclosing
 from pathlib import Path
 from typing import Any
 
@@ -17,11 +17,11 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.transport.client import Client
 from stackd.api.views import CallerView, EventView
-from stackd.base.errors import Refused, StackdError
+from stackd.base.errors import Refused
 from stackd.web.cluster_client import ThreadedClusterClient
 from stackd.web.updates import follow_updates
 from tests.support.fakes.control_server import Daemon
-from tests.support.fakes.control_service import MemoryDaemon, a_service, an_event
+from tests.support.fakes.control_service import an_event
 
 
 class FakeHandlers:
@@ -85,22 +85,3 @@ def test_dashboard_updates_end_with_a_message_when_access_is_revoked(tmp_path: P
         return [json.loads(message) async for message in follow_updates(cluster)]
 
     assert run_scenario(tmp_path, scenario) == [{"whole": True}, {"lost": "ann may not call Picture any more"}]
-
-
-def test_dashboard_updates_fall_back_to_polling_for_an_older_manager() -> None:
-    daemon = MemoryDaemon()
-    daemon.service_list = (a_service(),)
-
-    def unknown(_: Empty) -> None:
-        raise StackdError("api.method.unknown", "the daemon does not know this call")
-
-    daemon.handlers[WATCH_DASHBOARD] = unknown
-
-    async def first() -> Any:
-        async with aclosing(follow_updates(ThreadedClusterClient(lambda: nullcontext(daemon)))) as messages:
-            return json.loads(await anext(messages))
-
-    snapshot = asyncio.run(first())
-    assert snapshot["whole"]
-    assert [service["name"] for service in snapshot["services"]] == ["shop_web"]
-    assert [stack["name"] for stack in snapshot["stacks"]] == ["shop"]

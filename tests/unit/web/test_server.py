@@ -14,22 +14,25 @@ from typing import Any
 
 import pytest
 
+from stackd.api.control.actions import RUN_ACTION, Action, ActionRequest
 from stackd.api.control.dashboard import WATCH_DASHBOARD, DashboardDelta
 from stackd.api.control.logs import LOGS
-from stackd.api.control.service import SYNC, WHO, SyncRequest
+from stackd.api.control.service import WHO
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.transport.client import Client
-from stackd.api.views import CallerView, StatusView
+from stackd.api.views import CallerView
 from stackd.base.errors import Refused
 from stackd.http.server import serve_tcp
 from stackd.web.server import LOOPBACK, DashboardApp, serve_dashboard
 from stackd.web.sessions import DashboardAddress, SessionStore
 from tests.support.fakes.control_server import Daemon
-from tests.support.fakes.control_service import a_status
 
 
 class FakeHandlers:
+    def __init__(self) -> None:
+        self.actions: list[ActionRequest] = []
+
     @handles(WHO)
     async def who(self, request: Empty, caller: Caller) -> CallerView:
         return CallerView(name="ann", role="admin")
@@ -39,9 +42,10 @@ class FakeHandlers:
         yield DashboardDelta(news=b'{"whole": true}')
         await asyncio.Event().wait()
 
-    @handles(SYNC)
-    async def sync(self, request: SyncRequest, caller: Caller) -> StatusView:
-        return a_status(leader=request.source)
+    @handles(RUN_ACTION)
+    async def run_action(self, request: ActionRequest, caller: Caller) -> Empty:
+        self.actions.append(request)
+        return Empty()
 
 
 def http_request(url: str, data: bytes | None = None, events: int = 0, **headers: str) -> tuple[int, list[str], str]:
@@ -59,6 +63,7 @@ def http_request(url: str, data: bytes | None = None, events: int = 0, **headers
 
 def test_dashboard_sign_in_link_gives_access_to_updates_and_actions(tmp_path: Path) -> None:
     path = tmp_path / "stackd.sock"
+    handlers = FakeHandlers()
 
     async def browse() -> None:
         async with serve_dashboard(lambda: Client(f"unix://{path}")) as link:
@@ -75,8 +80,9 @@ def test_dashboard_sign_in_link_gives_access_to_updates_and_actions(tmp_path: Pa
         assert me["me"]["name"] == "ann"
         assert whole == {"whole": True}
         action_headers = {"Cookie": cookie, "Origin": address, "X_Stackd_Csrf": me["me"]["csrf"]}
-        status, (answer,), _ = http_request(f"{address}{home}do/sync", b'{"source": "main"}', **action_headers)
-        assert (status, json.loads(answer)["leader"]) == (200, "main")
+        status, (answer,), _ = http_request(f"{address}{home}do/sync", b'{"source": "main", "plan": "d"}', **action_headers)
+        assert (status, answer) == (200, "{}")
+        assert handlers.actions == [ActionRequest(action=Action.SYNC, source="main", plan="d")]
         assert http_request(f"{address}{home}do/dance", b"{}", **action_headers)[0] == 404
         assert http_request(f"{address}{home}do/sync", b"{}", Cookie=cookie, Origin=address)[0] == 403
         for wrong in ({"X_Stackd_Csrf": ""}, {"Origin": "http://shop.example.com"}):
@@ -85,7 +91,7 @@ def test_dashboard_sign_in_link_gives_access_to_updates_and_actions(tmp_path: Pa
         assert http_request(f"{address}{home}watch", Cookie=cookie)[0] == 403
         assert http_request(f"{address}{home}do/sync", b"{}", **action_headers)[0] == 403
 
-    with Daemon(path, FakeHandlers()):
+    with Daemon(path, handlers):
         asyncio.run(browse())
 
 

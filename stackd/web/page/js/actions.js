@@ -144,8 +144,7 @@ function confirmAction(name, params) {
     requests = 0;
   const key = Symbol(name),
     isShown = () => dialog.shown[0].key === key,
-    isTooOld = () => plan?.code === 'api.method.unknown', // a manager that makes no plans
-    canSend = () => plan && !isSending && (!plan.error || isTooOld()),
+    canSend = () => plan && !isSending && !plan.error,
     body = () => ({ ...params, commit: params.id ?? params.commit, value: value == null ? undefined : Number(value) });
   const show = () =>
     patch(
@@ -180,7 +179,7 @@ function confirmAction(name, params) {
           h(
             'button' + (action.danger ? '.danger' : '.strong'),
             { type: 'submit', 'aria-disabled': canSend() ? null : 'true' },
-            action.label.replace('…', '') + (isTooOld() ? ' without a plan' : ''),
+            action.label.replace('…', ''),
           ),
           h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel'),
         ),

@@ -32,7 +32,7 @@ const STATES = {
   unknown: ['idle', 'Unknown'],
 };
 
-/** Return a stack's status and its words. Managers before 1.4 report only its health. */
+/** Return a stack's status and its words. If its state is unknown, they follow from its health. */
 const stateOf = (stack) => STATES[stack.state] ?? [STATUS_CLASS[stack.health] ?? 'idle', stack.health];
 
 export function stateBadge(stack) {

@@ -64,15 +64,14 @@ const NOT_SEEN =
   'If you have just pushed this commit, it appears here as soon as the source has it. ' +
   'Otherwise it is no longer in the history, or is not yours to see.';
 
-/** Ask for a commit's deployments. Without a leader, or with one before 1.4, search the history instead. */
+/** Ask for a commit's deployments. Without a leader, search the revisions that the page has instead. */
 function findDeployment(ui, source, commit, id) {
   const found = loaded(ui, 'deployment', { source, commit, id }, state.lastUpdate);
   if (!found?.error) return found;
-  const history = found.code === 'api.method.unknown' ? loaded(ui, 'history', { source }, state.lastUpdate) : found;
-  const items = (history?.items ?? [...state.revisions.values()])
+  const items = [...state.revisions.values()]
     .filter((one) => one.source === source && (id ? one.id === id : commit && one.commit.startsWith(commit)))
     .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
-  return history && { items, error: history.error };
+  return { items, error: found.error };
 }
 
 /** Render the buttons that undo a failed deployment, or that return to an earlier one that worked. */

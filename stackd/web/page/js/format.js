@@ -108,7 +108,7 @@ export const STATUS_CLASS = {
 
 export const badge = (word) => h('span.badge', {}, icon(STATUS_CLASS[word] ?? 'idle'), word.replaceAll('_', ' '));
 
-/** Return a revision's ending. A commit that was not deployed has none, nor has a deployment from a manager before 1.6. */
+/** Return a revision's ending. A commit that was not deployed has none. */
 export function endingOf({ ending, result, rolled_back_by: by }) {
   if (ending) return ending;
   return by && result !== 'rolled_back' ? { state: 'rolled_back', earlier_state: result } : { state: result };

@@ -12,8 +12,8 @@ const SHOWN = 5;
 export function releasesSection(ui, stack, services) {
   const holds = state.sources.get(stack.source)?.held_stacks;
   const version = JSON.stringify([stack.updated_at, stack.sync, stack.converged, holds, services.map((one) => [one.version, one.outcome?.state])]);
-  const { items = [], error, code } = loaded(ui, 'releases', { stack: stack.name }, version) ?? {};
-  if (code === 'api.method.unknown' || !(error || items.length)) return null; // managers before 1.2 have no releases
+  const { items = [], error } = loaded(ui, 'releases', { stack: stack.name }, version) ?? {};
+  if (!(error || items.length)) return null;
   const id = 'releases ' + stack.name;
   const row = (release, at) => [
     String(release.number),

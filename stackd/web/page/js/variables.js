@@ -17,7 +17,7 @@ function nextStep(stack) {
 
 export function variablesSection(ui, stack, services) {
   const found = loaded(ui, 'variables', { stack: stack.name }, services.map((service) => service.version).join());
-  if (!found || found.code === 'api.method.unknown') return null; // managers before 1.4 don't list them
+  if (!found) return null;
   const { files = [], others = [], add_command: addCommand, error } = found;
   if (!(error || files.length || others.length || addCommand)) return null;
   return h(

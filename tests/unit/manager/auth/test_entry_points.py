@@ -20,7 +20,7 @@ from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.networks import NETWORKS
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.releases import RELEASES, ReleasesRequest
-from stackd.api.control.service import EVENTS, HISTORY, INSPECT, EventsRequest, HistoryRequest, NameRequest
+from stackd.api.control.service import EVENTS, INSPECT, EventsRequest, NameRequest
 from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, StatsHistoryRequest
 from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.why import WHY, WhyRequest
@@ -66,7 +66,7 @@ DOCKER = {
     "local only": "POST /swarm/init, POST /swarm/join, POST /swarm/leave, POST /swarm/unlock",
 }
 DASHBOARD = {
-    "viewer": "watch, logs, usage, host-usage, why, plan, node-loss, history, releases, definition, urls, "
+    "viewer": "watch, logs, usage, host-usage, why, plan, node-loss, releases, definition, urls, "
     "deployment, variables, build-logs, build-log",
     "deployer": "sync, prune, approve, follow, revision, release, rollback, restart, scale, pause, resume, run, stop, start",
     "admin": "drain, activate",
@@ -76,7 +76,6 @@ DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
     "logs": (LOGS, LogsRequest(name="x")),
     "usage": (STATS_HISTORY, StatsHistoryRequest(stack="shop")),
     "host-usage": (HOST_STATS, Empty()),
-    "history": (HISTORY, HistoryRequest()),
     "releases": (RELEASES, ReleasesRequest(stack="shop")),
     "definition": (INSPECT, NameRequest(name="x")),
     "urls": (URLS, UrlsRequest(stacks=("shop",))),
@@ -187,16 +186,15 @@ def test_every_docker_api_route_is_covered_by_the_table_of_required_roles(module
 
 
 @pytest.mark.parametrize("who", ROWS_OF)
-@pytest.mark.parametrize("plan", ["", "digest"])
-def test_dashboard_allows_each_role_only_its_operations(who: str, plan: str) -> None:
-    params = ActionParams(service="x", source="x", plan=plan)
+def test_dashboard_allows_each_role_only_its_operations(who: str) -> None:
+    params = ActionParams(service="x", source="x", plan="digest")
 
     async def scenario(users: RemoteUsers) -> None:
         await users.add_limited(StackLimit(stacks=("shop",)))
         session, allowed = users.dashboard(who if who in users.callers else "admin"), []
         await revoke_if_asked(users, who)
         for operation in operations(DASHBOARD):
-            target = ActionParams(stack="shop", plan=plan) if operation == "release" else params
+            target = ActionParams(stack="shop", plan="digest") if operation == "release" else params
             method, request = DASHBOARD_READS.get(operation) or action_call(operation, target)
             try:
                 if isinstance(method, Streaming):
@@ -245,7 +243,7 @@ def test_docker_engine_requests_that_change_something_are_audited_without_their_
 
 def test_docker_engine_request_runs_and_is_logged_if_its_audit_event_fails(caplog: pytest.LogCaptureFixture) -> None:
     async def scenario(users: RemoteUsers) -> None:
-        del users.manager.handlers[RECORD_ENGINE_REQUEST]  # like a leader of an earlier release
+        del users.manager.handlers[RECORD_ENGINE_REQUEST]
         assert (await users.open("admin", "POST /echo"))[0] == 101
 
     with_users(scenario)
