@@ -85,7 +85,6 @@ class Agent:
             state,
             mesh,
             ingress,
-            fetches_files=host.files is not None,
             data_path_address=membership.data_path_address,
             has_backup_cache=host.cache is not None,
             monitor=host.monitor,

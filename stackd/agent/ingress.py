@@ -22,7 +22,7 @@ from stackd.agent.executor.base import NetworkBackend
 from stackd.agent.executor.network import proxy_namespace
 from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
-from stackd.api.agent.networks import INGRESS_ERROR_PREFIX, INGRESS_FEATURE, ROUTE_RULES_FEATURE
+from stackd.api.agent.networks import INGRESS_ERROR_PREFIX, INGRESS_FEATURE
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.ingress.desired_state import NO_INGRESS, HealthPlan, NodeIngress
@@ -80,7 +80,7 @@ class IngressNode:
         """Add the ingress feature to the node description if the node supports overlay networks, which the proxy needs."""
         if CLUSTER_NETWORKS_FEATURE not in description.features:
             return description
-        return msgspec.structs.replace(description, features=(*description.features, INGRESS_FEATURE, ROUTE_RULES_FEATURE))
+        return msgspec.structs.replace(description, features=(*description.features, INGRESS_FEATURE))
 
     def apply(self, message: NodeIngress) -> None:
         """Pass the manager's HTTP routes and TLS certificates to this node's ingress proxy. The first call starts supervising

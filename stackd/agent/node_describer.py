@@ -15,16 +15,14 @@ from stackd.agent.ingress import IngressNode
 from stackd.agent.node_health import NodeHealth
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.state_store import TaskStateStore
-from stackd.api.agent.data_paths import DATA_PATHS_FEATURE
-from stackd.api.agent.exec import EXEC_FEATURE, TASK_REQUESTS_FEATURE
 from stackd.api.agent.images import COLLECTS_IMAGES_FEATURE
 from stackd.api.agent.layers import KEEPS_LAYERS_FEATURE
-from stackd.api.agent.new_hosts import PROBES_HOSTS_FEATURE
-from stackd.api.agent.volumes import BACKUP_FEATURE, EXEMPT_FEATURE, HELD_STACKS_FEATURE
+from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.backup.restic import is_installed
+from stackd.base import previous_release
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
-from stackd.engine.state.nodes.features import FETCHES_FILES, MIXED_NETWORKS, SPEC_FEATURES
+from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeCondition, NodeDescription
 from stackd.engine.state.values.disks import DiskConsumer, DiskUsage
 from stackd.engine.state.values.layers import LayerReport
@@ -48,7 +46,6 @@ class NodeDescriber:
         mesh: RoutingMeshNode,
         ingress: IngressNode,
         *,
-        fetches_files: bool,
         has_backup_cache: bool,
         data_path_address: Callable[[], str] = str,
         monitor: HostMonitor | None = None,
@@ -66,7 +63,6 @@ class NodeDescriber:
         self._mesh = mesh
         self._ingress = ingress
         self._data_path_address = data_path_address
-        self._fetches_files = fetches_files
         self._has_backup_cache = has_backup_cache
         self._monitor = monitor
         self._health = NodeHealth()
@@ -104,13 +100,9 @@ class NodeDescriber:
             log.info("failed to describe the host: node=%s error=%s", self._node_id, error)
             return None
         self.is_stale = False
-        features = [*description.features, EXEC_FEATURE, TASK_REQUESTS_FEATURE, MIXED_NETWORKS, *SPEC_FEATURES.values()]
-        features.append(DATA_PATHS_FEATURE)
-        features.append(PROBES_HOSTS_FEATURE)
-        if self._fetches_files:
-            features.append(FETCHES_FILES)
+        features = [*description.features, *SPEC_FEATURES.values(), *previous_release.NODE_FEATURES]
         if self._has_backup_cache and is_installed():
-            features += (BACKUP_FEATURE, EXEMPT_FEATURE, HELD_STACKS_FEATURE)
+            features.append(BACKUP_FEATURE)
         if self._executor.storage is not None:
             features.append(KEEPS_LAYERS_FEATURE)
         if self._executor.images.collector is not None:

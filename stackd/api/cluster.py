@@ -100,11 +100,8 @@ class IssueUserRequest(Message, frozen=True, kw_only=True):
 
 
 class IssueRestrictedUserRequest(IssueUserRequest, frozen=True, kw_only=True):
-    """Request to add a user who is limited to some stacks, or who logs in with OIDC tokens. An OIDC user gets no certificate,
+    """Request to add a user, who may be limited to some stacks, or log in with OIDC tokens. An OIDC user gets no certificate,
     and `request` is ignored.
-
-    This is a separate RPC, because a manager of an older version would ignore the restrictions and issue an unrestricted
-    certificate.
     """
 
     limit: StackLimit | None = None
@@ -280,7 +277,7 @@ CHANGE_CERTIFICATES = Unary("Cluster.ChangeCertificates", ChangeCertificatesRequ
 ROTATE_ROOT = Unary("Cluster.RotateRoot", RotateRootRequest, ClusterInfoView)
 SET_AUTOLOCK = Unary("Cluster.SetAutolock", AutolockRequest, UnlockKeyResponse)
 UNLOCK_KEY = Unary("Cluster.UnlockKey", Empty, UnlockKeyResponse)
-ISSUE_USER = Unary("Cluster.IssueUser", IssueUserRequest, IssuedUser)
+ISSUE_USER = Unary("Cluster.IssueUser", IssueUserRequest, IssuedUser)  # only the previous release calls it
 ISSUE_RESTRICTED_USER = Unary("Cluster.IssueRestrictedUser", IssueRestrictedUserRequest, IssuedUser)
 USERS = Unary("Cluster.Users", Empty, Users)
 REMOVE_USER = Unary("Cluster.RemoveUser", UserRequest, Empty)

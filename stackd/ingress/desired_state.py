@@ -83,8 +83,6 @@ class IngressRoute(Record):
 
     With `secure`, the host is served over HTTPS, and HTTP redirects there once a certificate exists. An empty `service` deletes
     the route. `https` means that the tasks serve TLS. If `status` is set, the proxy answers every request with it.
-
-    A node without `ROUTE_RULES_FEATURE` ignores all fields after `servers`, so it must not be sent a route that has them.
     """
 
     host: str
@@ -100,7 +98,7 @@ class IngressRoute(Record):
     auth: AuthService | None = None
     status: int = 0
     cell: RouteCell | None = None
-    """Replaces `path` and `match` in lookups. Only nodes with LEVEL_7_SPECS know it."""
+    """Replaces `path` and `match` in lookups."""
     is_dashboard: bool = False
     """Sends the requests to the node's daemon. An older node sees a route without tasks, and answers 503."""
     waits: bool = False

@@ -119,7 +119,7 @@ class Manager:
         self.planner = SourcePlanner(writer, key, tags or TagResolver(self._view), previews, asyncio.to_thread, self.paths)
         self.issuer = Issuer(lambda: writer.view.authority, sealer, clock)
         expiries = ExpiryRecorder(writer, clock, deps.trusted_roots)
-        self.access = Authorizer(self._view, clock.now, expiries.notice)
+        self.access = Authorizer(self._view, clock.now)
         self.joiners = JoinHandlers(self._view, writer.submit, self.issuer, self.managers)
         self.autolock = Autolock(self._view, sealer, deps.key_file, lambda: members.log_end)
         states = StateBackupReader(writer, members, key.sealer(Purpose.BACKUP), deps.key_file.copy)

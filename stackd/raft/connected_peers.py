@@ -2,13 +2,16 @@
 
 The Raft membership records a feature level: the data format version that entries, files and messages may require. No messages
 are exchanged with a peer below that level, even if the level rises while the peer is connected. The leader raises the level
-only when every member supports it, so this affects only members that were downgraded.
+only when every member supports it, so this affects only members that were downgraded. A peer before the previous release is
+ignored whatever the membership's level is, because a leader converts the records to that release's level at once.
 """
 
 from __future__ import annotations
 
 import logging
 
+from stackd.base.levels import OLDEST_LEVEL
+from stackd.base.versions import describe_outdated, upgrade_hint
 from stackd.raft.hardened import HardenedSyncObj
 from stackd.raft.journal import Journal
 from stackd.raft.peers import Hello
@@ -29,6 +32,14 @@ class ConnectedPeers:
         self._replication = replication
 
     def connected(self, peer: str, hello: Hello) -> None:
+        if hello.feature_level < OLDEST_LEVEL:
+            log.warning(
+                "ignoring a Raft peer: %s; %s: feature_level=%d",
+                describe_outdated(f"manager {peer}"),
+                upgrade_hint("every manager"),
+                hello.feature_level,
+            )
+            return
         if hello.feature_level < self._journal.membership.feature_level:
             _log_outdated_peer(peer, hello.feature_level)
             return

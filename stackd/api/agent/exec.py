@@ -39,7 +39,7 @@ class CommandRequest(Record, tag="command"):
     attach: bool = False
     """Instead of running a command, connect to the standard streams of a prepared task whose spec is `attached`."""
     port: int = 0
-    """Instead of running a command, connect to this TCP port of the task. Only nodes with LEVEL_7_SPECS know it."""
+    """Instead of running a command, connect to this TCP port of the task."""
     rescues: tuple[str, ...] = ()
     """If `task_id` names a kept layer: its folders that count as rescued once they are copied."""
 

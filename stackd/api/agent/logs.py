@@ -1,7 +1,7 @@
 """Messages by which a manager streams a task's log, or searches all logs on a node, including those of removed tasks.
 
 A search uses the flow control of log streams: a `LogRequest` asks for more results or cancels the search, and a `LogChunk` ends
-it. Only agents with the feature `LEVEL_6_SPECS` can search.
+it.
 """
 
 from __future__ import annotations
@@ -17,9 +17,8 @@ stream that many more. A stalled reader therefore pauses only its own stream.
 
 
 class LogRequest(Record, tag="log-request"):
-    """Request to stream a task's log to the manager. `request` identifies the stream, and a `tail` of -1 means all lines. With
-    `blocks` the agent sends `LogBlock`s; otherwise it sends one `LogChunk` per line. Older agents ignore `until_ns` and `grep`
-    (see `LogFilter`).
+    """Request to stream a task's log to the manager. `request` identifies the stream, and a `tail` of -1 means all lines. The
+    agent sends `LogBlock`s. See `LogFilter` for `until_ns` and `grep`.
     """
 
     request: int
@@ -29,7 +28,7 @@ class LogRequest(Record, tag="log-request"):
     since_ns: int = 0
     cancel: bool = False
     more: int = 0
-    blocks: bool = False
+    blocks: bool = False  # only the previous release reads it
     until_ns: int = 0
     grep: str = ""
 
@@ -50,13 +49,13 @@ class LogBlock(Record, tag="log-block"):
 
 
 class LogChunk(Record, tag="log-chunk"):
-    """One line of a task's log, without its newline. `end` closes the stream, and `error` is set if the stream failed."""
+    """The end of a log stream. `error` is set if it failed. `at_ns`, `stream` and `line` are unused, but positional."""
 
     request: int
     at_ns: int = 0
     stream: str = "stdout"
     line: bytes = b""
-    end: bool = False
+    end: bool = False  # only the previous release reads it
     error: str = ""
 
 

@@ -1,8 +1,8 @@
 """The definition of a query: a manager's request to a node that has a single response (design/apis).
 
-USAGE = Query(UsageRequest, UsageReport, features=(LEVEL_6_SPECS,))     api/agent/messages.py
-@USAGE.handler                                                          agent/session/queries.py
-await session.queries.ask(USAGE, UsageRequest())                        on the leader
+USAGE = Query(UsageRequest, UsageReport)              api/agent/messages.py
+@USAGE.handler                                        agent/session/queries.py
+await session.queries.ask(USAGE, UsageRequest())      on the leader
 
 Each query has its own tags, because released agents couldn't decode a general envelope with a method name.
 """
@@ -39,16 +39,16 @@ _QUERY_ATTRIBUTE = "_query"
 
 @dataclass(frozen=True)
 class Query(Generic[Q, A]):
-    """A request and its response. It is sent only to an agent that advertises one of `features`, because a message that an
-    agent can't decode ends its session.
+    """A request and its response. If it has a `feature`, it is sent only to an agent that advertises that. A query that
+    the previous release lacks needs one, because a message that an agent can't decode ends its session.
     """
 
     request: type[Q]
     response: type[A]
-    features: tuple[str, ...]
+    feature: str = ""
 
     def is_supported(self, node_features: Collection[str]) -> bool:
-        return any(feature in node_features for feature in self.features)
+        return not self.feature or self.feature in node_features
 
     def handler(self, method: Handler[S, Q, A]) -> Handler[S, Q, A]:
         """Mark a method as the one that answers this query on a node."""

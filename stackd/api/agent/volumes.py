@@ -85,7 +85,7 @@ class Restore(Record, tag="restore"):
 
 
 class AddPointer(Record, tag="add-pointer"):
-    """Request to record which snapshot is current (`stackd.backup.pointers`). It needs an agent of feature level 8."""
+    """Request to record which snapshot is current (`stackd.backup.pointers`)."""
 
     label: str
     tags: tuple[str, ...]
@@ -148,7 +148,7 @@ REMOVES_VOLUMES = "removes-volumes"
 
 
 class RemoveVolumes(Record, tag="remove-volumes"):
-    """Request to delete unused volumes. Sent only to agents with the `REMOVES_VOLUMES` feature."""
+    """Request to delete unused volumes."""
 
     names: tuple[str, ...]
 

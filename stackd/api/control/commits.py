@@ -82,7 +82,7 @@ class CommitResultView(View, frozen=True, kw_only=True):
     """The state of a commit in one source. If `included_in` is set, the state is that of this descendant, which took its place
     and still has its changes.
 
-    - `stacks`: the stacks that decide the state. () means the whole source, and a manager before 1.2 sends None.
+    - `stacks`: the stacks that decide the state. () means the whole source.
     - `warnings`: those that the commit has brought, such as an unset variable, or a value that a person has rolled back.
     - `services`: their services that have not converged.
     - `evidence`: the tasks that made it fail. `failed_stack` has them, and belongs to `failed_source`, which may be one
@@ -108,7 +108,7 @@ class CommitResultView(View, frozen=True, kw_only=True):
     service_results: tuple[ServiceResultView, ...] = ()
     """The services of a failed or failing commit, unless another deployment has followed it."""
     ending: EndingView | None = None
-    """The commit's ending, which includes its revert. A manager before 1.6 sends None."""
+    """The commit's ending, which includes its revert."""
     removed: tuple[RemovalView, ...] = ()
     fix: str = ""
     """The way in which a correction reaches the source, if the commit has failed or was refused."""

@@ -1,7 +1,4 @@
-"""Control service methods for the keys of environments.
-
-They are separate from those for the cluster's key, because an older manager would ignore the environment in a request.
-"""
+"""Control service methods for the keys of environments."""
 
 from __future__ import annotations
 

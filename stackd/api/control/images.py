@@ -20,7 +20,7 @@ release has it.
 class PushedImageView(View, frozen=True, kw_only=True):
     """An image pushed to the cluster and available to every node. `size_bytes` is the size of its archive. `is_lost` means that
     the cluster was restored since, and no longer has the archive. Only a built image has a `commit`. `use` is an
-    `ImageUse`, or empty from an older manager.
+    `ImageUse`.
     """
 
     name: str
@@ -32,10 +32,10 @@ class PushedImageView(View, frozen=True, kw_only=True):
 
 
 class PushedImages(Message, frozen=True, kw_only=True):
-    """Pushed images. `takes_layouts` is True if a push may name a layout in place of a whole archive (`content.layout`)."""
+    """Pushed images."""
 
     items: tuple[PushedImageView, ...]
-    takes_layouts: bool = False
+    takes_layouts: bool = False  # only the previous release reads it
 
 
 class PushImagesRequest(Message, frozen=True, kw_only=True):

@@ -9,23 +9,22 @@ from stackd.api.rpc.scope import CHECKED_BY_HANDLER
 from stackd.api.views import LogLineView
 from stackd.engine.state.values import UserRole
 
-LogLines = LogLineView | tuple[LogLineView, ...]
-"""One log line or a batch. Older daemons always send single lines."""
+LogLines = tuple[LogLineView, ...]
+"""A batch of log lines."""
 
 
 class LogsRequest(Message, frozen=True, kw_only=True):
     """Request for the logs of a service, stack or task, merged across nodes. `tail` is per task, and -1 means all lines. With
-    `blocks`, each message is a list of lines instead of one line. With `by_id`, lines identify tasks and nodes by ID.
+    `by_id`, lines identify tasks and nodes by ID.
 
     Tasks that were removed are included, unless `skip_removed` or `by_id` is set. `grep` is a regular expression in RE2 syntax.
-    Send `grep` and `until_ns` with `SEARCH_LOGS`, because older managers would ignore them in `LOGS`.
     """
 
     name: str
     follow: bool = False
     tail: int = -1
     since_ns: int = 0
-    blocks: bool = False
+    blocks: bool = False  # only the previous release reads it
     by_id: bool = False
     until_ns: int = 0
     grep: str = ""
@@ -38,5 +37,6 @@ LOGS: Streaming[LogsRequest, LogLines] = Streaming(
 SEARCH_LOGS: Streaming[LogsRequest, LogLines] = Streaming(
     "Control.SearchLogs", LogsRequest, cast(Any, LogLines), needs=UserRole.VIEWER, scope=CHECKED_BY_HANDLER
 )
+"""The same as `LOGS`. Only the previous release calls it."""
 
 LOG_METHODS = methods_in(globals())

@@ -197,7 +197,7 @@ class RevisionView(View, frozen=True, kw_only=True):
     tag: str = ""
     """The release tag of its commit, if the source has found it by one."""
     ending: EndingView | None = None
-    """Its ending, which includes its revert. None for a commit that was not deployed, and from a manager before 1.6."""
+    """Its ending, which includes its revert. None for a commit that was not deployed."""
     fix: str = ""
     """The way in which a correction reaches its stacks, if it has failed."""
     healings: tuple[HealingView, ...] = ()

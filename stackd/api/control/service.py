@@ -56,7 +56,6 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `follows_tags`: resolve the tags of unchanged services too, unless they are pinned.
     - `accepted_variables`: those that services with data may take from an encrypted file that an earlier release ignored.
     - `homes`: the nodes that already have the volumes' data.
-    - `lists_compose_keys`: the client has filled in `ServiceSpec.compose_keys`; clients of older versions don't.
     - `environment`, `suffix`: the environment that the stacks were loaded for, and the suffix that was appended to their names.
     - `preview_ns`: deploy the stacks as previews, which are removed after this time.
     - `author`, `subject`: how the history describes a deployment from a CI job.
@@ -72,7 +71,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     alone: bool = False
     as_written: bool = False
     homes: tuple[VolumeLocation, ...] = ()
-    lists_compose_keys: bool = False
+    lists_compose_keys: bool = False  # only the previous release reads it
     environment: str = ""
     preview_ns: int = 0
     suffix: str = ""
@@ -111,8 +110,8 @@ class ApplyResponse(Message, frozen=True, kw_only=True):
 
 
 class PlanRequest(Message, frozen=True, kw_only=True):
-    """Request for a dry run of a deploy. `brief` asks only for the spec changes, without simulating the rollout; an older
-    manager returns both. With `as_written`, image tags are not resolved.
+    """Request for a dry run of a deploy. `brief` asks only for the spec changes, without simulating the rollout. With
+    `as_written`, image tags are not resolved.
     """
 
     stacks: tuple[StackSpec, ...]
@@ -175,8 +174,8 @@ class Revisions(Message, frozen=True, kw_only=True):
 
 class ListRequest(Message, frozen=True, kw_only=True):
     """Request to list services or tasks, filtered by `stack`, `service` and, for tasks, `node` (name or ID); "" matches all.
-    `history` includes finished tasks. A non-empty `names` selects only those services, if they exist; an older manager ignores
-    it and lists all. `revisions` asks for the results of these deployments along with the services.
+    `history` includes finished tasks. A non-empty `names` selects only those services, if they exist. `revisions` asks for
+    the results of these deployments along with the services.
 
     The response's ending is that of `revisions`, of the further `deployments`, and of `commits`, which are given by source.
     """
@@ -206,7 +205,7 @@ class Services(Message, frozen=True, kw_only=True):
     service_results: tuple[ServiceResultView, ...] = ()
     """The versions that the services in `names` run after a failure: of `revisions` or, without any, in their stack."""
     ending: EndingView | None = None
-    """The ending of the requested deployments. A manager before 1.6 sends None."""
+    """The ending of the requested deployments."""
 
 
 class Tasks(Message, frozen=True, kw_only=True):

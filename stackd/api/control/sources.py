@@ -15,9 +15,7 @@ changes, stacks with the same name keep running, and stacks missing from the new
 
 
 class SourcesView(Message, frozen=True, kw_only=True):
-    """The git repositories and directories that the cluster deploys from. `has_environments` is False if the manager's version
-    is too old to support environments such as staging and production.
-    """
+    """The git repositories and directories that the cluster deploys from. Only the previous release reads the flags."""
 
     items: tuple[SourceView, ...]
     has_environments: bool = False

@@ -26,9 +26,8 @@ class TaskStats(View, frozen=True, kw_only=True):
 
 
 class UnmeasuredTask(View, frozen=True, kw_only=True):
-    """A running task whose resource usage is unknown. If `error` is empty, its node responds but can't measure it, because the
-    node runs an older version or its Docker Engine is on another host. The client can then still get the usage through a Docker
-    API stats request.
+    """A running task whose resource usage is unknown. If `error` is empty, its node responds but can't measure it, because its
+    Docker Engine is on another host. The client can then still get the usage through a Docker API stats request.
     """
 
     id: str

@@ -11,8 +11,7 @@ from stackd.engine.state.values import UserRole
 
 class Volumes(Message, frozen=True, kw_only=True):
     items: tuple[VolumeView, ...]
-    selects_copies: bool = False
-    """False from managers before version 1.2, which would ignore the `node` of a release, a restore or a move."""
+    selects_copies: bool = False  # only the previous release reads it
 
 
 class ReleaseVolumeRequest(Message, frozen=True, kw_only=True):

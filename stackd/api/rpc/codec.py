@@ -22,6 +22,9 @@ DISPATCHER_SERVICE = "stackd.v1.Dispatcher"
 MANAGERS_KEY = "stackd-managers-bin"
 """Trailing metadata of a manager's successful response: the addresses of all managers, separated by spaces."""
 
+VERSION_KEY = "stackd-version"
+"""Metadata of a client's call: the version of its stackd."""
+
 FAILURE_KEY = "stackd-failure-bin"
 """Key of the gRPC trailing metadata that carries an encoded error. gRPC allows binary values only under keys that end in
 `-bin`.

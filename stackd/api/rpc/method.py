@@ -49,7 +49,7 @@ class Caller(Record):
     """True if another manager forwarded the call. That manager has already verified the certificate."""
     generation: int = 0
     """The generation of the user's account that the credential was issued for, which tells it apart from an earlier account
-    with the same name. It is 0 if an older manager forwarded the call.
+    with the same name. It is 0 for callers without such a credential.
     """
     limit: StackLimit | None = None
     """The stacks that the user is limited to, if any."""

@@ -30,8 +30,8 @@ CALLER_KEY = "stackd-caller-bin"
 """Metadata key for the original caller of a forwarded call."""
 
 _LIMITED = b"\xc1"
-"""Prefix of an encoded caller who is limited to some stacks. It is invalid MessagePack, so an older leader refuses the call
-instead of ignoring the limit.
+"""Prefix of an encoded caller who is limited to some stacks. It is invalid MessagePack, so the call is refused by any leader
+that would ignore the limit.
 """
 
 FORWARD_SECONDS = 60.0

@@ -80,9 +80,11 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, tag="join"):
     listen_error: str = ""
     """The reason why the node can't listen on a manager's ports, or "" if it can."""
     knows_data_path_port: bool = False
-    """False for older nodes, which ignore `JoinResponse.data_path_port`."""
+    """Only the previous release reads it."""
     encryption_error: str | None = None
-    """The reason why the node can't encrypt its tasks' traffic, or "" if it can. None for older nodes, which can't."""
+    """The reason why the node can't encrypt its tasks' traffic, or "" if it can. The previous release always sends one."""
+    version: str = ""
+    """The version of the node's stackd. The previous release sends none."""
 
     def __repr__(self) -> str:
         return f"JoinRequest(hostname={self.hostname!r}, address={self.address!r})"

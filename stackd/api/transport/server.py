@@ -23,6 +23,7 @@ from stackd.api.rpc.codec import Failure
 from stackd.api.rpc.method import AnyMethod, Caller
 from stackd.api.rpc.router import RpcRouter
 from stackd.api.transport.addresses import ManagerAddress
+from stackd.api.transport.client_version import check_client
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 
 log = logging.getLogger(__name__)
@@ -123,9 +124,14 @@ def _rpc(
     room: Callable[[AnyMethod], AbstractContextManager[None]],
     managers: Callable[[], Iterable[ManagerAddress]],
 ) -> Any:
+    def checked_caller(payload: bytes, context: Any) -> Caller:
+        caller = caller_of(context)
+        check_client(context.invocation_metadata(), method, payload)
+        return caller
+
     async def unary(payload: bytes, context: Any) -> bytes:
         try:
-            response = await calls_for(method).answer(method, payload, lambda: caller_of(context))
+            response = await calls_for(method).answer(method, payload, lambda: checked_caller(payload, context))
             if addresses := " ".join(map(str, managers())):
                 context.set_trailing_metadata(((codec.MANAGERS_KEY, addresses.encode()),))
             return response
@@ -140,7 +146,7 @@ def _rpc(
 
                 def caller() -> Caller:
                     held.enter_context(room(method))
-                    return caller_of(context)
+                    return checked_caller(payload, context)
 
                 async with aclosing(calls_for(method).answer_stream(method, payload, caller)) as items:
                     async for item in items:

@@ -63,7 +63,7 @@ class ServicePlanView(View, frozen=True, kw_only=True):
     - `moved_tag`: set if the service would get another image although its tag is unchanged.
     - `if_crashes`: set if the service would stay below its replica count if its new tasks crashed.
     - `canary`: set if the update begins with a canary.
-    - `entries`: the `changes`, with each entry of a list or map by itself. Older managers send none.
+    - `entries`: the `changes`, with each entry of a list or map by itself.
     - `is_job`: its tasks run to completion, so it has no downtime.
     - `ready`: where new tasks without a health check must listen.
     - `requests`: what happens to the requests of its routes while its tasks are replaced.

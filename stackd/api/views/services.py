@@ -130,7 +130,7 @@ class ServiceView(View, frozen=True, kw_only=True):
     - `runs`: set for a job that runs on a schedule or by hand, and for a one-off command.
     - `removing`: the service was removed, and its tasks have yet to stop. A new service may already have its name.
     - `waits_for`: the dependencies that keep the service from starting, or its new version from rolling out.
-    - `outcome`: None for a removed service, and until all managers are upgraded to a version that stores it.
+    - `outcome`: None for a removed service.
     """
 
     id: str

@@ -13,7 +13,7 @@ from stackd.api.views.volumes import BackupView
 class NewerImageView(View, frozen=True, kw_only=True):
     """An image whose tag now resolves to a different digest than the one that `services` run.
 
-    - `command`: deploys it, for the first of them at least ("" from an older manager).
+    - `command`: deploys it, for the first of them at least.
     - `is_base`: their images were built from it.
     """
 
@@ -39,7 +39,7 @@ class StatusView(View, frozen=True, kw_only=True):
     - `health`: healthy | progressing | degraded | failed.
     - `converged`: covers all stacks, including those whose removal is `held_back` for approval.
     - `troubles`: node errors.
-    - `problems`: all problems, starting with those that need an operator (None from an older manager).
+    - `problems`: all problems, starting with those that need an operator.
     - `backups`: the last backup of each volume with a schedule.
     - `names`: the ingress routes.
     - `cluster_backup`: the last backup of the cluster state, or None if it has no schedule.

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote_plus
 
-from stackd.api.control.logs import LogsRequest
+from stackd.api.control.logs import LogLines, LogsRequest
 from stackd.api.views import LogLineView
 from stackd.base.errors import StackdError
 from stackd.base.numbers import INT64_MAX, whole_number
@@ -101,7 +101,7 @@ def _attributes(task: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
     )
 
 
-async def log_frames(lines: AsyncGenerator[Any, None], log_format: LogFormat) -> AsyncGenerator[bytes, None]:
+async def log_frames(lines: AsyncGenerator[LogLines, None], log_format: LogFormat) -> AsyncGenerator[bytes, None]:
     """Yield a service's or task's log lines in Docker's multiplexed stream format. Nodes whose logs couldn't be read are
     reported in a final error frame.
     """
@@ -109,10 +109,9 @@ async def log_frames(lines: AsyncGenerator[Any, None], log_format: LogFormat) ->
     try:
         async with aclosing(lines) as blocks:
             async for block in blocks:
-                found = (block,) if isinstance(block, LogLineView) else block
-                missing.update((f"{line.task}: {line.warning}", None) for line in found if line.warning and line.node)
+                missing.update((f"{line.task}: {line.warning}", None) for line in block if line.warning and line.node)
                 if data := b"".join(
-                    log_format.frame(line) for line in found if not line.warning and line.stream in log_format.streams
+                    log_format.frame(line) for line in block if not line.warning and line.stream in log_format.streams
                 ):
                     yield data
     except StackdError as error:

@@ -2,8 +2,8 @@
 phones. Access requires a sign-in link from this machine's admin (`stackd ui invite`).
 
 A link names a cluster user. Each dashboard call is made and authorized as that user, so roles apply and a removed user loses
-access. While the cluster can't store a link, because it has an older manager or no quorum, the link and its session are kept
-in this daemon's memory.
+access. While the cluster can't store a link, because it has no quorum, the link and its session are kept in this
+daemon's memory.
 """
 
 from __future__ import annotations

@@ -6,6 +6,7 @@ import asyncio
 import socket
 from collections.abc import Callable
 
+from stackd import __version__
 from stackd.api.node import JoinClusterRequest
 from stackd.api.transport.addresses import DEFAULT_PORT, ManagerAddress, ip_version
 from stackd.api.transport.join_protocol import JoinRequest, JoinResponse, join
@@ -89,6 +90,7 @@ async def _request_join(
         listen_error=_listen_error(listen),
         knows_data_path_port=True,
         encryption_error=await asyncio.to_thread(encryption_obstacle),
+        version=__version__,
     )
     last: StackdError | None = None
     for address in _join_addresses(request.manager):

@@ -19,10 +19,8 @@ from stackd.engine.state.model import Node, Service
 from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.services.executor_choice import chosen_executor
 from stackd.engine.state.status import NodeStatus
-from stackd.spec.env.commit_id import without_commit
-from stackd.spec.stack import AUTO, CONTAINER, MountType, PublishMode, Resources, TaskSpec
-from stackd.spec.stack.image_pin import ImagePin, with_pin
-from stackd.spec.syntax.mounts import LOCAL_DRIVER, contents_of
+from stackd.spec.stack import MountType, PublishMode, Resources, TaskSpec
+from stackd.spec.syntax.mounts import LOCAL_DRIVER
 from stackd.spec.templating import uses_task_port
 
 
@@ -44,8 +42,7 @@ class TaskRequirements:
     """The requirements that a node must meet to run the tasks of one spec.
 
     `shared_ports` are the ports that replicas may share on nodes that support it. `plugins` holds names such as "volume:nfs".
-    `platform` is (os, architecture), with "" for any. A `max_per_node` of 0 means no limit. `assigned_executor` is set
-    if the node learns from the assignment, and not from the spec, whether to run the image.
+    `platform` is (os, architecture), with "" for any. A `max_per_node` of 0 means no limit.
     """
 
     reservations: Resources = NOTHING
@@ -60,10 +57,8 @@ class TaskRequirements:
     max_per_node: int = 0
     cluster_volumes: bool = False
     avoids: frozenset[NodeId] = frozenset()
-    side_files: bool = False
     newer_settings: str = ""
     """The feature of nodes that know all fields of the spec, or "" if all do."""
-    assigned_executor: str = ""
 
     @classmethod
     def of(
@@ -79,7 +74,6 @@ class TaskRequirements:
         outdated data under the name of one of its volumes. `service` supplies the executor if the spec leaves it open.
         """
         executor = spec.executor if service is None else chosen_executor(service, spec)
-        is_default_image = executor == CONTAINER and spec.executor != CONTAINER
         return cls(
             reservations=spec.reservations,
             ports=listeners(spec),
@@ -93,9 +87,7 @@ class TaskRequirements:
             max_per_node=spec.placement.max_per_node,
             cluster_volumes=any(mount.type is MountType.CLUSTER for mount in spec.container.mounts),
             avoids=avoids,
-            side_files=any(contents_of(spec)),
-            newer_settings=SPEC_FEATURES.get(required_level(_without_local_ids(without_commit(spec))).level, ""),
-            assigned_executor=AUTO if spec.executor == AUTO else CONTAINER if is_default_image else "",
+            newer_settings=SPEC_FEATURES.get(required_level(spec).level, ""),
         )
 
 
@@ -205,8 +197,3 @@ class NodeInfo:
         """Remove a task that is about to be replaced from the node's task counts."""
         self.tasks_total -= 1
         self.tasks_of_service -= 1
-
-
-def _without_local_ids(spec: TaskSpec) -> TaskSpec:
-    """Return a spec without the IDs of its local image. They never name an older node, so such a node may drop them."""
-    return with_pin(spec, ImagePin(spec.container.digest))

@@ -51,17 +51,10 @@ cluster may finish the rotation before `stackd cluster ca rotate` has replaced i
 
 class Authorizer:
     """Authorizes the RPCs of remote users and nodes. Call `notice` with each applied Raft log entry, so that open streams end
-    when their caller loses access. Without a clock (`now`), the time is that of the last log entry. `seen` is told each
-    user who presents a certificate, here or to a follower.
+    when their caller loses access. Without a clock (`now`), the time is that of the last log entry.
     """
 
-    def __init__(
-        self,
-        view: Callable[[], View],
-        now: Callable[[], Instant] | None = None,
-        seen: Callable[[Caller], None] = lambda _: None,
-    ) -> None:
-        self._seen = seen
+    def __init__(self, view: Callable[[], View], now: Callable[[], Instant] | None = None) -> None:
         self._view = view
         self._now = now or (lambda: view().now)
         self._streams: list[Principal] = []
@@ -79,7 +72,6 @@ class Authorizer:
         self._check_cluster(identity.cluster)
         if claimed is not None:
             self._check_manager(peer)
-            self._seen(claimed)
             role, address = self._effective_role(claimed.principal, claimed.role), claimed.address or peer.address
             limit = self._current_limit(claimed.principal, was_limited=claimed.limit is not None)
             return msgspec.structs.replace(
@@ -100,7 +92,7 @@ class Authorizer:
                 user = Principal(kind=PrincipalKind.CERTIFICATE, name=identity.name)
                 role = self._effective_role(user, identity.role)
                 generation = certificate_generation(peer.presented, self._view().users.get(identity.name))
-                caller = Caller(
+                return Caller(
                     principal=user,
                     role=role,
                     address=peer.address,
@@ -109,8 +101,6 @@ class Authorizer:
                     expires_at=peer.presented.not_after,
                     root=peer.presented.issuer_key,
                 )
-                self._seen(caller)
-                return caller
             case other:
                 assert_never(other)
 

@@ -15,8 +15,8 @@ NO_GENERATION = -1
 
 
 def generation_of(user: User) -> int:
-    """Return the number that distinguishes this user record from an earlier, removed user of the same name. Clusters below
-    feature level 6 store no such number, so the record's creation time is used.
+    """Return the number that distinguishes this user record from an earlier, removed user of the same name. A record from
+    an early release has no such number, so the record's creation time is used.
     """
     return user.generation or user.created_at
 

@@ -43,7 +43,7 @@ class NewHostHandlers:
 
     @handles(PROBE_HOST)
     async def probe_host(self, request: ProbeHostRequest, caller: Caller) -> SentProbes:
-        """Have the nodes send probes, the managers first. A node that is away or too old sends none."""
+        """Have the nodes send probes, the managers first. A node that is away or outdated sends none."""
         if not ip_version(request.host):
             raise Refused("api.address.bad", f'cannot probe "{request.host}": it is not an IP address')
         nodes = sorted(self._view().nodes.values(), key=lambda node: (node.role is not Role.MANAGER, node.id))

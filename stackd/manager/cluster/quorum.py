@@ -6,6 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from stackd.api.cluster import QuorumResponse
 from stackd.base.ids import NodeId
+from stackd.base.versions import PREVIOUS_RELEASE
+from stackd.engine.state.nodes.versions import is_outdated
 from stackd.engine.state.task_state import TaskState, has_process
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
@@ -14,10 +16,19 @@ from stackd.raft.consensus import Member
 
 def describe_quorum(view: View, members: Sequence[Member]) -> QuorumResponse:
     voters = [member for member in members if member.is_voter]
-    unreachable = [node_name(view, NodeId(member.node)) for member in voters if not member.is_connected]
+    unreachable = [_describe_unreachable(view, NodeId(member.node)) for member in voters if not member.is_connected]
     return QuorumResponse(
         voters=len(voters), unreachable=tuple(sorted(unreachable)), fenced_services=tuple(sorted(set(_fenced_services(view))))
     )
+
+
+def _describe_unreachable(view: View, node_id: NodeId) -> str:
+    """Name a manager, and add its last known version if that is why it is ignored."""
+    name = node_name(view, node_id)
+    status = view.node_statuses.get(node_id)
+    if status is None or not is_outdated(status):
+        return name
+    return f"{name} (its stackd {status.version} must be upgraded to {PREVIOUS_RELEASE} first)"
 
 
 def _fenced_services(view: View) -> Iterator[str]:

@@ -6,7 +6,7 @@ import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 
-from stackd.api.agent.exec import EXEC_FEATURE, TASK_REQUESTS_FEATURE, CommandInput, CommandRequest
+from stackd.api.agent.exec import CommandInput, CommandRequest
 from stackd.api.agent.task_request import read_request
 from stackd.api.control.exec import EXEC, EXEC_INPUT, ExecInputRequest, ExecPiece, ExecRequest, check_terminal_size
 from stackd.api.rpc.method import Caller, Empty
@@ -16,7 +16,6 @@ from stackd.base.ids import NodeId, TaskId
 from stackd.engine.admit.inputs import RecordAction, RecordTaskAction
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Task
-from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState, has_process
 from stackd.engine.state.values import Principal
 from stackd.engine.state.values.layers import LayerReport
@@ -24,22 +23,22 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.layers import rescuable_folders
 from stackd.manager import views
 from stackd.manager.core.interfaces import Execute
-from stackd.manager.core.lookup import PREFIX_LENGTH, node_name, service_not_found
+from stackd.manager.core.lookup import PREFIX_LENGTH, service_not_found
 from stackd.manager.dispatcher.exec_streams import ExecStream, ExecStreams
 from stackd.manager.dispatcher.session import SessionLookup
 
 
-def _classify(request: ExecRequest) -> tuple[str, str]:
-    """Return a request's text for the audit log, and the feature that its node needs. Raises Refused if it is invalid."""
+def _audit_text(request: ExecRequest) -> str:
+    """Return a request's text for the audit log. Raises Refused if it is invalid."""
     if request.port:
         if not 0 < request.port < 2**16:
             raise Refused("spec.value.range", f"cannot forward to port {request.port}: ports are between 1 and 65535")
-        return f"forwarding a connection to port {request.port}", LEVEL_7_SPECS
+        return f"forwarding a connection to port {request.port}"
     if request.request:
-        return read_request(request.request).audit_text, TASK_REQUESTS_FEATURE
+        return read_request(request.request).audit_text
     if not (request.command and request.command[0]):
         raise Refused("exec.command", "no command was given")
-    return f"exec of {request.command[0]}", TASK_REQUESTS_FEATURE if request.detached else EXEC_FEATURE
+    return f"exec of {request.command[0]}"
 
 
 def _find_layer(view: View, name: str) -> tuple[NodeId, LayerReport] | None:
@@ -92,14 +91,8 @@ class ExecHandlers:
         return self._relay(node_id, layer.name, download, caller)
 
     async def _begin_in_task(self, request: ExecRequest, caller: Caller) -> AsyncGenerator[ExecPiece, None]:
-        action, needed = _classify(request)
+        action = _audit_text(request)
         task = self._task(request.name)
-        status = self._view.node_statuses.get(task.node_id)
-        if status is None or needed not in status.description.features:
-            where = node_name(self._view, task.node_id)
-            raise Refused(
-                "exec.node", f"the agent on {where} does not support this operation", hint="upgrade stackd on that node"
-            )
         self._session_of(task.node_id)  # a disconnected node is refused before the audit event
         if action:
             await self._command(RecordTaskAction(task=task.id, deed=action, principal=caller.principal))

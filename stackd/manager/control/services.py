@@ -122,7 +122,7 @@ class ServiceHandlers:
         ending: EndingView | None = self._show.whole(
             "the ending of a deployment",
             lambda: ending_of_deployments(self._view, self._deployments(request), service_results),
-            lambda _: None,  # a command then infers it, as with an older manager
+            lambda _: None,  # a command then goes by the services' outcomes
         )
         return control.Services(
             items=tuple(map(self._show.service, selected)),
@@ -152,7 +152,7 @@ class ServiceHandlers:
 
     def _results(self, request: control.ListRequest) -> dict[str, str]:
         revisions = filter(None, map(self._view.revisions.get, request.revisions))
-        return {row.id: deployment_result(self._view, row).state.value for row in revisions if row.has_outcomes}
+        return {row.id: deployment_result(self._view, row).state.value for row in revisions}
 
     def _select(self, request: control.ListRequest) -> list[Service]:
         if request.service:

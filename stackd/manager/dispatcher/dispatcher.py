@@ -20,6 +20,7 @@ from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import SECOND, Duration
+from stackd.base.versions import describe_outdated, is_supported, upgrade_hint
 from stackd.engine.admit.inputs import (
     Input,
     RegisterNode,
@@ -40,7 +41,6 @@ from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import has_process
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.copies import reports_data
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.engine.state.volumes.restore_history import (
     data_history,
@@ -55,8 +55,9 @@ from stackd.manager.dispatcher.duplicates import DuplicateGuard
 from stackd.manager.dispatcher.liveness import Liveness
 from stackd.manager.dispatcher.node_config import manager_addresses, node_config
 from stackd.manager.dispatcher.outbox import Outbox
+from stackd.manager.dispatcher.outdated_session import OutdatedSession
 from stackd.manager.dispatcher.pauses import Pauses
-from stackd.manager.dispatcher.reports import NodeReports, Now, host_of, node_warning
+from stackd.manager.dispatcher.reports import NodeReports, Now, host_of, node_condition, node_warning
 from stackd.manager.dispatcher.restarts import may_be_restarting
 from stackd.manager.dispatcher.routing import ROUTING_FEATURES, NodeRouting, RoutingEvents
 from stackd.manager.dispatcher.session import AgentSession, HeartbeatFailure
@@ -180,7 +181,7 @@ class Dispatcher:
     async def _is_restarting(self, node_id: NodeId) -> bool:
         """Return True if a silent node's daemon is expected back, and its host still answers."""
         status = self._view.node_statuses.get(node_id)
-        if self._probe is None or status is None or not may_be_restarting(self._view, status):
+        if self._probe is None or status is None or not may_be_restarting(status):
             return False
         address = address_of(status)
         return bool(address) and await self._probe(address)
@@ -366,10 +367,17 @@ class Dispatcher:
             session.retain_images(names)
 
     def session(self, node_id: NodeId) -> AgentSession:
-        """Return the session of a node. Raises Unavailable("manager.node.silent") if the node is not connected."""
-        if session := self._sessions.get(node_id):
-            return session
-        raise Unavailable("manager.node.silent", "the node is not connected")
+        """Return the session of a node. Raises Unavailable with manager.node.silent if the node is not connected, or with
+        manager.node.outdated, because requests may carry secrets, and rules that such a node would ignore.
+        """
+        session = self._sessions.get(node_id)
+        if session is None:
+            raise Unavailable("manager.node.silent", "the node is not connected")
+        if isinstance(session, OutdatedSession):
+            name = session.host.hostname
+            message = describe_outdated(f"node {name}", session.version)
+            raise Unavailable("manager.node.outdated", message, hint=upgrade_hint(name))
+        return session
 
     async def stop(self, reason: str = "the manager is stopping", leader: str = "") -> None:
         """End all sessions and refuse new ones, without reporting the nodes as disconnected."""
@@ -433,10 +441,11 @@ class Dispatcher:
             confirmed=lambda: self.drainer.acknowledged(node_id),
         )
         routing = NodeRouting(node_id, networks, self._mesh_ports, self._routes, self._faults, events)
+        if not is_supported(hello.version):
+            reports = NodeReports(hello, address, self._submit, self._now, lambda _: None)  # no feed is ever enabled
+            return OutdatedSession(stream, outbox, assignments, routing, reports, self._grace_seconds)
         routing.apply_description(hello.description)
-        reports = NodeReports(
-            hello, address, self._submit, self._now, routing.apply_description, lambda: reports_data(self._view, hello.node_id)
-        )
+        reports = NodeReports(hello, address, self._submit, self._now, routing.apply_description)
         return AgentSession(stream, outbox, assignments, routing, reports, self._grace_seconds)
 
     def _welcome(self, node_id: NodeId) -> Welcome:
@@ -447,7 +456,7 @@ class Dispatcher:
 
     async def _register(self, hello: Hello, address: str, node: Node | None) -> None:
         """Register the node and mark it READY. Its volumes are stored first, so that no task is placed without them."""
-        has_reported = hello.volumes is not None or not hello.description.boot  # an older agent never will
+        has_reported = hello.volumes is not None
         if hello.volumes or (has_reported and hello.node_id in data_history(self._view).awaited):
             await self._submit(ReportCopies(node_id=hello.node_id, found=hello.volumes or ()))
         registration = RegisterNode(
@@ -457,7 +466,7 @@ class Dispatcher:
             node=node,
             certificate=hello.certificate,
             version=hello.version,
-            trouble=hello.trouble,
+            trouble=node_condition(hello.version, hello.trouble),
             remark=node_warning(hello, self._now),
             running=hello.running,
         )

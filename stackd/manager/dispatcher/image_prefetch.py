@@ -61,7 +61,7 @@ def upcoming_pulls(view: View, service: Service) -> Iterator[Pull]:
     begun = {task.node_id for task in new}
     for node_id in dict.fromkeys(node_id for _, node_id in old if node_id not in begun):
         node = view.node_statuses.get(node_id)
-        if node is None or node.state is not NodeState.READY or not PREFETCH.is_supported(node.description.features):
+        if node is None or node.state is not NodeState.READY:
             continue
         if "docker" in node.description.executors or chosen_executor(service, spec) == CONTAINER:
             yield Pull(node_id, _request_for(spec))

@@ -40,7 +40,7 @@ class LocalCopies(NamedTuple):
 async def find_local_copies(
     view: View, session: Callable[[NodeId], AgentSession], tags: Sequence[str]
 ) -> dict[str, LocalCopies]:
-    """Ask all nodes for their images with these tags. A node that is away, silent or too old is left out."""
+    """Ask all nodes for their images with these tags. A node that is away or silent is left out."""
 
     async def ask(node_id: NodeId) -> LocalImagesReport:
         tasks = tuple(task.id for task, image in _unrecorded_tasks(view, node_id) if image in tags)
@@ -51,8 +51,7 @@ async def find_local_copies(
             log.info("failed to ask a node for its images: node=%s reason=%s", node_id, error.message)
             return LocalImagesReport()
 
-    ready = [status for status in view.node_statuses.values() if status.state is NodeState.READY]
-    nodes = [status.id for status in ready if LOCAL_IMAGES.is_supported(status.description.features)]
+    nodes = [status.id for status in view.node_statuses.values() if status.state is NodeState.READY]
     reports = dict(zip(nodes, await asyncio.gather(*map(ask, nodes)), strict=True))
     return {tag: copies_of(view, tag, reports) for tag in tags}
 

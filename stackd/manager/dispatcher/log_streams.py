@@ -1,7 +1,7 @@
 """Log streams of one node, multiplexed on its agent session with per-stream flow control.
 
-An agent may send `LOG_WINDOW` lines ahead of the reader, and gets more credit as lines are read. Current agents send blocks of
-lines, and older agents send single lines. A search may be `SEARCH_WINDOW` messages ahead.
+An agent may send `LOG_WINDOW` lines ahead of the reader, and gets more credit as lines are read. A search may be
+`SEARCH_WINDOW` messages ahead.
 """
 
 from __future__ import annotations
@@ -98,16 +98,10 @@ class LogStreamTable(RequestTable[Sequence[LogLine] | LogResults | None]):
         """Route log lines from the agent to their reader. Raises StackdError if the agent sends more lines than flow control
         allows.
         """
-        if isinstance(message, LogChunk) and message.end:
+        if isinstance(message, LogChunk):
             self.deliver(message.request, Unavailable("manager.logs.unavailable", message.error) if message.error else None)
         elif stream := self._pending.get(message.request):
-            response = _lines(message) if isinstance(message, LogBlock | LogChunk) else message
+            response = message.lines if isinstance(message, LogBlock) else message
             if not stream.inbound.spend(1 if isinstance(response, LogResults) else len(response)):
                 raise StackdError("manager.session.flood", "the agent sent more log lines than it was granted")
             self.deliver(message.request, response, is_last=False)
-
-
-def _lines(message: LogBlock | LogChunk) -> Sequence[LogLine]:
-    if isinstance(message, LogBlock):
-        return message.lines
-    return (LogLine(at=Instant(message.at_ns), stream=message.stream, line=message.line),)

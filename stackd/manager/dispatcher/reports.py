@@ -10,10 +10,10 @@ from stackd.api.rpc.coalesce import CoalescingQueue
 from stackd.base.errors import Unavailable
 from stackd.base.ids import TaskId
 from stackd.base.time import DAY, HOUR, MINUTE, Duration, Instant
+from stackd.base.versions import describe_outdated, is_supported
 from stackd.engine.admit.inputs import RegisterNode, ReportCopies, ReportTasks, ReportVolumes
 from stackd.engine.state.status import TaskStatus
-from stackd.engine.state.task_state import is_terminal
-from stackd.engine.state.values import NodeCertificate, NodeDescription
+from stackd.engine.state.values import HOST_SHUTDOWN, NodeCertificate, NodeCondition, NodeDescription
 from stackd.engine.state.values.data_identity import AgentHost
 from stackd.manager.core.interfaces import Submit
 
@@ -42,13 +42,24 @@ def node_warning(message: Hello | Heartbeat, now: Now | None) -> str:
     return "; ".join(filter(None, (f"its clock is more than {size} {where} the leader's" if size else "", message.remark)))
 
 
+def node_condition(version: str, reported: NodeCondition | None) -> NodeCondition | None:
+    """Return the condition that keeps new tasks off a node, given what its agent of `version` has reported.
+
+    That of an outdated node never counts as lasting. Its tasks would be replaced, and it would not be told to stop them. A host
+    that shuts down stops them by itself.
+    """
+    if is_supported(version) or reported == HOST_SHUTDOWN:
+        return reported
+    return NodeCondition(reason=describe_outdated("it", version))
+
+
 def host_of(hello: Hello, address: str) -> AgentHost:
     return AgentHost(boot=hello.description.boot, address=address, hostname=hello.description.hostname)
 
 
 class NodeReports:
     """The latest reports of one agent, starting with its `hello` from `address`. `on_description` is called when the node's
-    description changes. `stores_data` says whether the cluster can store what a status reports of its task's data.
+    description changes.
     """
 
     def __init__(
@@ -58,41 +69,33 @@ class NodeReports:
         submit: Submit,
         now: Now | None,
         on_description: Callable[[NodeDescription], None],
-        stores_data: Callable[[], bool],
     ) -> None:
         self.node_id = hello.node_id
         self.host = host_of(hello, address)
+        self.version = hello.version
         self._submit = submit
         self._now = now
         self._on_description = on_description
         self._description = hello.description
-        self._version = hello.version
-        self._trouble = hello.trouble
+        self._trouble = node_condition(hello.version, hello.trouble)
         self._warning = node_warning(hello, now)
         self._is_daemon_stopping = False
         self._describe_again = False
         self._statuses = CoalescingQueue[TaskId, TaskStatus]()
-        self._stores_data = stores_data
-        self._unstored: dict[TaskId, TaskStatus] = {}
 
     def features(self) -> tuple[str, ...]:
         """Return the features that the agent advertises now. They can change during a session."""
         return self._description.features
 
     def register_again(self) -> None:
-        """Store the node's description and its tasks' data again. After all managers are upgraded, the cluster may accept
-        fields that it dropped before.
+        """Store the node's description again. After all managers are upgraded, the cluster may accept fields that it
+        dropped before.
         """
         self._describe_again = True
-        for status in list(self._unstored.values()) if self._stores_data() else ():
-            self.on_status(status)
         self._statuses.wake()
 
     def on_status(self, status: TaskStatus) -> None:
         """Queue a task's status, in place of any that still waits."""
-        self._unstored.pop(status.id, None)
-        if status.data and not self._stores_data() and not is_terminal(status.state):
-            self._unstored[status.id] = status
         self._statuses.put(status.id, status)
 
     async def on_volumes_removed(self, names: tuple[str, ...]) -> None:
@@ -107,7 +110,7 @@ class NodeReports:
         if heartbeat.volumes is not None:
             await self._submit(ReportCopies(node_id=self.node_id, found=heartbeat.volumes))
         before = self._trouble, self._warning, self._is_daemon_stopping
-        self._trouble = heartbeat.trouble
+        self._trouble = node_condition(self.version, heartbeat.trouble)
         self._warning = node_warning(heartbeat, self._now)
         self._is_daemon_stopping = heartbeat.is_daemon_stopping
         has_changed = before != (self._trouble, self._warning, self._is_daemon_stopping)
@@ -137,7 +140,7 @@ class NodeReports:
                 description=description,
                 address=self.host.address,
                 certificate=certificate,
-                version=self._version,
+                version=self.version,
                 trouble=self._trouble,
                 remark=self._warning,
                 is_daemon_stopping=self._is_daemon_stopping,

@@ -13,7 +13,6 @@ from stackd.base.errors import Refused
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.fit import Demand, why_unmet
 from stackd.engine.state.dirty import JOB_MODES
-from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.engine.state.status import NodeStatus, Volume
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -21,8 +20,6 @@ from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.engine.state.volumes.stack_data import copies_in_use
 from stackd.manager.rehearsal.copy import executor_of
 from stackd.spec.stack import ServiceSpec
-
-_ISOLATES = frozenset({LEVEL_7_SPECS, CLUSTER_NETWORKS_FEATURE})
 
 
 def original_copies(view: View, stack: str, services: Sequence[ServiceSpec]) -> list[Volume]:
@@ -77,7 +74,7 @@ def _nodes_for(view: View, services: Sequence[ServiceSpec], placed: Mapping[Node
     reasons = {
         status: why_unmet(view, _demands((*placed.get(status.id, ()), *services)), status.id)
         for status in view.node_statuses.values()
-        if status.state is NodeState.READY and _ISOLATES.issubset(status.description.features)
+        if status.state is NodeState.READY and CLUSTER_NETWORKS_FEATURE in status.description.features
     }
     if not (found := [status for status, why in reasons.items() if not why]):
         names, why = ", ".join(one.name for one in services), min(reasons.values(), default="none can isolate it")

@@ -38,9 +38,6 @@ class HostUsage:
             return self._latest
 
     async def _measure(self, node_id: NodeId) -> HostStats | None:
-        status = self._writer.view.node_statuses.get(node_id)
-        if status is None or not HOST_USAGE.is_supported(status.description.features):
-            return None
         try:
             report = await self._session_of(node_id).queries.ask(HOST_USAGE, HostUsageRequest(), TIMEOUT_SECONDS)
         except StackdError:

@@ -89,13 +89,10 @@ class UsageMonitor:
         self._reports = {node_id: report for node_id, report in self._reports.items() if node_id in view.nodes}
 
     async def measure(self, node_id: NodeId) -> dict[TaskId, TaskSample]:
-        """Measure the resource usage of a node's tasks for MEASURE_SECONDS. The result is empty if the node's stackd is too old
-        to report it. Raises Unavailable.
-        """
-        if (first := await self._query(node_id)) is None:
-            return {}
+        """Measure the resource usage of a node's tasks for MEASURE_SECONDS. Raises Unavailable."""
+        first = await self._query(node_id)
         await asyncio.sleep(MEASURE_SECONDS)
-        second = await self._query(node_id) or first
+        second = await self._query(node_id)
         return {sample.now.id: sample for sample in _samples(second, first)}
 
     def history(self, services: Iterable[ServiceId]) -> list[tuple[Instant, Point]]:
@@ -105,12 +102,8 @@ class UsageMonitor:
             ::-1
         ]
 
-    async def _query(self, node_id: NodeId) -> UsageReport | None:
-        status = self._writer.view.node_statuses.get(node_id)
-        session = self._session_of(node_id)
-        if status is None or not USAGE.is_supported(status.description.features):
-            return None
-        return await session.queries.ask(USAGE, UsageRequest())
+    async def _query(self, node_id: NodeId) -> UsageReport:
+        return await self._session_of(node_id).queries.ask(USAGE, UsageRequest())
 
     def _from_start_if_new(self, sample: TaskSample) -> TaskSample:
         """Count a task's resource usage from zero if it has started since the last poll. For any other task, the first sample

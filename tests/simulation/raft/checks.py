@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from stackd.base.levels import OLDEST_LEVEL
 from stackd.raft.consensus import InstalledSnapshot, Leadership
 from stackd.raft.entry import Entry
 from stackd.raft.membership import Membership
@@ -55,7 +56,7 @@ class InvariantChecker:
     lost: set[str] = field(default_factory=set)
     """Committed commands that a quorum recovery discarded."""
     lost_keys: set[str] = field(default_factory=set)
-    level: int = 1
+    level: int = OLDEST_LEVEL
     """The highest feature level seen in any leader's membership."""
 
     def saw_message(self, sender: Host, receiver: str, message: bytes) -> None:

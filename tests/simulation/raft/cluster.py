@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from random import Random
 
+from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.raft.entry import Entry
 from stackd.raft.frame import Kind
 from stackd.raft.membership import Membership, decode_membership
@@ -31,7 +32,7 @@ REMOVED = "raft.member.removed"
 TOO_OLD = "raft.feature_level.newer"
 """Error code of a member whose software is too old for the cluster's feature level."""
 
-NEWEST_LEVEL = 2
+NEWEST_LEVEL = FEATURE_LEVEL
 """Feature level of the newest simulated software. Some hosts temporarily run the previous level."""
 
 TRACE_LENGTH = 60
@@ -70,7 +71,7 @@ class Cluster:
         self.network = Network(self.time)
         self.network.watch = self._watch
         founders = [self.next_name() for _ in range(self.founders)]
-        initial = Membership(epoch=0, voters=tuple((name, address(name)) for name in founders))
+        initial = Membership(epoch=0, voters=tuple((name, address(name)) for name in founders), feature_level=OLDEST_LEVEL)
         for name in founders:
             self.add_host(name, initial, self.settings.feature_level)
         self._supervise()

@@ -7,22 +7,21 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
 from typing import Any, TypeVar
 
 import msgspec
 
 from stackd import __version__
-from stackd.api.agent.exec import EXEC_FEATURE, TASK_REQUESTS_FEATURE
 from stackd.api.agent.images import LocalImagesReport
-from stackd.api.agent.logs import LogLine
+from stackd.api.agent.logs import LogFilter, LogLine, LogResults, LogSelector, LogTask
 from stackd.api.control.service import APPLY, PLAN, ApplyRequest, ApplyResponse, PlanRequest
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import RpcRouter
 from stackd.api.views import PlanView
 from stackd.base.errors import Unavailable
-from stackd.base.ids import NodeId
+from stackd.base.ids import NodeId, TaskId
 from stackd.base.time import Instant
 from stackd.engine.admit.inputs import DeployCommit, Input, RegisterNode, Reply, ReportTasks
 from stackd.engine.admit.precondition import Precondition
@@ -104,10 +103,11 @@ class FakeAgentSession:
     """Fake agent session that serves logs by task ID, one line per block.
 
     An exception among the lines is raised at that point. With `endless`, streams stay open after their last line. `open` counts
-    the open streams.
+    the open streams. A search covers the `tasks`, and the node has kept no logs of removed ones.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, tasks: Callable[[], Iterable[LogTask]] = tuple) -> None:
+        self._tasks = tasks
         self.lines: dict[str, Sequence[LogLine | Exception]] = {}
         self.endless = False
         self.open = 0
@@ -140,7 +140,9 @@ class FakeAgentSession:
         works: VolumeOperations = self.volumes.works
         return works
 
-    async def read(self, task_id: str, *, follow: bool, tail: int, since: Instant) -> AsyncGenerator[Sequence[LogLine], None]:
+    async def read(
+        self, task_id: str, *, follow: bool, tail: int, since: Instant, until: int, grep: str
+    ) -> AsyncGenerator[Sequence[LogLine], None]:
         self.open += 1
         try:
             for line in self.lines.get(task_id, ()):
@@ -152,6 +154,22 @@ class FakeAgentSession:
                 await self._finished.wait()
         finally:
             self.open -= 1
+
+    async def search(
+        self, selector: LogSelector, wanted: LogFilter, removed: bool, skip: Sequence[TaskId]
+    ) -> AsyncGenerator[LogResults, None]:
+        tasks = tuple(task for task in self._tasks() if selector.selects(task) and task.id not in skip)
+        found = []
+        for index, task in enumerate(tasks):
+            for line in self.lines.get(task.id, ()):
+                if isinstance(line, Exception):
+                    raise line
+                if line.at >= wanted.since_ns:
+                    found.append((line.at, index, line.stream, line.line))
+        yield LogResults(request=1, tasks=tasks, lines=tuple(sorted(found)))
+
+    async def look_up(self, name: str) -> AsyncGenerator[LogResults, None]:
+        yield LogResults(request=1)
 
 
 class EndlessLogs:
@@ -169,7 +187,9 @@ class EndlessLogs:
     def logs(self) -> EndlessLogs:
         return self
 
-    async def read(self, task_id: str, *, follow: bool, tail: int, since: Instant) -> AsyncGenerator[Sequence[LogLine], None]:
+    async def read(
+        self, task_id: str, *, follow: bool, tail: int, since: Instant, until: int, grep: str
+    ) -> AsyncGenerator[Sequence[LogLine], None]:
         while True:
             self.taken += 1
             yield (a_log_line(self.taken, b"x"),) * self.lines
@@ -196,7 +216,7 @@ class LiveManager:
         self.consensus = MemoryConsensus(self.log, delay_seconds=delay_seconds, snapshot_entries=snapshot_entries)
         self.key = RootKey(bytes(KEY_BYTES))
         self.sources = MemorySources()
-        self.logs = FakeAgentSession()
+        self.logs = FakeAgentSession(self._logged_tasks)
         self.node_works = True
         self.stops = 0
         self.registry: dict[str, str] = {}
@@ -250,10 +270,17 @@ class LiveManager:
         description = NodeDescription(
             hostname="host1",
             executors=("fake", CONTAINER),
-            features=("ports-map", EXEC_FEATURE, TASK_REQUESTS_FEATURE),
+            features=("ports-map",),
             resources=Resources(nano_cpus=8 * 10**9),
         )
         return RegisterNode(id=NODE, description=description, node=a_node(1), version=__version__)
+
+    def _logged_tasks(self) -> list[LogTask]:
+        return [
+            LogTask(id=task.id, stack=service.stack, service=service.name, slot=task.slot)
+            for service in self.view.services.values()
+            for task in self.view.tasks_of_service(service.id)
+        ]
 
     async def _ask(self, image: str) -> TagLookup:
         if image in self.local_images:

@@ -13,7 +13,7 @@ from stackd.api.cluster import (
     BACKUP,
     CHANGE_CERTIFICATES,
     CLUSTER_INFO,
-    ISSUE_USER,
+    ISSUE_RESTRICTED_USER,
     JOIN_TOKEN,
     QUORUM,
     ROTATE_ROOT,
@@ -612,7 +612,7 @@ class MemoryDaemon:
             PLAN_LEAVE_CLUSTER: lambda _: LeavePlan(),
             SET_AUTOLOCK: lambda asked: UnlockKeyResponse(key="stackd-unlock-1-new" if asked.on else ""),
             UNLOCK_KEY: lambda _: UnlockKeyResponse(key=self.key),
-            ISSUE_USER: lambda _: self.issued,
+            ISSUE_RESTRICTED_USER: lambda _: self.issued,
             USERS: lambda _: Users(items=tuple(self.user_list)),
             BACKUP: lambda _: [BackupPiece(data=piece) for piece in self.backup_chunks],
         }

@@ -169,7 +169,9 @@ class ManagerCluster:
     async def ask_to_join(self, host: Host, role: Role) -> JoinResponse:
         leader = (await self.leader()).manager
         secret = leader.issuer.token(role).secret
-        answer = await leader.joiners.join(JoinRequest(secret=secret, request=host.key.request(), hostname="new"))
+        answer = await leader.joiners.join(
+            JoinRequest(secret=secret, request=host.key.request(), hostname="new", version=__version__)
+        )
         assert isinstance(answer, JoinResponse)
         return answer
 

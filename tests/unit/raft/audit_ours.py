@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.raft.entry import Entry
 from stackd.raft.frame import RaftIdentity
 from stackd.raft.membership import Membership
@@ -109,7 +110,7 @@ class HardenedCluster(Cluster):
     def __init__(self, monkeypatch: pytest.MonkeyPatch, names: str = "ABC", *, newer: str = "", **conf: Any) -> None:
         super().__init__()
         self.newer = newer
-        self.initial = Membership(epoch=0, voters=tuple((name, f"{name}:1") for name in names))
+        self.initial = Membership(epoch=0, voters=tuple((name, f"{name}:1") for name in names), feature_level=OLDEST_LEVEL)
         self._pending: list[tuple[Ticket, Outcome, Callable[[], None] | None]] = []
         for name in names:
             disk = MemoryDisk()
@@ -119,7 +120,7 @@ class HardenedCluster(Cluster):
             self.rejoin(name)
 
     def _member(self, name: str, disk: MemoryDisk) -> Member:
-        return Member(name, self, self.initial, disk, 1 + (name in self.newer))
+        return Member(name, self, self.initial, disk, FEATURE_LEVEL if name in self.newer else OLDEST_LEVEL)
 
     def restart(self, name: str, disk: MemoryDisk | None = None) -> None:
         """Restart a member from `disk`, or by default from its own disk after a simulated SIGKILL."""

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.raft.consensus import Leadership, NotLeader
 from stackd.raft.membership import MAX_VOTERS, Membership
 from tests.support.raft.nodes import Host, Nodes, membership_of
@@ -212,33 +213,34 @@ def test_leadership_transfer_to_the_leader_or_an_unknown_member_is_rejected(targ
 
 
 def test_cluster_data_format_version_rises_once_every_raft_member_supports_the_newer_one() -> None:
-    nodes = Nodes("ab", feature_level=2)
-    old = nodes.host("c", membership_of("abc"), feature_level=1)
+    nodes = Nodes("ab")
+    initial = membership_of("abc").at_level(OLDEST_LEVEL)
+    old = nodes.host("c", initial, feature_level=OLDEST_LEVEL)
     for host in (nodes["a"], nodes["b"]):
-        host._initial = membership_of("abc")
+        host._initial = initial
         host.restart()
     nodes.write(b"1")
     nodes.run(1.0)
-    assert nodes.wait_for_leader().node.membership.feature_level == 1
-    old.settings = changed(old.settings, feature_level=2)
+    assert nodes.wait_for_leader().node.membership.feature_level == OLDEST_LEVEL
+    old.settings = changed(old.settings, feature_level=FEATURE_LEVEL)
     old.restart()
-    nodes.run_until(lambda: all(host.node.membership.feature_level == 2 for host in nodes.hosts.values()))
+    nodes.run_until(lambda: all(host.node.membership.feature_level == FEATURE_LEVEL for host in nodes.hosts.values()))
 
 
 def test_raft_member_too_old_for_the_clusters_data_format_cannot_start_or_join() -> None:
-    nodes = Nodes("abc", feature_level=2)
+    nodes = Nodes("abc")
     nodes.write(b"1")
-    nodes.run_until(lambda: all(host.node.membership.feature_level == 2 for host in nodes.hosts.values()))
+    nodes.run_until(lambda: all(host.node.membership.feature_level == FEATURE_LEVEL for host in nodes.hosts.values()))
     late = nodes.followers()[0]
     nodes.run(0.3)
-    late.settings = changed(late.settings, feature_level=1)
+    late.settings = changed(late.settings, feature_level=OLDEST_LEVEL)
     with pytest.raises(StackdError) as refused:
         late.restart()
     assert refused.value.code == "raft.feature_level.newer"
     del nodes.hosts[late.name]
     ticket = nodes.wait_for_leader().node.add("d", "d:1")
     nodes.run_until(lambda: ticket.is_done)
-    told = replace(nodes.wait_for_leader().node.membership, feature_level=1)
-    too_old = nodes.host("d", told, feature_level=1)
+    told = replace(nodes.wait_for_leader().node.membership, feature_level=OLDEST_LEVEL)
+    too_old = nodes.host("d", told, feature_level=OLDEST_LEVEL)
     nodes.run(1.0)
     assert too_old.items == []

@@ -32,7 +32,6 @@ from stackd.agent.executor.process.plan.build import HOST_ROOT, volume_data
 from stackd.agent.executor.process.plan.rootless import image_support_error
 from stackd.agent.executor.process.zygote import Zygote
 from stackd.agent.executor.task_dir import PortRecord, TaskDirectory, TaskRecord
-from stackd.api.agent.volumes import REMOVES_VOLUMES
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND
@@ -101,7 +100,6 @@ class ProcessHost:
                 *self._port_features(),
                 *self.networks.features,
                 *_DRIVERS,
-                REMOVES_VOLUMES,
             ),
             warnings=(*(self._network.publishing.warnings if self._network is not None else ()), *self.networks.warnings),
         )

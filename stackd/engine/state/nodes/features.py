@@ -1,5 +1,7 @@
 """Feature flags that a node reports in its description, and that the scheduler and the managers act on."""
 
+from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
+
 SHARES_PORTS = "ports-shared"
 """Feature flag of nodes that can load-balance a published port across several tasks."""
 
@@ -43,4 +45,7 @@ LEVEL_10_SPECS = "specs-level-10"
 LEVEL_11_SPECS = "specs-level-11"
 """Feature flag of nodes that know the fields of feature level 11 in task specs, assignments and routes."""
 
-SPEC_FEATURES = {6: LEVEL_6_SPECS, 7: LEVEL_7_SPECS, 8: LEVEL_8_SPECS, 9: LEVEL_9_SPECS, 10: LEVEL_10_SPECS, 11: LEVEL_11_SPECS}
+SPEC_FEATURES = {level: f"specs-level-{level}" for level in range(OLDEST_LEVEL + 1, FEATURE_LEVEL + 1)}
+"""By feature level, the flag of the nodes that know its fields in task specs, assignments and routes. A node of the previous
+release would silently drop them.
+"""

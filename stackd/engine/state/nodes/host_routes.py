@@ -32,7 +32,7 @@ def routes_feature(routes: Iterable[IPv4Network]) -> str:
 
 
 def reported_routes(description: NodeDescription) -> tuple[IPv4Network, ...]:
-    """Return the valid routes that a node has reported. Older versions of stackd report none."""
+    """Return the valid routes that a node has reported."""
     return _parse(next((one for one in description.features if one.startswith(_PREFIX)), _PREFIX))
 
 

@@ -64,8 +64,7 @@ class PathInspector:
     async def find_losses(self, changes: Iterable[ReplicaChange], inspection: Inspection) -> tuple[OrphanedVolume, ...]:
         by_node: defaultdict[NodeId, list[ReplicaChange]] = defaultdict(list)
         for change in changes:
-            status = self._view().node_statuses.get(change.node_id)
-            if status is not None and HAS_FILES.is_supported(status.description.features):
+            if change.node_id in self._view().node_statuses:
                 by_node[change.node_id].append(change)
         found = await asyncio.gather(*(self._inspect(node_id, own, inspection) for node_id, own in by_node.items()))
         return tuple(dict.fromkeys(loss for losses in found for loss in losses))

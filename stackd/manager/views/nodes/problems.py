@@ -9,7 +9,9 @@ from msgspec.structs import replace
 from stackd.api.agent.networks import INGRESS_ERROR_PREFIX
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.api.views.problems import Remedies
+from stackd.base.versions import describe_outdated, upgrade_hint
 from stackd.engine.state.model import ENTRY_LABEL
+from stackd.engine.state.nodes.versions import is_outdated
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -30,6 +32,9 @@ def node_problems(view: View) -> Iterator[ProblemView]:
         if not status.message:
             continue
         name, is_ready, is_down = node_name(view, status.id), status.state is NodeState.READY, status.state is NodeState.DOWN
+        if is_outdated(status) and not is_down:
+            yield _outdated_node_problem(name, status)
+            continue
         ingress_failed = INGRESS_ERROR_PREFIX in status.message
         problem = ProblemView(
             level=KNOW if is_ready and not ingress_failed else ACT,
@@ -44,6 +49,19 @@ def node_problems(view: View) -> Iterator[ProblemView]:
         if is_down:
             problem = _with_stopped_builds(view, status, problem)
         yield problem
+
+
+def _outdated_node_problem(name: str, status: NodeStatus) -> ProblemView:
+    problem = ProblemView(
+        level=ACT,
+        kind="node",
+        subject=name,
+        since=rfc3339(status.at),
+        what=f"node {name} is outdated",
+        why=describe_outdated("it", status.version),
+        effect="its tasks keep running, but it gets no changes, no routes and no traffic from other nodes",
+    )
+    return problem.with_remedies(upgrade_hint(name))
 
 
 def _remedies(view: View, status: NodeStatus) -> Remedies:

@@ -12,12 +12,14 @@ from typing import NamedTuple
 from stackd.api.control.why import NodeVerdictView
 from stackd.api.views.problems import Remedies
 from stackd.base.formatting import format_binary_size
+from stackd.base.versions import describe_outdated, upgrade_hint
 from stackd.engine.schedule.filter_report import FilterReport, build_filter_report
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.volume_affinity import ways_to_leave
 from stackd.engine.schedule.writer_gate import VOLUME_SHARED
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.nodes.constraints import matches, parsed, value_of
+from stackd.engine.state.nodes.versions import is_outdated
 from stackd.engine.state.services.task_waits import EXCUSED
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
@@ -121,6 +123,8 @@ def _availability(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
     status, name = info.status, info.status.description.hostname or info.id
     if status.has_left and status.state is not NodeState.READY:
         yield Reason("the node has left the cluster")
+    elif is_outdated(status):
+        yield Reason(describe_outdated("the node", status.version), 7, change=upgrade_hint(name))
     elif status.state is not NodeState.READY:
         text = status.trouble or status.message
         yield Reason(f"the node is {status.state}{f': {text}' if text else ''}", 2, change=f"bring {name} back")
@@ -219,11 +223,6 @@ _REASONS: Mapping[str, Explain] = {
         7,
         "install what the executor {executor} needs on {node}",
     ),
-    "schedule.executor_outdated": _single_reason(
-        lambda demand, info: "the node's stackd is too old for a service that doesn't name its executor",
-        7,
-        "upgrade stackd on {node}, or set `executor: container` under `x-stackd`",
-    ),
     "schedule.plugin": _single_reason(
         lambda demand, info: f"the node lacks one of the plugins {', '.join(demand.plugins)}", 7, "install the plugin on {node}"
     ),
@@ -241,9 +240,6 @@ _REASONS: Mapping[str, Explain] = {
         "raise `max_replicas_per_node` to {one_more}",
     ),
     "schedule.volumes": _single_reason(lambda demand, info: "the node cannot attach cluster volumes", _IMPOSSIBLE),
-    "schedule.files": _single_reason(
-        lambda demand, info: "the node's stackd is too old to mount files from git", 7, "upgrade stackd on {node}"
-    ),
     "schedule.outdated": _single_reason(
         lambda demand, info: "the node's stackd is too old for the service's settings", 7, "upgrade stackd on {node}"
     ),

@@ -10,7 +10,6 @@ import pytest
 
 from stackd.engine.schedule.placement import NodeInfo, ReusableResources
 from stackd.engine.state.indexes.ledger import is_schedulable
-from stackd.engine.state.nodes.features import FETCHES_FILES
 from stackd.engine.state.values import Availability, NodeState
 from stackd.spec.stack import ContainerSpec, GenericResource, LogDriver, Mount, MountType, Placement, Resources, TaskSpec
 from tests.support.builders.scheduler import a_group, a_node, a_spec, a_task, listeners, place
@@ -197,12 +196,6 @@ def test_cluster_volumes_need_a_node_that_can_attach_them() -> None:
     wanted = running(mounts=(Mount(type=MountType.CLUSTER, source="data", target="/data"),))
     assert placements_by_node(wanted, a_node("n1", features=("cluster-volumes",)), a_node("n2")) == {"n1": 1}
     assert failure_of(wanted, a_node("n2"))[0] == "schedule.volumes"
-
-
-def test_task_mounting_files_from_git_needs_a_node_that_can_fetch_them() -> None:
-    wanted = running(mounts=(Mount(type=MountType.BIND, source="./html", target="/www", content="a1" * 32),))
-    assert placements_by_node(wanted, a_node("n1", features=(FETCHES_FILES,)), a_node("n2")) == {"n1": 1}
-    assert failure_of(wanted, a_node("n2"))[0] == "schedule.files"
 
 
 # Replicas per node.

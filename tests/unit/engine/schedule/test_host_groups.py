@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.engine.state.indexes.failures import FAILURE_THRESHOLD
-from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.plan_failures import node_loss
@@ -22,6 +21,7 @@ from stackd.spec.stack import (
     UpdateOrder,
 )
 from tests.support.builders.engine import QUICK, ToyCluster, a_spec, on, settings
+from tests.unit.engine.volumes.task_data_support import DataCluster
 
 NETWORKS = {"networks": (NetworkSpec(name="back", driver="bridge"), NetworkSpec(name="front"))}
 ONE, TOGETHER = settings(), settings(stays_together=True)
@@ -42,10 +42,7 @@ def cpus(number):
 
 @pytest.fixture
 def cluster():
-    cluster = ToyCluster(3)
-    for number in (1, 2, 3):
-        cluster.describe_node(number, features=(LEVEL_6_SPECS, LEVEL_7_SPECS))
-    return cluster
+    return ToyCluster(3)
 
 
 def deploy(cluster, *specs, wanted=ONE):
@@ -155,7 +152,8 @@ def test_start_first_update_without_room_stops_first_instead_of_leaving_the_grou
     ("spec", "data"),
     [(mounting("/srv/db"), "the host folder /srv/db"), (mounting("", MountType.VOLUME), "the anonymous volume at /data")],
 )
-def test_drains_and_plans_name_the_data_that_a_move_leaves_behind(cluster, spec, data):
+def test_drains_and_plans_name_the_data_that_a_move_leaves_behind(spec, data):
+    cluster = DataCluster(3)
     deploy(cluster, spec)
     before, line = cluster.store.fork(), f"shop_s0 moves to another node, and leaves on host1: {data}"
     assert node_loss(before, "node1", drain=True).left_behind == (line,)

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import RaiseLevel, UpdateCluster
+from stackd.engine.admit.inputs import UpdateCluster
 from stackd.engine.schedule.host_ties import may_spread
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability
@@ -117,15 +117,6 @@ def test_crash_restarts_a_replica_where_it_was():
     cluster = crowded(web())
     cluster.report(cluster.running("shop_web")[0], TaskState.FAILED, exit_code=1)
     assert nodes(cluster) == CROWDED
-
-
-def test_upgrade_moves_no_task_until_rebalancing_is_set_again():
-    cluster = crowded(web(), cluster=DataCluster(3, level=10))
-    rebalance(cluster)
-    cluster.submit(RaiseLevel(level=11))
-    assert nodes(cluster) == CROWDED
-    rebalance(cluster)
-    assert nodes(cluster) == SPREAD
 
 
 def test_rebalancing_leaves_containers_with_files_outside_their_volumes():

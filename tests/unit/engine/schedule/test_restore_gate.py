@@ -80,7 +80,7 @@ def test_a_restore_that_keeps_failing_fails_the_deployment_at_its_deadline_and_t
         source = await PlannedSource(manager).add()
         if is_update:
             await source.push(shop())
-        await deploy(source, shop("data"))
+        await deploy(source, {"shop.yaml": shop("data")["shop.yaml"] + "\nx-stackd: {on_failure: keep}"})
         await manager.submit(ReportMissingVolume(name="shop_data", error="unreachable"))
         await asyncio.sleep(590)
         assert latest_revision(manager.view, "main").state == "rolling"

@@ -9,15 +9,15 @@ from dataclasses import dataclass, field
 import msgspec
 import pytest
 
+from stackd import __version__
 from stackd.api.transport.join_protocol import JoinRequest, JoinResponse, Redirect, RenewalRequest
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, HOUR, Duration, Instant
-from stackd.engine.admit.inputs import CreateAuthority, FullPass, Input, RaiseLevel, Reply, UpdateCluster, UpdateNode
-from stackd.engine.state.model import DOCKER_API_LEVEL, CertificateAuthority
+from stackd.engine.admit.inputs import CreateAuthority, FullPass, Input, Reply, UpdateCluster, UpdateNode
+from stackd.engine.state.model import CertificateAuthority
 from stackd.engine.state.store import Store, encode_transaction
 from stackd.engine.state.values import SYSTEM, Availability, Role, UserRole
-from stackd.engine.state.values.tunnel_stage import ENCRYPTION_LEVEL
 from stackd.engine.step import step
 from stackd.manager.auth.issuer import Issuer, effective_role, new_authority, roots_of
 from stackd.manager.cluster.join import JoinHandlers
@@ -71,6 +71,7 @@ class IssuerHarness:
         return decision.replies[0]
 
     def join(self, key: NodeKey, secret: str, **fields: object) -> JoinResponse | Redirect:
+        fields.setdefault("version", __version__)
         request = JoinRequest(secret=secret, request=key.request(), hostname="box", peer="10.0.0.9", **fields)
         return asyncio.run(self.joiners.join(request))
 
@@ -202,21 +203,30 @@ def test_join_with_a_wrong_token_is_refused(desk: IssuerHarness) -> None:
     assert len(desk.store.view.nodes) == 0
 
 
-def test_older_node_cannot_join_a_cluster_with_its_own_data_path_port(desk: IssuerHarness) -> None:
-    asyncio.run(desk.submit(RaiseLevel(level=DOCKER_API_LEVEL)))
+def test_joining_node_is_told_the_clusters_data_path_port(desk: IssuerHarness) -> None:
     asyncio.run(desk.submit(UpdateCluster(principal=SYSTEM, data_path_port=7789)))
-    with pytest.raises(Refused, match="data path port 7789"):
-        desk.joined(NodeKey.create(), Role.WORKER)
+    assert desk.joined(NodeKey.create(), Role.WORKER).data_path_port == 7789
+
+
+@pytest.mark.parametrize(("version", "named"), [("1.5.0", "stackd 1.5.0"), ("", "a stackd before 1.6")])
+def test_outdated_node_cannot_join(desk: IssuerHarness, version: str, named: str) -> None:
+    with pytest.raises(Refused, match=f"node box runs {named}, but stackd {__version__}") as refused:
+        desk.joined(NodeKey.create(), Role.WORKER, version=version)
+    assert refused.value.code == "cluster.join.outdated"
+    assert "to stackd 1.6 first" in refused.value.hint
     assert len(desk.store.view.nodes) == 0
-    assert desk.joined(NodeKey.create(), Role.WORKER, knows_data_path_port=True).data_path_port == 7789
 
 
-@pytest.mark.parametrize(("error", "cause"), [(None, "version of stackd is too old"), ("wg is missing", "wg is missing")])
-def test_node_that_cannot_encrypt_cannot_join_a_cluster_that_does(desk: IssuerHarness, error: str | None, cause: str) -> None:
-    asyncio.run(desk.submit(RaiseLevel(level=ENCRYPTION_LEVEL)))
+def test_node_of_the_previous_release_joins_without_naming_its_version(desk: IssuerHarness) -> None:
+    desk.joined(NodeKey.create(), Role.WORKER, version="", knows_data_path_port=True, encryption_error="")
+    assert len(desk.store.view.nodes) == 1
+
+
+def test_node_that_cannot_encrypt_cannot_join_a_cluster_that_does(desk: IssuerHarness) -> None:
+    error = "wg is missing"
     desk.joined(NodeKey.create(), Role.WORKER, encryption_error=error)
     asyncio.run(desk.submit(UpdateCluster(principal=SYSTEM, encrypts_traffic=True)))
-    with pytest.raises(Refused, match=f"node box cannot: .*{cause}"):
+    with pytest.raises(Refused, match=f"node box cannot: {error}"):
         desk.joined(NodeKey.create(), Role.WORKER, encryption_error=error)
     desk.joined(NodeKey.create(), Role.WORKER, encryption_error="")
     assert len(desk.store.view.nodes) == 2
@@ -225,8 +235,11 @@ def test_node_that_cannot_encrypt_cannot_join_a_cluster_that_does(desk: IssuerHa
 def test_invalid_join_request_leaves_no_node_behind(desk: IssuerHarness) -> None:
     secret = desk.issuer.token(Role.WORKER).secret
     for request, code in (
-        (JoinRequest(secret=secret, request=b"garbage"), "security.request.bad"),
-        (JoinRequest(secret=secret, request=NodeKey.create().request(), availability="maybe"), "cluster.availability.bad"),
+        (JoinRequest(secret=secret, request=b"garbage", version=__version__), "security.request.bad"),
+        (
+            JoinRequest(secret=secret, request=NodeKey.create().request(), availability="maybe", version=__version__),
+            "cluster.availability.bad",
+        ),
     ):
         with pytest.raises(StackdError) as caught:
             asyncio.run(desk.joiners.join(request))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from stackd.base.ids import NodeId
-from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.engine.admit.inputs import Input, Reply
 from stackd.manager.cluster.role_manager import RoleManager
 from stackd.manager.core.peers import ManagerPeers
@@ -19,7 +19,7 @@ class FakeConsensus:
     known_leader = "manager1"
 
     def __init__(self) -> None:
-        self.level = 1
+        self.level = OLDEST_LEVEL
 
     def feature_level(self) -> int:
         return self.level
@@ -29,14 +29,14 @@ class FakeConsensus:
 
 
 def test_cluster_feature_level_is_raised_to_the_level_that_all_raft_members_support() -> None:
-    cluster, consensus = ToyCluster(level=1), FakeConsensus()
+    cluster, consensus = ToyCluster(level=OLDEST_LEVEL), FakeConsensus()
 
     async def submit(command: Input) -> Reply:
         return cluster.submit(command)
 
     roles = RoleManager(lambda: cluster.view, submit, consensus, ManagerPeers(NodeId("manager1"), consensus))
     asyncio.run(roles.reconcile())
-    assert cluster.view.cluster.feature_level == 1
+    assert cluster.view.cluster.feature_level == OLDEST_LEVEL
     consensus.level = FEATURE_LEVEL
     asyncio.run(roles.reconcile())
     assert cluster.view.cluster.feature_level == FEATURE_LEVEL

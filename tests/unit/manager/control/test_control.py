@@ -40,6 +40,7 @@ from stackd.api.control.service import (
 )
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter
+from stackd.api.views import LogLineView
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutSource, RaiseLevel, RemoveNode
@@ -400,32 +401,21 @@ def test_service_inspect_shows_the_current_and_previous_spec() -> None:
     play(story)
 
 
+async def log_lines(manager: LiveManager, name: str) -> list[LogLineView]:
+    return [line async for block in manager.calls.stream(LOGS, LogsRequest(name=name), ANN) for line in block]
+
+
 def test_logs_selects_a_service_by_name_or_a_task_by_id_prefix() -> None:
     async def story(manager: LiveManager) -> None:
         await manager.apply(shop(replicas=2))
         await manager.settle()
         one, two = manager.tasks()
         manager.logs.lines = {one.id: [a_log_line(2, b"b")], two.id: [a_log_line(1, b"a")]}
-        lines = [line.line async for line in manager.calls.stream(LOGS, LogsRequest(name="shop_web"), ANN)]
-        assert lines == ["a", "b"]
-        assert [line.line async for line in manager.calls.stream(LOGS, LogsRequest(name=one.id[:12]), ANN)] == ["b"]
+        assert [line.line for line in await log_lines(manager, "shop_web")] == ["a", "b"]
+        assert [line.line for line in await log_lines(manager, one.id[:12])] == ["b"]
         for name in ("nobody", one.id[:3]):
             with pytest.raises(NotFound):
                 await anext(manager.calls.stream(LOGS, LogsRequest(name=name), ANN))
-
-    play(story)
-
-
-def test_log_lines_are_batched_only_for_clients_that_ask_for_batches() -> None:
-    async def story(manager: LiveManager) -> None:
-        await manager.apply(shop())
-        await manager.settle()
-        (task,) = manager.tasks()
-        manager.logs.lines = {task.id: [a_log_line(1, b"a")]}
-        for follow in (False, True):
-            (line,) = await first(manager.calls.stream(LOGS, LogsRequest(name="shop_web", follow=follow), ANN), 1)
-            (block,) = await first(manager.calls.stream(LOGS, LogsRequest(name="shop_web", follow=follow, blocks=True), ANN), 1)
-            assert block == (line,)
 
     play(story)
 
@@ -435,10 +425,9 @@ def test_logs_does_not_warn_about_a_node_that_was_removed() -> None:
         await manager.apply(shop())
         await manager.settle()
         manager.logs.lines = {task.id: [Unavailable("x.y", "the node is not connected")] for task in manager.tasks()}
-        asked = LogsRequest(name="shop_web")
-        assert [line.warning async for line in manager.calls.stream(LOGS, asked, ANN)] == ["the node is not connected"]
+        assert [line.warning for line in await log_lines(manager, "shop_web")] == ["the node is not connected"]
         await manager.submit(RemoveNode(id=NODE, principal=ANN.principal, force=True))
-        assert [line async for line in manager.calls.stream(LOGS, asked, ANN)] == []
+        assert await log_lines(manager, "shop_web") == []
 
     play(story)
 
@@ -452,8 +441,8 @@ def test_following_service_logs_continues_through_an_update() -> None:
         shown: list[str] = []
 
         async def follow() -> None:
-            async for line in manager.calls.stream(LOGS, LogsRequest(name="shop_web", follow=True), ANN):
-                shown.append(line.line or line.warning)  # noqa: PERF401 (the list is looked at while it grows)
+            async for block in manager.calls.stream(LOGS, LogsRequest(name="shop_web", follow=True), ANN):
+                shown.extend(line.line or line.warning for line in block)
 
         following = asyncio.ensure_future(follow())
         await asyncio.sleep(5)

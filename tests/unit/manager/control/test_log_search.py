@@ -13,10 +13,8 @@ from stackd.api.control.logs import LogsRequest
 from stackd.api.rpc.method import Caller
 from stackd.base.errors import NotFound, Refused, Unavailable
 from stackd.base.time import SECOND
-from stackd.engine.state.nodes.features import LEVEL_6_SPECS
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.control.log_handlers import LogHandlers
-from stackd.manager.control.logs import TOO_OLD
 from stackd.manager.core.watermark import Watermark
 from stackd.manager.dispatcher.log_streams import LogStreamTable
 from tests.support.builders.engine import TEST_USER, ToyCluster, settings
@@ -52,8 +50,6 @@ class Shop:
 
     def __init__(self, directory, group):
         self.cluster = cluster = ToyCluster(nodes=2)
-        for number in (1, 2):
-            cluster.describe_node(number, features=(LEVEL_6_SPECS,))
         cluster.run(wanted=settings(2))
         cluster.settle()
         self.nodes = {node: LogNode(directory / node, group) for node in ("node1", "node2")}
@@ -71,7 +67,7 @@ class Shop:
 
     async def lines(self, name, caller=None, **options):
         responses = self.handlers.logs(LogsRequest(name=name, **options), caller or Caller(principal=TEST_USER))
-        return [line async for line in responses]
+        return [line async for block in responses for line in block]
 
     async def texts(self, name, caller=None, **options):
         return [line.line or line.warning for line in await self.lines(name, caller, **options)]
@@ -144,14 +140,6 @@ async def test_log_tail_limit_applies_to_all_removed_tasks_of_a_replica_together
 
 
 @story
-async def test_logs_of_an_older_node_are_filtered_by_the_manager_with_a_warning(shop):
-    shop.cluster.describe_node(2, features=())
-    assert await shop.texts("shop_web", grep="now|error", until_ns=6 * SECOND, tail=1) == [TOO_OLD, "error 1", "now 5", "now 6"]
-    assert len(shop.second.received[0].lines) == 1
-    assert TOO_OLD not in await shop.texts("shop_web")
-
-
-@story
 async def test_log_search_warns_about_a_disconnected_node_because_it_may_have_logs(shop):
     shop.second.is_connected = False
     assert await shop.texts("oldest") == ["node node2 is not connected", "error 1", "old 2"]
@@ -177,8 +165,11 @@ async def test_log_of_a_task_that_is_both_archived_and_still_present_is_read_onc
 @story
 async def test_following_logs_shows_removed_tasks_first_and_filters_new_lines(shop):
     request = LogsRequest(name="shop_web", follow=True, grep="error", tail=5)
-    async with aclosing(shop.handlers.logs(request, Caller(principal=TEST_USER))) as lines:
-        first, *others = [(await anext(lines)).line for _ in range(3)]
+    async with aclosing(shop.handlers.logs(request, Caller(principal=TEST_USER))) as blocks:
+        lines = []
+        while len(lines) < 3:
+            lines += [line.line for line in await anext(blocks)]
+    first, *others = lines
     assert (first, sorted(others)) == ("error 1", ["error 7", "error 8"])
 
 

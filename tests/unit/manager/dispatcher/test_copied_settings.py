@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import fields, replace
 
 from stackd.api.agent.messages import Assignment
-from stackd.base.levels import field_level
+from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.engine.admit.policy.validation import check_service
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.nodes.features import SPEC_FEATURES
@@ -57,12 +57,11 @@ def view_with_nodes_of(level):
 @pytest.mark.parametrize(
     ("key", "stored"), [pytest.param(key, stored, id=key.path) for key, stored in STORED_FIELDS if stored.to_agent]
 )
-def test_new_setting_is_refused_only_while_a_node_that_must_know_it_is_older(key, stored):
-    level = field_level(ServiceSettings, stored.field)
-    assert level in SPEC_FEATURES, f"give {stored.field} a level with since(), and list that level in SPEC_FEATURES"
+def test_new_setting_is_refused_only_while_a_node_that_must_know_it_is_older(key, stored, monkeypatch):
+    monkeypatch.setattr("stackd.engine.admit.policy.validation.field_level", lambda *_: FEATURE_LEVEL)  # as if it were new
     settings = settings_with(stored.field)
-    older = view_with_nodes_of(level - 1)
-    check_service(view_with_nodes_of(level), "shop_web", a_spec(), settings, None)
+    older = view_with_nodes_of(OLDEST_LEVEL)
+    check_service(view_with_nodes_of(FEATURE_LEVEL), "shop_web", a_spec(), settings, None)
     check_service(older, "shop_web", a_spec(), ServiceSettings(), None)
     check_service(older, "shop_web", a_spec(), settings, replace(a_service(), settings=settings))
     if stored.to_agent is ToAgent.OPTIONAL_COPY:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PushedImage, SealedLogin
 from stackd.manager.dispatcher.image_prefetch import upcoming_pulls
@@ -20,10 +19,10 @@ def changed(**fields):
 
 
 def pulls_for(spec, first=TaskState.READY, **of_cluster):
-    """Begin an update on six nodes, of which the fifth has an older release, and return the pulls once a task is `first`."""
+    """Begin an update on six nodes, and return the pulls once a task is `first`."""
     cluster = ToyCluster(nodes=6)
     for number in range(1, 7):
-        cluster.describe_node(number, executors=("docker",), features=() if number == 5 else (LEVEL_7_SPECS,))
+        cluster.describe_node(number, executors=("docker",))
     cluster.put(replace(cluster.view.cluster, **of_cluster))
     cluster.run(changed(), settings(6))
     cluster.settle()
@@ -32,8 +31,8 @@ def pulls_for(spec, first=TaskState.READY, **of_cluster):
     return [(pull.node_id, pull.request.image) for pull in upcoming_pulls(cluster.view, cluster.service())]
 
 
-def test_upgraded_nodes_without_a_new_task_pull_the_pinned_image_once_one_node_has_it():
-    assert pulls_for(changed(digest=DIGEST)) == [(f"node{number}", f"web:1@{DIGEST}") for number in (3, 4, 6)]
+def test_nodes_without_a_new_task_pull_the_pinned_image_once_one_node_has_it():
+    assert pulls_for(changed(digest=DIGEST)) == [(f"node{number}", f"web:1@{DIGEST}") for number in (3, 4, 5, 6)]
     assert pulls_for(changed(digest=DIGEST), TaskState.PREPARING) == []
 
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from stackd import __version__
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, Assignments, Hello, Welcome
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NetworkId
@@ -46,7 +47,7 @@ def messages_sent(*features: str) -> list[Any]:
         assert harness.dispatcher is not None
         ours, theirs = memory_pair()
         session = asyncio.create_task(harness.dispatcher.serve(theirs))
-        await ours.send(Hello(node_id=NODE, description=NodeDescription(hostname="n", features=features), version="1"))
+        await ours.send(Hello(node_id=NODE, description=NodeDescription(hostname="n", features=features), version=__version__))
 
         async def listen() -> None:
             while True:
@@ -86,5 +87,5 @@ def test_agent_receives_a_network_before_tasks_on_it() -> None:
     ]
 
 
-def test_older_agent_receives_no_network_messages() -> None:
+def test_agent_without_cluster_networks_receives_no_network_messages() -> None:
     assert {type(one) for one in messages_sent()} == {Welcome, Assignments}

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from stackd import __version__
 from stackd.api.agent.messages import Assignments, Goodbye, Heartbeat, Hello, NodeConfig, Welcome
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.ids import NodeId
@@ -47,7 +48,7 @@ async def opened(harness: DispatcherHarness, group: asyncio.TaskGroup, hello: He
     agent, manager = memory_pair()
     assert harness.dispatcher is not None
     group.create_task(harness.dispatcher.serve(manager))
-    await agent.send(hello or Hello(node_id=NODE, description=NodeDescription(hostname="box"), version="1"))
+    await agent.send(hello or Hello(node_id=NODE, description=NodeDescription(hostname="box"), version=__version__))
     welcome = await agent.receive()
     assert isinstance(welcome, Welcome)
     assert isinstance(await agent.receive(), Assignments)
@@ -122,7 +123,7 @@ def test_root_rotation_sends_both_roots_and_staggers_renewals() -> None:
 
 
 def test_nodes_certificate_info_is_stored_when_its_agent_connects_and_when_it_changes() -> None:
-    hello = Hello(node_id=NODE, description=NodeDescription(hostname="box"), version="1", certificate=certificate())
+    hello = Hello(node_id=NODE, description=NodeDescription(hostname="box"), version=__version__, certificate=certificate())
 
     async def story(harness: DispatcherHarness, agent: Any, welcome: Welcome) -> None:
         await agent.send(Heartbeat(number=1, certificate=certificate(issuer="k2")))
@@ -141,7 +142,7 @@ def test_agent_that_claims_a_node_id_other_than_its_certificates_is_rejected() -
         harness = DispatcherHarness(a_node())
         agent, manager = memory_pair()
         assert harness.dispatcher is not None
-        await agent.send(Hello(node_id=NODE, description=NodeDescription(hostname="box"), version="1"))
+        await agent.send(Hello(node_id=NODE, description=NodeDescription(hostname="box"), version=__version__))
         await harness.dispatcher.serve(manager, peer=NodeId("other"))
         assert isinstance(await agent.receive(), Goodbye)
         assert harness.inputs == []

@@ -7,9 +7,11 @@ from contextlib import asynccontextmanager
 import msgspec
 import pytest
 
+from stackd import __version__
 from stackd.agent.agent import Agent
 from stackd.agent.session.queries import QueryHandlers
-from stackd.api.agent.messages import NETWORK_STATUS, QUERIES, USAGE, FromAgent, FromManager, Heartbeat, Hello
+from stackd.api.agent.layers import KEEPS_LAYERS_FEATURE, LayersReleased, ReleaseLayersRequest
+from stackd.api.agent.messages import NETWORK_STATUS, QUERIES, RELEASE_LAYERS, USAGE, FromAgent, FromManager, Heartbeat, Hello
 from stackd.api.agent.networks import NetworkReport, NetworkStatusRequest
 from stackd.api.agent.query import query_handlers
 from stackd.api.agent.swarm_migration import SwarmMigrationRequest
@@ -18,7 +20,6 @@ from stackd.api.control.swarm_migration import SwarmRequest
 from stackd.api.rpc import codec
 from stackd.api.rpc.stream import memory_pair
 from stackd.base.errors import StackdError, Unavailable
-from stackd.engine.state.nodes.features import LEVEL_6_SPECS
 from stackd.engine.state.values import NodeDescription
 from tests.support.builders.agent import a_host, until
 from tests.support.builders.manager import NODE, DispatcherHarness
@@ -27,12 +28,12 @@ from tests.support.simulator.loop import VirtualClock, run
 
 
 @asynccontextmanager
-async def connected(*features):
-    """Yield the leader's queries to a node with these features, and the node's end of the stream."""
+async def connected():
+    """Yield the leader's queries to a node, and the node's end of the stream."""
     dispatcher = DispatcherHarness().dispatcher
     agent, manager = memory_pair()
     serving = asyncio.create_task(dispatcher.serve(manager))
-    await agent.send(Hello(node_id=NODE, description=NodeDescription(hostname=NODE, features=features), version="1"))
+    await agent.send(Hello(node_id=NODE, description=NodeDescription(hostname=NODE), version=__version__))
     _welcome, _assignments = await agent.receive(), await agent.receive()
     yield dispatcher.session(NODE).queries, agent
     await dispatcher.stop()
@@ -65,7 +66,7 @@ def test_response_that_lacks_a_field_is_malformed():
 
 def test_response_reaches_the_query_with_its_type_and_id():
     async def main():
-        async with connected(LEVEL_6_SPECS) as (queries, agent):
+        async with connected() as (queries, agent):
             asking = asyncio.gather(queries.ask(USAGE, UsageRequest()), queries.ask(USAGE, UsageRequest()))
             first, second = await agent.receive(), await agent.receive()
             await agent.send(NetworkReport(request=first.request, networks=()))
@@ -78,7 +79,7 @@ def test_response_reaches_the_query_with_its_type_and_id():
 
 def test_late_response_does_not_answer_the_next_query():
     async def main():
-        async with connected(LEVEL_6_SPECS) as (queries, agent):
+        async with connected() as (queries, agent):
             with pytest.raises(Unavailable, match="does not respond"):
                 await queries.ask(USAGE, UsageRequest())
             asking = asyncio.create_task(queries.ask(USAGE, UsageRequest()))
@@ -91,7 +92,7 @@ def test_late_response_does_not_answer_the_next_query():
 
 def test_query_fails_when_the_agent_disconnects():
     async def main():
-        async with connected(LEVEL_6_SPECS) as (queries, agent):
+        async with connected() as (queries, agent):
             asking = asyncio.create_task(queries.ask(USAGE, UsageRequest()))
             await agent.receive()
             await agent.close()
@@ -102,15 +103,18 @@ def test_query_fails_when_the_agent_disconnects():
 
 
 def test_query_is_not_sent_until_the_agent_advertises_its_feature():
+    request = ReleaseLayersRequest(names=())
+
     async def main():
         async with connected() as (queries, agent):
             with pytest.raises(Unavailable, match="does not support"):
-                await queries.ask(USAGE, UsageRequest())
-            await agent.send(Heartbeat(number=3, description=NodeDescription(hostname=NODE, features=(LEVEL_6_SPECS,))))
+                await queries.ask(RELEASE_LAYERS, request)
+            await agent.send(Heartbeat(number=3, description=NodeDescription(hostname=NODE, features=(KEEPS_LAYERS_FEATURE,))))
             assert (await agent.receive()).number == 3
-            asking = asyncio.create_task(queries.ask(USAGE, UsageRequest()))
-            await agent.send(UsageReport(request=(await agent.receive()).request, at_ns=10, tasks=()))
-            assert (await asking).at_ns == 10
+            asking = asyncio.create_task(queries.ask(RELEASE_LAYERS, request))
+            response = LayersReleased(request=(await agent.receive()).request)
+            await agent.send(response)
+            assert await asking == response
 
     run(main())
 

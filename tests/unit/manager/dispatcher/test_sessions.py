@@ -8,6 +8,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
+from stackd import __version__
 from stackd.api.agent.logs import LOG_WINDOW, LogBlock, LogChunk, LogFilter, LogLine, LogRequest
 from stackd.api.agent.messages import Goodbye, Heartbeat, TaskReports
 from stackd.api.rpc.stream import StreamClosed
@@ -45,7 +46,7 @@ def states(harness: DispatcherHarness) -> list[NodeState]:
 def test_connecting_agent_is_registered_and_receives_all_its_tasks() -> None:
     async def main(harness: DispatcherHarness, connect: Callable[[], AgentEnd]) -> None:
         complete = await connect().open()
-        assert harness.inputs == [RegisterNode(id=NODE, description=NodeDescription(hostname="n1"), version="1")]
+        assert harness.inputs == [RegisterNode(id=NODE, description=NodeDescription(hostname="n1"), version=__version__)]
         assert [task.id for task in complete.tasks] == ["t1"]
         assert complete.tasks[0].name == "shop_web.1.t1"
         assert [content.spec for content in complete.specs] == [a_spec()]
@@ -313,7 +314,7 @@ def test_changed_node_description_in_a_heartbeat_is_registered() -> None:
         changed = NodeDescription(hostname="renamed")
         await agent.stream.send(Heartbeat(description=changed))
         await asyncio.sleep(0.1)
-        assert harness.inputs[-1] == RegisterNode(id=NODE, description=changed, version="1")
+        assert harness.inputs[-1] == RegisterNode(id=NODE, description=changed, version=__version__)
 
     scenario(main)
 
@@ -370,12 +371,10 @@ async def _read(harness: DispatcherHarness, into: list[LogLine], follow: bool = 
         into.extend(block)
 
 
-ONE_BY_ONE = tuple(LogChunk(request=1, at_ns=1, line=b"x") for _ in range(LOG_WINDOW))
 IN_BLOCKS = tuple(LogBlock(request=1, lines=(LogLine(at=Instant(1), stream="stdout", line=b"x"),) * 128) for _ in range(4))
 
 
-@pytest.mark.parametrize("messages", [ONE_BY_ONE, IN_BLOCKS], ids=["older node", "node"])
-def test_agent_may_send_more_log_lines_as_earlier_ones_are_read(messages: tuple[LogChunk | LogBlock, ...]) -> None:
+def test_agent_may_send_more_log_lines_as_earlier_ones_are_read() -> None:
     async def main(harness: DispatcherHarness, connect: Callable[[], AgentEnd]) -> None:
         agent = connect()
         await agent.open()
@@ -384,7 +383,7 @@ def test_agent_may_send_more_log_lines_as_earlier_ones_are_read(messages: tuple[
             group.create_task(_read(harness, lines, follow=True, tail=5))
             request = await agent.next()
             assert request == LogRequest(request=1, task_id=TaskId("t1"), follow=True, tail=5, blocks=True)
-            for message in messages:
+            for message in IN_BLOCKS:
                 await agent.stream.send(message)
             grants = [await agent.next(), await agent.next()]
             assert sum(grant.more for grant in grants) == LOG_WINDOW
@@ -487,17 +486,16 @@ def test_entry_node_is_probed_after_it_has_been_marked_down():
 
 
 @pytest.mark.parametrize(
-    ("status", "level", "host_dies_at", "down_at"),
+    ("status", "host_dies_at", "down_at"),
     [
-        ({"is_daemon_stopping": True}, FEATURE_LEVEL, 999, 70),
-        ({"is_daemon_stopping": True}, FEATURE_LEVEL, 0, 30),
-        ({"is_daemon_stopping": True}, FEATURE_LEVEL, 35, 45),
-        ({"version": "1.2.0"}, FEATURE_LEVEL, 999, 70),
-        ({}, 8, 999, 70),
-        ({}, FEATURE_LEVEL, 999, 30),
+        ({"is_daemon_stopping": True}, 999, 70),
+        ({"is_daemon_stopping": True}, 0, 30),
+        ({"is_daemon_stopping": True}, 35, 45),
+        ({"version": "1.2.0"}, 999, 70),
+        ({}, 999, 30),
     ],
 )
-def test_new_leader_waits_for_a_planned_restart_only_while_the_host_answers(status, level, host_dies_at, down_at):
+def test_new_leader_waits_for_a_planned_restart_only_while_the_host_answers(status, host_dies_at, down_at):
     async def main(harness, connect):
         harness.live_hosts.add("192.0.2.1")
         asyncio.get_running_loop().call_later(host_dies_at, harness.live_hosts.clear)
@@ -506,5 +504,5 @@ def test_new_leader_waits_for_a_planned_restart_only_while_the_host_answers(stat
         await asyncio.sleep(2)
         assert states(harness) == [NodeState.DOWN]
 
-    cluster = Cluster(id="c1", created_at=NOW, feature_level=level)
+    cluster = Cluster(id="c1", created_at=NOW, feature_level=FEATURE_LEVEL)
     scenario(main, *ROWS, cluster, replace(a_node_status(), address="192.0.2.1", **status))

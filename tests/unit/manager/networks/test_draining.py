@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from stackd import __version__
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, Assignments, Hello
 from stackd.api.agent.networks import ROUTING_MESH_FEATURE, NetworkBarrier, NetworkBarrierAck
 from stackd.api.rpc.stream import memory_pair
@@ -44,7 +45,7 @@ class Node:
 
     async def _listen(self, name: str) -> None:
         await self._ours.send(
-            Hello(node_id=NodeId(name), description=NodeDescription(hostname=name, features=WORDS), version="1")
+            Hello(node_id=NodeId(name), description=NodeDescription(hostname=name, features=WORDS), version=__version__)
         )
         while True:
             match await self._ours.receive():

@@ -11,7 +11,6 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.engine.state.model import Cluster, Row
 from stackd.engine.state.networks.network_keys import KEY
-from stackd.engine.state.nodes.features import LEVEL_9_SPECS
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import NodeDescription, NodeState
@@ -29,7 +28,7 @@ HERE = NodeId("n1")
 
 
 def a_node(number: int, **fields) -> NodeStatus:
-    features = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, ROUTING_MESH_FEATURE, LEVEL_9_SPECS, f"{KEY}key{number}")
+    features = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, ROUTING_MESH_FEATURE, f"{KEY}key{number}")
     description = NodeDescription(hostname=f"n{number}", features=features)
     status = NodeStatus(id=NodeId(f"n{number}"), state=NodeState.READY, at=NOW, description=description)
     return replace(status, **{"address": f"192.0.2.{number}", "tunnel_address": f"240.83.0.{number}"} | fields)

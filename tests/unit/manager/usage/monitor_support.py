@@ -5,7 +5,6 @@ from stackd.api.control.stats import StatsHistoryRequest
 from stackd.base.errors import Unavailable
 from stackd.base.time import SECOND
 from stackd.daemon.listeners.service_metrics import service_metrics
-from stackd.engine.state.nodes.features import LEVEL_6_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.manager.control.stats import StatsHandlers
 from stackd.manager.usage.monitor import INTERVAL_SECONDS, UsageMonitor
@@ -20,8 +19,6 @@ class Leader:
 
     def __init__(self):
         self.cluster = cluster = ToyCluster(nodes=2, checked=False)
-        for number in (1, 2):
-            cluster.describe_node(number, features=(LEVEL_6_SPECS,))
         cluster.run(wanted=settings(2))
         cluster.settle()
         self.view, self.away = cluster.view, set()

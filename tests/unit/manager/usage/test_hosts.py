@@ -5,13 +5,12 @@ from types import SimpleNamespace
 
 from stackd.api.agent.usage import HostUsageReport
 from stackd.base.errors import Unavailable
-from stackd.engine.state.nodes.features import LEVEL_9_SPECS
 from stackd.manager.usage.hosts import REUSE_SECONDS, HostUsage
 from tests.support.builders.engine import ToyCluster
 from tests.support.simulator.loop import run
 
 
-def test_viewers_share_a_measurement_which_leaves_out_silent_and_older_nodes():
+def test_viewers_share_a_measurement_which_leaves_out_silent_nodes():
     requests = []
 
     async def ask(query, request, seconds):
@@ -25,9 +24,7 @@ def test_viewers_share_a_measurement_which_leaves_out_silent_and_older_nodes():
         return SimpleNamespace(queries=SimpleNamespace(ask=ask))
 
     async def watch():
-        cluster = ToyCluster(nodes=3, checked=False)
-        for number, features in ((1, (LEVEL_9_SPECS,)), (2, (LEVEL_9_SPECS,)), (3, ())):
-            cluster.describe_node(number, features=features)
+        cluster = ToyCluster(nodes=2, checked=False)
         usage = HostUsage(cluster, session_of)
         together = await asyncio.gather(usage.current(), usage.current())
         await asyncio.sleep(REUSE_SECONDS)

@@ -72,14 +72,11 @@ def test_stack_usage_history_sums_services_of_different_ages_and_forgets_removed
     assert len(leader.monitor.services) == 1
 
 
-def test_stats_list_the_tasks_that_unresponsive_or_outdated_nodes_did_not_measure(leader):
+def test_stats_list_the_tasks_that_an_unresponsive_node_did_not_measure(leader):
     leader.away = {"node1"}
-    leader.cluster.describe_node(2, features=())
     (service,) = run(leader.handlers.stats(StatsRequest(services=("shop_web", "shop_web")), None)).items
-    assert (service.tasks, {one.node: one.error for one in service.unmeasured}) == (
-        (),
-        {"host1": "the node does not respond", "host2": ""},
-    )
+    assert [one.node for one in service.tasks] == ["host2"]
+    assert {one.node: one.error for one in service.unmeasured} == {"host1": "the node does not respond"}
     with pytest.raises(NotFound):
         run(leader.handlers.stats(StatsRequest(services=("nobody",)), None))
 

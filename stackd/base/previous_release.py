@@ -1,0 +1,55 @@
+"""Everything that is sent, stored or served only because release 1.6 needs it. The next release deletes all that is listed.
+
+No current code may decide anything by these flags and fields, which `tests/unit/base/test_previous_release.py` checks.
+"""
+
+from __future__ import annotations
+
+NODE_FEATURES = (
+    "specs-level-6",
+    "specs-level-7",
+    "specs-level-8",
+    "specs-level-9",
+    "specs-level-10",
+    "specs-level-11",
+    "runs-commands",
+    "opens-tasks",
+    "names-on-mixed-networks",
+    "data-paths",
+    "probes-hosts",
+    "side-files",
+    "removes-volumes",
+    "route-rules",
+    "backup:exempt",
+    "backup:held-stacks",
+)
+"""The flags that every node reports. A 1.6 leader would take a node without them for an older one."""
+
+SENT_FIELDS = {
+    "stackd.api.agent.logs:LogChunk": ("end",),
+    "stackd.api.agent.logs:LogRequest": ("blocks",),
+    "stackd.api.control.images:PushedImages": ("takes_layouts",),
+    "stackd.api.control.logs:LogsRequest": ("blocks",),
+    "stackd.api.control.service:ApplyRequest": ("lists_compose_keys",),
+    "stackd.api.control.sources:SourcesView": (
+        "has_environments",
+        "has_cluster_files",
+        "has_auto_builders",
+        "has_directories",
+    ),
+    "stackd.api.control.volumes:Volumes": ("selects_copies",),
+    "stackd.api.transport.join_protocol:JoinRequest": ("knows_data_path_port",),
+}
+"""The fields of messages that every sender sets to True. Those for agents are positional, so they keep their places."""
+
+STORED_FIELDS = {
+    "stackd.engine.state.model:Service": ("reads_label_rules", "orders_routers", "knows_drain_order"),
+    "stackd.engine.state.model:Revision": ("covers_all_services", "has_outcomes"),
+}
+"""The fields of records that are still written. They keep their places, and the conversion of old records may read them."""
+
+SPARE_METHODS = ("stackd.api.cluster:ISSUE_USER", "stackd.api.control.logs:SEARCH_LOGS")
+"""The RPCs that only a 1.6 client calls. `ISSUE_RESTRICTED_USER` and `LOGS` do all that they do."""
+
+REQUEST_MARKS = {"ApplyRequest": "revert_groups", "ListRequest": "deployments"}
+"""A 1.6 client sends no version. It differs from older ones by these keys, which it always sends in these requests."""
