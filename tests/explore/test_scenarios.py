@@ -112,6 +112,7 @@ SCENARIOS = {
     "built registry-outage": "a build that an outage has failed is retried without a person",
     "pair-alone both-crash good": "each stack is reverted by itself, and the repair of one leaves the other alone",
     "pair-staged-alone both-crash good": "a stack is promoted although the other stack of its commit has failed",
+    "pair-staged-alone partner-crash staging-only": "a stack that awaits its promotion doesn't fail the next commit",
     "pair both-crash good": "stacks that were reverted together return together",
     "pair both-crash +partner-rollback": "a rollback succeeds while the other stack of its commit is reverted",
     "pair-staged both-crash good": "the repair of one stack frees the promotion of both",

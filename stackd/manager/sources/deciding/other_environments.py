@@ -24,7 +24,12 @@ async def concerned_stacks(view: View, name: str, snapshot: SourceSnapshot, off_
         return ()
     if previous.label == snapshot.label:
         return previous.concerns
-    earlier = await snapshot.stacks_at(previous.label)
+    # A commit whose changes all wait has no revision. Its stacks must not decide the result of the next commit.
+    status = view.source_statuses.get(name)
+    last_seen = previous.label
+    if status is not None and status.seen not in ("", snapshot.label):
+        last_seen = status.seen
+    earlier = await snapshot.stacks_at(last_seen)
     if earlier is None:
         return ()
     concerned: set[str] = set()

@@ -19,3 +19,12 @@ def test_an_overlay_of_another_environment_is_judged_by_its_stack(tell, update, 
         await expect(await team.push(), code, result)
 
     tell(story, "{environments: {staging: {}}, revert_group: all}")
+
+
+def test_a_stack_that_waits_since_an_earlier_commit_holds_up_no_commit_of_others(tell):
+    async def story(team):
+        await team.wait(await team.commit(blog=app("app:2")), 3)
+        await team.wait(await team.commit(**{"shop.staging": app("app:2")}), 0)
+        await team.wait(await team.commit(**{"blog.staging": app("app:3")}), 3)
+
+    tell(story, "{environments: {staging: {}}, stacks: {blog: {approval: manual}}}")
