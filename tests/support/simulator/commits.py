@@ -75,6 +75,9 @@ KINDS = {
     "nothing deployed changed": 1,
 }
 
+_SETTINGS = {"on_error": "stop", "revert_group": "all"}
+"""The checks judge each commit as a whole. The explorer covers stacks that fail alone."""
+
 _STACK = """\
 services:
   web:
@@ -228,7 +231,7 @@ class CommitSimulation:
             files["new.yaml"] = "services:\n  web:\n    imaeg: img:v1\n"
         may_wait = may_wait and not self.reverts
         manual = frozenset(name for name in STACKS if may_wait and self._rng.random() < MANUAL_SHARE)
-        files[SETTINGS_FILE] = json.dumps({"stacks": {name: {"approval": "manual"} for name in sorted(manual)}})
+        files[SETTINGS_FILE] = json.dumps(_SETTINGS | {"stacks": {name: {"approval": "manual"} for name in sorted(manual)}})
         self.commits.append(Commit(label, subject, files | {"README.md": label}, dict(images), is_broken, manual))
 
     def _text(self, image: str) -> str:
