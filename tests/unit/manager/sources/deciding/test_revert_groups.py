@@ -305,3 +305,13 @@ def test_apply_has_the_same_choice(tell, tmp_path, monkeypatch, settings, option
 def test_an_invalid_group_is_an_error(value):
     with pytest.raises(SpecErrors, match="revert_group"):
         read_settings(f"revert_group: {value}".encode())
+
+
+def test_every_commit_is_judged_by_the_only_stack_of_a_source(tell):
+    async def story(team):
+        await team.push(blog=None)
+        await team.wait(await team.commit(shop=app("bad")), 6)
+        await team.wait(await team.commit(), 6)
+        assert newest_status(team) is not Outcome.DONE
+
+    tell(story)
