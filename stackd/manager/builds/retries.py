@@ -46,7 +46,7 @@ def failure_kind(error: StackdError, last_lines: Sequence[str] = ()) -> FailureK
     """Return what may end a failure. Docker's errors count as passing, unless the output shows a syntax error."""
     code = error.report.code if isinstance(error, FailedOnNode) else error.code
     if not code:
-        return FailureKind.FINAL  # a builder with 1.3 sends none, even if it ran out of memory
+        return FailureKind.FINAL  # an internal error of the builder
     if code == "build.failed" and shows_syntax_error(last_lines):
         return FailureKind.FINAL
     return _KINDS.get(code, FailureKind.PASSING)

@@ -17,8 +17,8 @@ from stackd.spec.stack import Mount, MountType, ServiceSpec, StackSpec, WhenLost
 def deploy_environment(
     view: View, stacks: Iterable[StackSpec], named: NamedEnvironment, preview_ns: int = 0, now: int = 0
 ) -> DeployEnvironment | None:
-    """Return the environment of a deployment, or None if neither it nor any stack has one. A cluster with older managers
-    accepts only None. With `preview_ns`, the stacks are previews, and a new one gets an ID that is derived from `now`.
+    """Return the environment of a deployment, or None if neither it nor any stack has one, so that admission needn't compare
+    environments. With `preview_ns`, the stacks are previews, and a new one gets an ID that is derived from `now`.
     """
     named.check()
     if not (

@@ -100,13 +100,7 @@ class SopsDecryptor:
             return variables.fill(secret.data.decode(errors="surrogateescape")).encode(errors="surrogateescape")
         if not secret.encrypted:
             return secret.data
-        decrypt = partial(self._decrypt_cached, who, secret.data, *split_key(secret.encrypted))
-        data = decrypt(single_lines=is_env_file)
-        deployed = self._view().secrets.get(secret.name)
-        if deployed is None or deployed.digest == self._sealer.secret_digest(data):
-            return data
-        earlier = decrypt(single_lines=True)  # a leader with 1.3 has restored no line breaks, and an upgrade replaces no task
-        return earlier if deployed.digest == self._sealer.secret_digest(earlier) else data
+        return self._decrypt_cached(who, secret.data, *split_key(secret.encrypted), single_lines=is_env_file)
 
     def _decrypt_cached(self, who: KeyUser, encrypted: bytes, path: str, value: str = "", *, single_lines: bool) -> bytes:
         """Return the plaintext of a SOPS-encrypted secret, from the cache if neither the encrypted file nor the usable age

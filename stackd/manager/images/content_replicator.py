@@ -12,9 +12,7 @@ import asyncio
 import logging
 import os
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable
-from contextlib import closing
 from functools import partial
-from typing import BinaryIO
 
 from stackd.api.content import (
     FETCH_CONTENT,
@@ -33,7 +31,7 @@ from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.content.fetcher import ContentFetcher
-from stackd.content.layout import open_joined, stored_layout
+from stackd.content.layout import stored_layout
 from stackd.content.store import NO_ROOM, check_digest
 from stackd.content.uploads import check_upload
 from stackd.engine.state.images.pushed_images import pushed_images
@@ -109,8 +107,7 @@ class ContentReplicator:
 
     @handles(FETCH_CONTENT)
     async def fetch(self, request: FetchContentRequest, caller: Caller) -> AsyncGenerator[ContentPiece]:
-        layout = next((image.layout for image in pushed_images(self._writer.view) if image.content == request.digest), "")
-        with closing(await asyncio.to_thread(self._open, request.digest, layout)) as file:
+        with await asyncio.to_thread(self.store.path(request.digest).open, "rb") as file:
             size = file.seek(0, os.SEEK_END)
             file.seek(request.offset)
             while True:
@@ -118,12 +115,6 @@ class ContentReplicator:
                 yield ContentPiece(data=data, size_bytes=size)
                 if file.tell() >= size:
                     return
-
-    def _open(self, digest: str, layout: str) -> BinaryIO:
-        """Open a blob. An older node knows no layouts, and asks for a whole archive, which is then joined from its `layout`."""
-        if layout and not self.store.has(digest):
-            return open_joined(self.store, stored_layout(self.store, layout))
-        return open(self.store.path(digest), "rb")
 
     @handles(SEND_CONTENT)
     async def receive(self, request: SendContentRequest, caller: Caller) -> ContentArrived:

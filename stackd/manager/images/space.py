@@ -97,7 +97,7 @@ class ImageSpace:
         return [me, *(node for node in others if self._managers.address_of(node) is not None)]
 
     async def _ask(self, node: NodeId, request: FreeContentsRequest) -> ContentRoom | None:
-        """Return a node's room after it has deleted what it can, or None if it is no manager, too old or away."""
+        """Return a node's room after it has deleted what it can, or None if it is no manager, or away."""
         try:
             if node == self._managers.me:
                 return await self._free(request)

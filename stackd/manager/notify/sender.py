@@ -225,15 +225,13 @@ class NotificationSender:
         """
         wanted: defaultdict[str, list[tuple[Notification, str]]] = defaultdict(list)
         mask_of = cache(self._mask_of)
-        is_due = any(
-            attempts.is_due(one, _key(record)) for news, record in found.news for one in self._targets(channel, news, record)
-        )
+        is_due = any(attempts.is_due(one, _key(record)) for _, record in found.news for one in self._targets(channel, record))
         applications = current_applications(self._writer) if is_due else ()
         for private, record in await with_plans(found.news, self._planner if is_due else None, self.controller):
             news = public_notification(private, mask_of(private.stack, record.source))
             news = with_states(news, record.source, applications)
             news = replace(news, link=self._link(record.source, news.commit))
-            for target in self._targets(channel, news, record):
+            for target in self._targets(channel, record):
                 if attempts.lacks(target, _key(record)):
                     wanted[target].append((_with_removal(self._view, news, record), _key(record)))
         deliveries = []
@@ -252,11 +250,8 @@ class NotificationSender:
         owned = (row.name for row in self._view.stacks.values() if row.owner.source == source)
         return mask_of_stacks(self._view, owned if source and not stack else [stack], self._keys.open_blob)
 
-    def _targets(self, channel: str, news: Notification, record: SentNotification) -> tuple[str, ...]:
-        if record.what:
-            return targets_of(self._view, channel, record.stack, record.source)
-        service = self._view.service_named(news.subject)  # the record is from before feature level 6
-        return targets_of(self._view, channel, service.stack if service is not None else "", channel)
+    def _targets(self, channel: str, record: SentNotification) -> tuple[str, ...]:
+        return targets_of(self._view, channel, record.stack, record.source)
 
     async def _notify_target(self, target: str, channel: str, news: tuple[Notification, ...]) -> None:
         try:

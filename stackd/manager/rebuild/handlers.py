@@ -102,7 +102,7 @@ class RebuildHandlers:
 
     async def _list(self, target: BackupTarget) -> list[Snapshot] | StackdError:
         try:
-            return await self._surveyor.list_target(target, {one.name for one in self._writer.view.volumes.values()})
+            return await self._surveyor.list_target(target)
         except StackdError as error:
             return error
 

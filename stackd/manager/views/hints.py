@@ -1,7 +1,7 @@
 """Suggested fixes for task and node errors, chosen by matching the error text.
 
-Text matching is necessary because nodes with older stackd versions report no error codes. Each pattern covers the wording of
-Docker Engine and of stackd's executors, including that of older versions.
+Many errors are Docker Engine's or the program's own, and have no code. Each pattern covers the wording of Docker Engine and of
+stackd's executors.
 """
 
 from __future__ import annotations

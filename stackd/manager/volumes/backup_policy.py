@@ -181,7 +181,7 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
             view, service, backed_up_data(view, service.name, row.spec, service.settings), target_name(view, settings)
         )
         for name in [name for name in persistent_volumes(row.spec) if "{{" in name and view.copies_of(name)]:
-            hint = "use only {{.Task.Slot}}, with or without {{.Service.Name}}, in a volume's name, and upgrade all managers"
+            hint = "use only {{.Task.Slot}}, with or without {{.Service.Name}}, in a volume's name"
             yield WarningView(message=f"the volume {name} can't be backed up, because only its node knows its name", hint=hint)
         if missing := _without_restic(view, service):
             where = ", ".join(missing)

@@ -19,7 +19,7 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.backup_folders import backup_folders, backup_folders_of
-from stackd.engine.state.volumes.copies import copy_on, reports_data
+from stackd.engine.state.volumes.copies import copy_on
 from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.engine.state.volumes.stack_data import latest_rehearsal
 from stackd.manager.core.lookup import node_name
@@ -59,8 +59,6 @@ def folder_access(view: View, name: str, node_id: NodeId, stacks: Collection[str
     if (service := service_backing_up(view, copy_on(view, name, node_id), stacks)) is None:
         hint = f"add `folders: [{name}]` to `x-stackd.backup` of the service that writes to it"
         raise Refused("backup.folder.refused", f"{failure}: no backup settings name it", hint=hint)
-    if not reports_data(view, node_id):
-        raise Refused("backup.folder.refused", f"{failure}: the node runs an older stackd", hint="upgrade the node")
     binds = tuple(one for one in spec_of(view, service.spec).container.mounts if one.type is MountType.BIND)
     return FolderAccess(service=service.id, mounts=binds, allowed=service.allowed)
 
@@ -89,10 +87,5 @@ def _why_unrecorded(view: View, service: Service, path: str) -> str:
     for task in filter(is_live, view.tasks_of_service(service.id)):
         is_running = task.spec == service.spec and view.status_of(task.id).state is TaskState.RUNNING
         if is_running and not copy_on(view, path, task.node_id).holders:
-            node = node_name(view, task.node_id)
-            return (
-                f"it is no directory on a disk of {node}"
-                if reports_data(view, task.node_id)
-                else f"{node} runs an older stackd"
-            )
+            return f"it is no directory on a disk of {node_name(view, task.node_id)}"
     return ""

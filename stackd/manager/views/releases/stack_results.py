@@ -15,7 +15,6 @@ from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.outcomes import OutcomeState
 from stackd.engine.state.model.releases import Release
 from stackd.engine.state.releases.expired import history_around
-from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values import FailureEvidence, RevisionState
 from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
@@ -72,7 +71,7 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
         history = history_around(view, stack, revision) or history
         wanted, rollback = _trace(history, revision)
     if wanted is None:
-        return _result_from_revisions(view, stack, revision)
+        return OVERTAKEN
     state, cause = wanted.state, wanted.cause
     if rollback is not None:
         message = _describe_rollback(history, rollback) + (f": {cause.message}" if cause else "")
@@ -119,38 +118,6 @@ def _describe_rollback(history: Sequence[Release], rollback: Release) -> str:
     if rollback.state is RevisionState.FAILED:
         text += " (which failed too)"
     return text
-
-
-def _result_from_revisions(view: View, stack: str, revision: Revision) -> Finding:
-    """Return the result of a release that has expired below feature level 10, as far as the revisions can tell."""
-    changes = [row for row in revisions_of(view, revision.source) if stack in (row.changed or ())]
-    attempts = [row for row in changes if row.label == revision.label and not row.kind.is_rollback]
-    if revision.kind.is_rollback or not attempts:
-        return OVERTAKEN
-    attempt = attempts[-1]
-    later = changes[changes.index(attempt) + 1 :]
-    if later and later[0].kind.is_rollback:
-        return _rolled_back(stack)
-    if stack == _failed_stack(view, attempt):
-        return Finding(CommitState(attempt.state.value), f"{stack} did not converge")
-    may_be_undone = any(row.kind.is_rollback for row in later)  # only releases record how far a rollback went
-    if attempt.state is RevisionState.CONVERGED and not may_be_undone:
-        return CONVERGED
-    return OVERTAKEN
-
-
-def _failed_stack(view: View, revision: Revision) -> str:
-    """Return the stack of the service that a revision's cause names, or "" if that isn't certain.
-
-    Only the name is left of a removed service, and `a_b_web` fits both the stacks `a` and `a_b`.
-    """
-    if revision.cause is None:
-        return ""
-    service = view.service_named(revision.cause.service)
-    if service is not None and service.created_at <= revision.created_at:
-        return service.stack
-    candidates = [name for name in revision.changed or () if revision.cause.service.startswith(f"{name}_")]
-    return candidates[0] if len(candidates) == 1 else ""
 
 
 def rollback_of(history: Sequence[Release], release: Release) -> Release | None:

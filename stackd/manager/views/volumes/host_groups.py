@@ -12,7 +12,6 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.copies import reports_data
 from stackd.engine.state.volumes.disposable import disposable_targets
 from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_folders
 from stackd.manager.core.lookup import node_name
@@ -78,16 +77,14 @@ def data_left_behind(before: View, after: View, tasks: Iterable[Task]) -> tuple[
 
 
 def _movable_data(view: View, service: Service, task: Task, spec: TaskSpec) -> Iterator[str]:
-    """Describe what a task has on its node besides named volumes. Of a node that doesn't report it, assume the worst."""
-    found, is_known = view.status_of(task.id).data, reports_data(view, task.node_id)
+    """Describe what a task has on its node besides named volumes."""
+    found = view.status_of(task.id).data
     disposable = disposable_targets(view, service, spec, task.slot)
     if service.settings.host_folders is not HostFolders.SYNCED:
         reported = {mount.name for mount in found}
         for path, mount in writable_folders(spec).items():
-            if mount.target not in disposable and (path in reported or not is_known):
+            if mount.target not in disposable and path in reported:
                 yield f"the host folder {path}"
     targets = [mount.target for mount in spec.container.mounts if mount_kind(mount) is MountKind.ANONYMOUS_VOLUME]
     targets += (one.target for one in found if not is_folder(one.name))
     yield from (f"the anonymous volume at {target}" for target in dict.fromkeys(targets) if target not in disposable)
-    if spec.lifecycle and not is_known:
-        yield "any anonymous volumes of its image"

@@ -16,7 +16,6 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.copies import reports_data
 from stackd.engine.state.volumes.disposable import disposable_targets
 from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_mounts
 from stackd.engine.state.volumes.written_directories import SHARING_HINT, Directory, written_directories
@@ -170,7 +169,7 @@ def _task_directories(view: View, service: Service, task: Task, spec: TaskSpec) 
     """Yield what a task writes to and might share, with its path in the container."""
     status = view.status_of(task.id)
     reported = {mount.target for mount in status.data}
-    has_reported = task.slot and status.state is TaskState.RUNNING and reports_data(view, task.node_id)
+    has_reported = task.slot and status.state is TaskState.RUNNING
     for directory, mount in written_directories(service, spec, task.node_id):
         if is_folder(directory.name) and mount.target not in reported:
             if not holds_database(spec.container, mount.target):
