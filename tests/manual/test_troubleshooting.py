@@ -11,6 +11,8 @@ from tests.manual.reader import IDLE
 from tests.support.builders.sources import Repository
 
 PAGE = Page("operations/troubleshooting.md")
+PAUSES = {"update_config": {"monitor": "100ms", "failure_action": "pause"}}
+"""Keeps a failed release, so that its symptom stays."""
 
 
 @pytest.mark.needs("git")
@@ -27,14 +29,14 @@ def test_the_commands_show_the_cause_of_each_symptom(tmp_path):
         user.type(re.search(r"`(stackd node update.*?)`", user.follow(PAGE["Troubleshooting"]))[1])
         user.manager.converged("shop_web")
 
-        apply(web_stack(command=["sh", "-c", "echo no such table; exit 3"]))
+        apply(web_stack(command=["sh", "-c", "echo no such table; exit 3"], deploy=PAUSES))
         type_until(user, PAGE["A task keeps restarting"].command(0), "task: non-zero exit (3)")
         assert "no such table" in user.follow(PAGE["A task keeps restarting"], 1)
         assert "--source" not in user.type("stackd rollback", code=3)
         assert "Rollback of shop to release" in user.type(PAGE.quoted("stackd rollback"))
         assert task_ids(user)
 
-        apply(web_stack(image="localhost:5000/typo:1"))
+        apply(web_stack(image="localhost:5000/typo:1", deploy=PAUSES))
         type_until(user, PAGE["A task has a node but doesn't start"].command(), "refused")
 
         for volume in ("data", "renamed"):

@@ -55,10 +55,11 @@ def test_options_take_effect_and_closing_a_stream_ends_its_process(node):
 
 
 def test_apply_returns_the_warnings_about_the_file_and_the_plan(node):
-    Path("stack.yaml").write_text("name: shop\nservices:\n  web: {image: app, build: ., command: [sleep, '600']}\n")
+    clash = "ports: ['80:80'], x-stackd: {route: 'shop.test:80'}, deploy: {replicas: 0}"
+    Path("stack.yaml").write_text(f"name: shop\nservices:\n  web: {{image: app, build: ., {clash}}}\n")
     of_file, *of_plan = Client(node.host).apply("stack.yaml", wait=False).warnings
     assert of_file.message.startswith("stack.yaml:3:")
-    assert any("executor" in one.hint for one in of_plan)
+    assert any("remove the port" in one.hint for one in of_plan)
 
 
 def test_errors_have_their_code_and_position(tmp_path):

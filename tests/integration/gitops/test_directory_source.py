@@ -126,7 +126,7 @@ def test_stack_stays_as_it_is_while_a_file_is_missing_and_other_stacks_change(ro
 WITH_WORKER = a_stack_file("app:1", "  worker:\n    image: worker:1\n")
 
 
-@pytest.mark.parametrize("settings", ["{}", "on_error: skip-stack"])
+@pytest.mark.parametrize("settings", ["{}", "on_error: stop"])
 @pytest.mark.parametrize("first_write", [None, "", "services:\n  web:\n"])
 def test_service_stays_while_its_file_is_half_written(root, settings, first_write):
     write(root, {".stackd.yaml": settings, "shop.yaml": WITH_WORKER})

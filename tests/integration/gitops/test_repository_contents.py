@@ -109,9 +109,16 @@ def test_stack_is_not_pruned_when_its_directory_becomes_a_submodule_or_broken_sy
     change: Callable[[Repository], None], why: str, repository: Repository, mirrors: Path
 ) -> None:
     four_stacks(repository)
-    with pytest.raises(SpecErrors, match=f'cannot read the stack "b": b {why}') as caught:
-        synced(a_source(repository, mirrors, "prod"), lambda: change(repository))
-    assert [problem.code for problem in caught.value.problems] == ["source.stack.hidden"]
+
+    async def main() -> None:
+        async with synced_cluster(a_source(repository, mirrors, "prod")) as cluster:
+            await cluster.watcher.sync_now()
+            change(repository)
+            with pytest.raises(StackdError, match=f'cannot read the stack "b": b {why}') as caught:
+                await cluster.watcher.sync_now()
+            assert (caught.value.code, cluster.stacks) == ("source.stack.skipped", set("abcd"))
+
+    asyncio.run(main())
 
 
 def test_unreadable_stack_is_pruned_after_approval(repository: Repository, mirrors: Path) -> None:
@@ -128,7 +135,7 @@ def test_unreadable_stack_is_pruned_after_approval(repository: Repository, mirro
     ],
 )
 def test_lfs_pointer_or_git_crypt_file_is_not_deployed(content: str, what: str, repository: Repository, mirrors: Path) -> None:
-    repository.commit({"web.yaml": WITH_CONFIG, "site.conf": content})
+    repository.commit({".stackd.yaml": "on_error: stop", "web.yaml": WITH_CONFIG, "site.conf": content})
     with pytest.raises(SpecErrors, match=what) as caught:
         synced(a_source(repository, mirrors))
     (problem,) = caught.value.problems
@@ -149,7 +156,7 @@ def test_submodules_cause_one_warning_and_referencing_a_file_in_one_is_an_error(
     assert warning.code == "source.submodule.ignored"
     assert "apps/one, apps/three, apps/two and others" in warning.message
     repository.commit({"web.yaml": WITH_CONFIG.replace("site.conf", "lib/site.conf")})
-    with pytest.raises(SpecErrors, match=r'"lib/site\.conf" is in the submodule "lib"'):
+    with pytest.raises(StackdError, match=r'"lib/site\.conf" is in the submodule "lib"'):
         synced(a_source(repository, mirrors))
     with pytest.raises(StackdError, match='"apps/one" is a submodule'):
         synced(a_source(repository, mirrors, "apps/one"))
