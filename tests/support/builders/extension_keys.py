@@ -73,11 +73,11 @@ def file_with(*keys: ExtensionKey) -> bytes:
 
 
 def merged(base: bytes, *overrides: bytes) -> StackDocument:
-    """Read and merge files, without checking whether their keys fit together."""
+    """Read and merge files, without filling in defaults or checking whether their keys fit together."""
     context = LoadContext("shop.yaml", "shop", DictFiles({}), {})
     loaded = load_document(base, context, [FileText(text, "override.yaml") for text in overrides])
     loaded.problems.raise_errors()
-    return loaded.document
+    return loaded.written
 
 
 def settings_with(field: str) -> ServiceSettings:

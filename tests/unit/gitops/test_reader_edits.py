@@ -43,5 +43,5 @@ def test_reading_a_commit_does_not_depend_on_the_commits_read_before(seed: int) 
 
 def test_a_stack_file_that_could_not_be_read_is_read_again_in_the_next_commit() -> None:
     reader = StackReader({})
-    assert reader.read(text_tree({"a/stack.yaml": LFS_POINTER}), "ops").problems
-    assert not reader.read(text_tree({"a/stack.yaml": app()}), "ops").problems
+    assert reader.read(text_tree({"a/stack.yaml": LFS_POINTER}), "ops").all_errors
+    assert not reader.read(text_tree({"a/stack.yaml": app()}), "ops").all_errors

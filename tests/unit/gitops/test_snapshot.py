@@ -51,7 +51,7 @@ def read(root: Path, key: bytes = b"") -> ReadResult:
 def test_stack_reader_reads_all_stacks_in_a_directory(tmp_path: Path) -> None:
     write(tmp_path, {"blog.yaml": a_stack_file(), "shop/stack.yaml": "name: store\n" + a_stack_file("app:${TAG}")})
     found = read(tmp_path)
-    assert not found.problems
+    assert not found.all_errors
     assert [(stack.file, stack.spec.name) for stack in found.stacks] == [("blog.yaml", "blog"), ("shop/stack.yaml", "store")]
     assert found.stacks[1].spec.services[0].task.container.image == "app:7"
 
@@ -59,26 +59,26 @@ def test_stack_reader_reads_all_stacks_in_a_directory(tmp_path: Path) -> None:
 def test_stack_reader_reports_errors_from_all_files_at_once(tmp_path: Path) -> None:
     write(tmp_path, {"a.yaml": "services: {web: {imaeg: x}}", "b.yaml": "services: [", "good.yaml": a_stack_file()})
     found = read(tmp_path)
-    assert {problem.position.file for problem in found.problems if problem.position} == {"a.yaml", "b.yaml"}
+    assert {problem.position.file for problem in found.all_errors if problem.position} == {"a.yaml", "b.yaml"}
     assert [stack.spec.name for stack in found.stacks] == ["good"]
 
 
 def test_two_files_with_the_same_stack_name_are_an_error(tmp_path: Path) -> None:
     write(tmp_path, {"shop.yaml": a_stack_file(), "shop/stack.yaml": a_stack_file()})
     found = read(tmp_path)
-    assert [problem.code for problem in found.problems] == ["source.stack.duplicate"]
-    assert "shop.yaml and shop/stack.yaml" in found.problems[0].message
+    assert [problem.code for problem in found.all_errors] == ["source.stack.duplicate"]
+    assert "shop.yaml and shop/stack.yaml" in found.all_errors[0].message
 
 
 def test_stack_file_over_the_size_limit_is_an_error(tmp_path: Path) -> None:
     with (tmp_path / "huge.yaml").open("wb") as file:
         file.truncate(1 << 40)
-    assert [problem.code for problem in read(tmp_path).problems] == ["spec.limit.size"]
+    assert [problem.code for problem in read(tmp_path).all_errors] == ["spec.limit.size"]
 
 
 def test_broken_stack_file_symlink_is_an_error_not_a_deleted_stack(tmp_path: Path) -> None:
     (tmp_path / "shop.yaml").symlink_to("gone.yaml")
-    problem = read(tmp_path).problems[0]
+    problem = read(tmp_path).all_errors[0]
     assert problem.code == "spec.file.missing"
     assert problem.position is not None
     assert problem.position.file == "shop.yaml"
@@ -109,11 +109,11 @@ def test_stack_is_reparsed_when_a_referenced_file_changes(tmp_path: Path, monkey
 def test_stack_is_reparsed_when_a_missing_referenced_file_appears(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write(tmp_path, {"b.yaml": WITH_CONFIG})
     counted = CountingReader(monkeypatch)
-    assert [problem.code for problem in counted.read(tmp_path).problems] == ["spec.file.missing"]
+    assert [problem.code for problem in counted.read(tmp_path).all_errors] == ["spec.file.missing"]
     counted.read(tmp_path)
     assert counted.parsed == []
     write(tmp_path, {"motd.txt": "hello"})
-    assert not counted.read(tmp_path).problems
+    assert not counted.read(tmp_path).all_errors
 
 
 def test_stack_uses_the_dotenv_file_in_its_own_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -137,13 +137,13 @@ def test_stack_reader_warns_about_an_unset_variable(tmp_path: Path) -> None:
 
 def test_error_in_a_file_shared_by_stacks_is_reported_once(tmp_path: Path) -> None:
     write(tmp_path, {".env": "oops oops", "a.yaml": a_stack_file(), "b.yaml": a_stack_file()})
-    assert [str(problem.position) for problem in read(tmp_path).problems] == [".env:1:1"]
+    assert [str(problem.position) for problem in read(tmp_path).all_errors] == [".env:1:1"]
 
 
 def test_include_and_extends_cannot_read_files_outside_the_gitops_directory(tmp_path: Path) -> None:
     write(tmp_path, {"outside.yml": a_stack_file(), "source/a/stack.yaml": "include: [../parts/db.yml, ../../outside.yml]"})
     write(tmp_path, {"source/parts/db.yml": "services: {db: {image: x, extends: {file: /x.yml, service: x}}}"})
-    assert [(str(problem.position), problem.code) for problem in read(tmp_path / "source").problems] == [
+    assert [(str(problem.position), problem.code) for problem in read(tmp_path / "source").all_errors] == [
         ("a/stack.yaml:1:28", "spec.file.escapes"),
         ("parts/db.yml:1:36", "spec.file.escapes"),
     ]
@@ -184,7 +184,7 @@ OVERRIDE = "services: {web: {environment: {MODE: production}}}\n"
 def test_compose_override_file_causes_a_warning_but_no_error(tmp_path: Path, folder: str) -> None:
     write(tmp_path, {f"{folder}compose.yaml": a_stack_file(), f"{folder}compose.override.yaml": OVERRIDE})
     found = read(tmp_path)
-    assert (len(found.stacks), found.problems) == (1, ())
+    assert (len(found.stacks), found.all_errors) == (1, ())
     assert [warning.position and warning.position.file for warning in found.warnings] == [f"{folder}compose.override.yaml"]
 
 
@@ -199,4 +199,4 @@ def test_compose_override_file_in_the_repository_root_is_a_stack_if_it_sets_a_na
     write(tmp_path, named)
     assert {stack.spec.name for stack in read(tmp_path).stacks} == {"source", "other"}
     write(tmp_path, {**named, "compose.override.yaml": "name: other\nservices: {web: {imaeg: x}}\n"})
-    assert "spec.key.unknown" in {problem.code for problem in read(tmp_path).problems}
+    assert "spec.key.unknown" in {problem.code for problem in read(tmp_path).all_errors}

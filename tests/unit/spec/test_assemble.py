@@ -14,7 +14,7 @@ from stackd.spec.files import DictFiles
 from stackd.spec.load import LoadedStack, load_document, load_stack
 from stackd.spec.load_context import FileText, LoadContext
 from stackd.spec.render import render
-from stackd.spec.stack import MountType, RestartCondition, ServiceSettings, ServiceSpec
+from stackd.spec.stack import FailureAction, MountType, RestartCondition, ServiceSpec, UpdateConfig
 from tests.support.stack_files.official_client import DIRECTORY, ENVIRONMENT, differences, read_yaml
 
 MERGED = Path(__file__).parents[2] / "fixtures" / "merged"
@@ -56,7 +56,7 @@ def test_override_file_is_merged_like_the_docker_cli_does() -> None:
         LoadContext("base.yml", None, DictFiles({}, directory=DIRECTORY), ENVIRONMENT),
         [FileText((MERGED / "override.yml").read_bytes(), "override.yml")],
     )
-    ours = read_yaml(render_text(render(loaded.document, DIRECTORY, ENVIRONMENT)))
+    ours = read_yaml(render_text(render(loaded.written, DIRECTORY, ENVIRONMENT)))
     assert differences(ours, read_yaml((MERGED / "config.yml").read_bytes())) == [
         # In stackd, false and zero also override. The Docker CLI treats them as unset.
         ".services.web.init: False is not True",
@@ -259,7 +259,7 @@ def test_reset_and_override_tags_discard_base_values() -> None:
     assert web.task.container.healthcheck is not None
     assert (web.task.container.healthcheck.test, web.task.container.healthcheck.retries) == (("CMD", "x"), 0)
     assert (web.task.fence, web.task.container.user) == (False, "")
-    assert web.settings.update == ServiceSettings().update
+    assert web.settings.update == UpdateConfig(failure_action=FailureAction.ROLLBACK)
 
 
 def test_reset_and_override_tags_apply_to_extends_and_include() -> None:
@@ -480,7 +480,11 @@ def test_top_level_x_stackd_of_an_override_applies_to_all_services() -> None:
         "x-stackd: {fence: true}",
     )
     a, b, c = load(*texts, files=files).spec.services
-    assert [(each.task.executor, each.task.fence) for each in (a, b, c)] == [("", True), ("", False), ("docker", True)]
+    assert [(each.task.executor, each.task.fence) for each in (a, b, c)] == [
+        ("container", True),
+        ("container", False),
+        ("docker", True),
+    ]
 
 
 def test_extends_merges_x_stackd_and_keeps_settings_that_only_the_base_service_has() -> None:

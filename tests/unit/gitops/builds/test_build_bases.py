@@ -17,7 +17,7 @@ def read(services, files=(), environment=()):
 
 def build_of_web(services, files=()):
     found = read(services, files)
-    assert not found.problems
+    assert not found.all_errors
     (stack,) = found.stacks
     inputs = unbuilt_inputs(stack.spec.services[-1].task.container.image)
     return inputs, stack.recipes.get(inputs)
@@ -67,9 +67,9 @@ def test_a_name_that_means_something_else_is_left_alone(services, dockerfile):
     ],
 )
 def test_what_cannot_be_built_is_refused_by_name_only_if_builds_are_on(services, files, words):
-    (problem,) = read(services, files).problems
+    (problem,) = read(services, files).all_errors
     assert words in problem.message
-    assert not read(services, files | {".stackd.yaml": "dialect: compose"}).problems
+    assert not read(services, files | {".stackd.yaml": "dialect: compose"}).all_errors
 
 
 def test_the_build_of_an_inactive_service_gets_no_variable_of_the_daemon():

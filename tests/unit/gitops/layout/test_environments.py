@@ -41,7 +41,7 @@ def test_overlays_are_merged_and_the_suffix_renames_the_stack_with_its_volumes(t
 
 def test_environment_overlay_files_are_ignored_when_no_environment_is_selected(tmp_path):
     found = read(tmp_path, SHOP | {"shop.yaml": "name: a\n" + app(), "shop.staging.yaml": "name: b\n" + app()})
-    assert (found.problems, found.stack_names()) == ((), {"shop", "a", "b"})
+    assert (found.problems, found.broken, found.stack_names()) == ((), (), {"shop", "a", "b"})
     assert next(one for one in found.stacks if one.spec.name == "shop").spec.services[0].task.container.image == "app:1"
 
 
@@ -49,7 +49,7 @@ def test_environment_overlay_file_in_the_repository_root_is_not_loaded_as_its_ow
     files = LISTED | {"shop.yaml": app(), "shop.staging.yaml": "name: shop\n" + app("app:2")}
     for name, image in (("staging", "app:2"), ("production", "app:1")):
         found = read(tmp_path, files, name)
-        assert (found.problems, found.skipped) == ((), {})
+        assert (found.problems, found.broken, found.skipped) == ((), (), {})
         assert [one.spec.services[0].task.container.image for one in found.stacks] == [image]
 
 
@@ -93,7 +93,7 @@ def test_files_with_other_purposes_are_not_taken_for_misspelt_overlays(tmp_path)
         "values.dev.yaml": "a: 2",
     }
     found = read(tmp_path, LISTED | SHOP | others, "production")
-    assert (found.problems, found.stack_names()) == ((), {"shop", "wiki"})
+    assert (found.problems, found.broken, found.stack_names()) == ((), (), {"shop", "wiki"})
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_stack_restricted_to_one_environment_is_pruned_normally_in_the_other_env
     files = LISTED | SHOP | mail
     assert read(tmp_path, files, "staging", "-s").stack_names() == {"shop-s", "mail-s"}
     found = read(tmp_path, files, "production")
-    assert (found.problems, found.warnings, found.stack_names()) == ((), (), {"shop"})
+    assert (found.problems, found.broken, found.warnings, found.stack_names()) == ((), (), (), {"shop"})
     owned = {"shop": "shop/stack.yaml", "mail": next(iter(mail))}
     assert (hidden_stacks(owned, found), choose_removals(owned, found).prune) == ({}, ("mail",))
 

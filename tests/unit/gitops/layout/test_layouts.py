@@ -37,7 +37,7 @@ def create(path, name):
 def test_git_source_finds_the_stacks_in_common_repository_layouts_without_settings(tmp_path, name, kind):
     layout = create(tmp_path, name)
     found = read(tmp_path, kind=kind)
-    assert (found.problems, found.stack_names()) == ((), set(layout.stacks))
+    assert (found.problems, found.broken, found.stack_names()) == ((), (), set(layout.stacks))
 
 
 @pytest.mark.parametrize("name", LAYOUTS)
@@ -65,7 +65,7 @@ def test_invalid_settings_stop_the_whole_commit(tmp_path, settings):
     [
         ("shop.yaml", {"shop.yaml": "title: Shop\n"}),
         ("shop/compose.yaml", {"shop/compose.yaml": STACK, ".stackd.yaml": "exclude: [shop]\n"}),
-        ("shop/compose.yaml", {"shop/shop.yaml": STACK}),
+        ("shop/compose.yaml", {"shop/compose.dev.yaml": STACK}),
         ("apps/shop.yaml", {"apps/shop.yaml": STACK}),
     ],
 )
@@ -122,7 +122,7 @@ def test_patterns_match_like_those_of_gitignore(pattern, path, expected):
 
 def mounts(tmp_path, volumes, files):
     found = read(tmp_path, {"a/compose.yaml": stack(f"volumes: {volumes}", "volumes: {taken: }\n"), **files})
-    return found.problems or found.stacks[0].spec.services[0].task.container.mounts
+    return [one.problem for one in found.broken] or found.stacks[0].spec.services[0].task.container.mounts
 
 
 def test_writable_directory_from_git_becomes_a_prefilled_volume_but_a_single_file_stays_synced(tmp_path):

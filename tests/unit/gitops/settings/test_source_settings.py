@@ -106,7 +106,7 @@ def test_invalid_stackd_yaml_is_a_gitops_sync_error_until_fixed(tmp_path: Path) 
     reader = StackReader({})
     assert [problem.code for problem in read(tmp_path, reader).problems] == ["source.settings.value"]
     write(tmp_path, {".stackd.yaml": "approval: manual"})
-    assert read(tmp_path, reader).problems == ()
+    assert read(tmp_path, reader).all_errors == ()
 
 
 @pytest.mark.parametrize(
@@ -122,7 +122,7 @@ def test_rules_in_stackd_yaml_for_an_unknown_stack_or_directory_cause_a_warning(
 ) -> None:
     write(tmp_path, {"prod/shop/stack.yaml": a_stack_file(), ".stackd.yaml": json.dumps(settings)})
     found = read(tmp_path)
-    assert not found.problems
+    assert not found.all_errors
     assert [warning.hint for warning in found.warnings] == ([hint] if hint else [])
 
 

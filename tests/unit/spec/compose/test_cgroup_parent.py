@@ -1,13 +1,10 @@
-"""`cgroup_parent`, which earlier releases ignored, applies only where it is confirmed, allowed and understood."""
+"""`cgroup_parent`, which earlier releases ignored, applies only where it is confirmed and allowed."""
 
 from __future__ import annotations
 
 import pytest
 
-from stackd.base.levels import required_level
-from stackd.engine.schedule.node_info import TaskRequirements
 from stackd.engine.state.host_policy import DATA_FOLDERS, denied_access, host_access_of
-from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from tests.support.builders.spec import a_service, load, service_file
 
 CONFIRMED = "cgroup_parent: /srv/batch\nx-stackd: {confirm: [cgroup_parent]}"
@@ -35,9 +32,3 @@ def test_service_confirms_an_inherited_cgroup_parent_only_for_itself():
 def test_cgroup_parent_needs_host_access_even_if_it_looks_like_an_allowed_path():
     (denied,) = denied_access(host_access_of(a_service(CONFIRMED).task), DATA_FOLDERS)
     assert (denied.key, denied.what) == ("cgroup_parent", "joins the host's cgroup /srv/batch")
-
-
-def test_cgroup_parent_needs_upgraded_managers_and_an_upgraded_node():
-    task = a_service(CONFIRMED).task
-    assert required_level(task) == (7, "cgroup_parent")
-    assert TaskRequirements.of(task).newer_settings == LEVEL_7_SPECS

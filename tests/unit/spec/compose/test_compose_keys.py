@@ -41,7 +41,8 @@ def test_gpus_key_and_device_reservation_for_all_gpus_are_equivalent(settings):
 
 @pytest.mark.parametrize("key", ["container_name: x", "network_mode: none", "pid: host", "expose: [1]", "ipc: service:x"])
 def test_compose_key_that_older_releases_ignored_is_recorded_without_changing_the_task_spec(key):
-    service, plain = a_service(key), a_service()
+    waits = "x-stackd: {update: {wait_for_ports: true}}\n"  # the default depends on `expose`
+    service, plain = a_service(waits + key), a_service(waits)
     assert (service.task, service.settings, len(service.compose_keys)) == (plain.task, plain.settings, 1)
 
 

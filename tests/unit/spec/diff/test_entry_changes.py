@@ -27,8 +27,8 @@ def fields(before, after):
         ("", "command: run", ["command.0 (nothing) -> run"]),
         ("ports: ['80:80']", "ports: ['81:80']", ["ports 80:80/tcp -> (nothing)", "ports (nothing) -> 81:80/tcp"]),
         (
-            "volumes: ['/a:/a:ro']",
-            "volumes: ['/a:/a', '/b:/b']",
+            "volumes: ['/a:/a:ro', '/c:/c']",
+            "volumes: ['/a:/a', '/b:/b', '/c:/c']",
             ["volumes./a.read_only true -> false", "volumes (nothing) -> /b:/b"],
         ),
         ("x-stackd: {route: 'a.test:80'}", "x-stackd: {route: 'a.test:81'}", ["x-stackd.route.a.test.port 80 -> 81"]),

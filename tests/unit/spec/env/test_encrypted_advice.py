@@ -19,7 +19,7 @@ SECRET = "secrets: {key: {file: sandbox.env}}"
 def warnings_of(code, stack, environment="staging", overlay="services: {}"):
     tree = text_tree(FILES | {"shop.yaml": stack} | ({"shop.staging.yaml": overlay} if environment else {}))
     found = StackReader({}, named_environment=NamedEnvironment(environment)).read(tree, "ops")
-    assert found.problems == ()
+    assert found.all_errors == ()
     return [warning for warning in found.warnings if warning.code == code]
 
 

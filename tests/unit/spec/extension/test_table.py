@@ -46,7 +46,7 @@ def test_records_declare_the_fields_of_a_key(key):
 
 
 def test_each_field_belongs_to_one_key():
-    declared = [key.field for key in EXTENSION_KEYS if key.field] + ["closed_ports", "corrections", "loose_pins"]
+    declared = [key.field for key in EXTENSION_KEYS if key.field] + ["closed_ports", "filled_fields", "loose_pins"]
     assert sorted(declared) == sorted(Extension.__struct_fields__), "give each field one row in spec/extension/table.py"
     stored = [stored.field for _, stored in STORED_FIELDS]
     assert sorted(stored) == sorted(set(stored))

@@ -25,9 +25,9 @@ def test_unhealthy_overrides_the_dialect(own, top, keeps):
     assert service(own, top).task.keeps_unhealthy is keeps
 
 
-def test_joining_a_group_replaces_no_task():
-    grouped = service("update: {group: kv}")
-    assert (grouped.settings.update_group, grouped.task) == ("kv", service().task)
+def test_the_group_is_no_part_of_a_task():
+    grouped = service("unhealthy: replace, update: {group: kv}")
+    assert (grouped.settings.update_group, grouped.task) == ("kv", service("unhealthy: replace").task)
 
 
 def test_job_cannot_join_a_group():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec import structs
 
 from stackd.base.time import MINUTE, SECOND
 from stackd.spec.stack import (
@@ -42,9 +43,23 @@ from stackd.spec.stack import (
     UpdateOrder,
 )
 from stackd.spec.stack.digest import blob_digest, spec_digest
+from stackd.spec.stack.service import Membership, OnFailure
 from tests.support.builders.spec import EVERY_KEY, FURTHER_KEYS, a_service, load, service_file
 
 SITE = blob_digest(b"listen 80;\n")
+
+FILLED = ServiceSettings(
+    update=UpdateConfig(failure_action=FailureAction.ROLLBACK),
+    on_failure=OnFailure.REVERT_UNLESS_DATA,
+    pin_image=True,
+    max_restart_delay_ns=MINUTE,
+    holds_connections=True,
+)
+"""The settings of a service that has no data and no ports."""
+
+
+def as_written_out(service: ServiceSpec) -> ServiceSpec:
+    return structs.replace(service, filled_fields=(), loose_pins=())
 
 
 def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
@@ -97,6 +112,7 @@ def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
                 Port(target=80, published=8080),
             ),
             networks=(NetworkAttachment(network="shop_default", aliases=("web",)),),
+            executor="container",
         ),
         settings=ServiceSettings(
             replicas=1,
@@ -110,6 +126,10 @@ def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
                 order=UpdateOrder.STOP_FIRST,
             ),
             rollback=UpdateConfig(parallelism=0, failure_action=FailureAction.CONTINUE),
+            on_failure=OnFailure.REVERT_UNLESS_DATA,
+            pin_image=True,
+            update_group="web",
+            members=Membership.WITH_DATA,
         ),
     )
     agent = ServiceSpec(
@@ -118,11 +138,13 @@ def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
             container=ContainerSpec(image="agent"),
             restart=RestartPolicy(condition=RestartCondition.ON_FAILURE, max_attempts=2),
             networks=(NetworkAttachment(network="shop_default", aliases=("agent",)),),
+            executor="container",
         ),
-        settings=ServiceSettings(mode=ServiceMode.GLOBAL, replicas=0),
+        settings=structs.replace(FILLED, mode=ServiceMode.GLOBAL, replicas=0),
     )
     loaded = load(EVERY_KEY)
-    assert loaded.spec == StackSpec(
+    services = tuple(map(as_written_out, loaded.spec.services))
+    assert structs.replace(loaded.spec, services=services) == StackSpec(
         name="shop",
         services=(agent, web),
         configs=(ConfigSpec(name="shop_site", digest=SITE, data=b"listen 80;\n"),),
@@ -135,9 +157,11 @@ def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
 
 def test_service_with_only_an_image_gets_all_defaults() -> None:
     task = TaskSpec(
-        container=ContainerSpec(image="nginx"), networks=(NetworkAttachment(network="shop_default", aliases=("web",)),)
+        container=ContainerSpec(image="nginx"),
+        networks=(NetworkAttachment(network="shop_default", aliases=("web",)),),
+        executor="container",
     )
-    assert a_service() == ServiceSpec(name="web", task=task)
+    assert as_written_out(a_service()) == ServiceSpec(name="web", task=task, settings=structs.replace(FILLED, max_crashes=3))
 
 
 @pytest.mark.parametrize(
@@ -201,7 +225,7 @@ def test_empty_command_selects_the_image_default(command: str) -> None:
 
 
 def test_string_healthcheck_is_a_shell_command() -> None:
-    healthcheck = a_service("healthcheck: {test: curl localhost}").task.container.healthcheck
+    healthcheck = a_service("healthcheck: {test: curl localhost, start_period: 0s}").task.container.healthcheck
     assert healthcheck == Healthcheck(test=("CMD-SHELL", "curl localhost"))
 
 

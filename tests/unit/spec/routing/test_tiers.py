@@ -1,4 +1,4 @@
-"""Tests of what the `defaults` line fills in for the services behind a route."""
+"""Tests of what the defaults fill in for the services behind a route."""
 
 import json
 
@@ -10,12 +10,12 @@ START_FIRST = ("start-first", "start-first", ("update_config.order", "rollback_c
 STOP_FIRST = ("stop-first", "stop-first", ())
 
 
-def tier(keys=None, *, name="app", line="1.3", proxy=None, **others):
+def tier(keys=None, *, name="app", proxy=None, **others):
     services = {
         "proxy": {"image": "nginx", "x-stackd": {"route": "shop.example.com:80"}} | (proxy or {"depends_on": [name]}),
         name: {"image": "shop"} | (keys or {}),
     }
-    stack = {"x-stackd": {"defaults": line} if line else {}, "services": services | others}
+    stack = {"services": services | others}
     return next(service for service in load(json.dumps(stack)).spec.services if service.name == name)
 
 
@@ -23,9 +23,8 @@ def orders(service):
     return service.settings.update.order, service.settings.rollback.order, service.settings.unless_silent
 
 
-def test_a_tier_behind_a_route_starts_first_only_with_the_newer_line():
+def test_a_tier_behind_a_route_starts_first():
     assert orders(tier()) == START_FIRST
-    assert orders(tier(line="1.2")) == STOP_FIRST
 
 
 def test_a_tier_may_be_behind_a_link_or_another_tier():
@@ -77,11 +76,9 @@ def test_an_explicit_order_holds_whether_or_not_the_tier_listens(deploy, expecte
     assert orders(tier({"deploy": deploy})) == expected
 
 
-@pytest.mark.parametrize(("line", "holds", "owes"), [("", None, None), ("1.2", True, None), ("1.3", True, True)])
-def test_either_line_holds_connections_and_the_newer_one_requires_exposed_ports(line, holds, owes):
-    service = tier({"expose": [8000]}, line=line)
-    assert (service.settings.holds_connections, service.settings.wait_for_ports) == (holds, owes)
-    assert service.without_corrections(service.settings).holds_connections is None
+def test_a_tier_holds_connections_and_must_open_its_exposed_ports():
+    settings = tier({"expose": [8000]}).settings
+    assert (settings.holds_connections, settings.wait_for_ports) == (True, True)
 
 
 def test_explicit_switches_win():

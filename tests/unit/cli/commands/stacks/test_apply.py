@@ -5,13 +5,14 @@ from __future__ import annotations
 import io
 import itertools
 import json
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from msgspec import structs
 
-from stackd.api.control.revisions import RevisionChangeView
-from stackd.api.control.service import HISTORY, SERVICES, ApplyRequest, ApplyResponse, Revisions, Services
+from stackd.api.control.revisions import EndingView, Remaining, RevisionChangeView
+from stackd.api.control.service import HISTORY, SERVICES, WATCH, ApplyRequest, ApplyResponse, ListRequest, Revisions, Services
 from stackd.api.control.urls import URLS, Urls, UrlView
 from stackd.api.transport.contexts import Context, encode_token
 from stackd.api.views import OutcomeView, ProblemView, ViolationView, WarningView
@@ -31,6 +32,7 @@ from tests.support.fakes.control_service import (
     a_stack,
     a_status,
     an_event,
+    some_services,
 )
 
 SHOP = "name: shop\nservices:\n  web:\n    image: nginx:1.25\n"
@@ -42,7 +44,7 @@ def shop(stackd: CliRunner, tmp_path: Path) -> str:
     path = tmp_path / "shop.yaml"
     path.write_text(SHOP)
     stackd.control.planned = a_plan(a_service_plan(action="create"))
-    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",))
+    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service()],)
     return str(path)
 
@@ -52,13 +54,12 @@ def applied(stackd: CliRunner) -> list[ApplyRequest]:
 
 
 def test_apply_waits_until_all_services_converge(stackd: CliRunner, shop: str) -> None:
-    stackd.control.pushed = ([], [a_service(converged=False, updated=0, running=0)], [a_service()])
+    stackd.control.pushed = ([a_service(converged=False, updated=0, running=0)], [a_service()])
     ended = stackd("apply", "-f", shop)
     assert ended.code == 0
     assert ended.out.startswith("Converged: 1 service in ")
     assert ended.err.splitlines() == [
         "Plan: 1 to create.",
-        "shop_web  not created yet",
         "shop_web  [----------] 0/3 up to date, 0 running",
         "shop_web  [##########] 3/3 up to date, 3 running  converged",
     ]
@@ -72,14 +73,13 @@ def test_apply_prints_the_first_urls_and_lists_all_in_json(stackd, shop):
     assert len(json.loads(stackd("apply", "-f", shop, "-o", "json").out)["urls"]) == 22
 
 
-@pytest.mark.parametrize(("code", "warns"), [("api.method.unknown", False), ("api.call.failed", True)])
-def test_apply_succeeds_although_the_urls_are_unavailable(stackd, shop, code, warns):
+def test_apply_succeeds_although_the_urls_are_unavailable(stackd, shop):
     def refuse(_request):
-        raise StackdError(code, "no")
+        raise StackdError("api.call.failed", "no")
 
     stackd.control.handlers[URLS] = refuse
     ended = stackd("apply", "-f", shop)
-    assert (ended.code, "cannot list the URLs" in ended.err) == (0, warns)
+    assert (ended.code, "cannot list the URLs" in ended.err) == (0, True)
 
 
 def test_timeout_has_the_evidence_as_text_and_as_data(stackd, shop):
@@ -104,7 +104,7 @@ def test_failure_and_its_log_are_printed_once(stackd, shop):
 
 def test_several_new_services_get_one_line_each_until_they_run(stackd, shop):
     names, new = ("shop_web", "shop_db"), {"converged": False, "health": "progressing", "running": 0, "updated": 0}
-    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=names)
+    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=names, submissions=(5,) * len(names))
     steps = ([a_service(name, message=step, **new) for name in names] for step in ("assigned", "preparing", "starting"))
     stackd.control.pushed = (*steps, list(map(a_service, names)))
     assert stackd("apply", "-f", shop).err.count("0 running") == 2
@@ -133,7 +133,8 @@ def test_apply_exits_with_5_if_the_rollout_pauses(stackd: CliRunner, shop: str) 
 
 
 def test_apply_exits_with_6_if_the_rollout_is_rolled_back(stackd: CliRunner, shop: str) -> None:
-    stackd.control.pushed = ([a_service(rollout=a_rollout("rollback_completed"))],)
+    returned = a_service(spec_version=6, rollout=a_rollout("rollback_completed"))
+    stackd.control.handlers[WATCH] = lambda _: [some_services([returned], results={"r2": "rolled_back"})]
     assert stackd("apply", "-f", shop).code == 6
 
 
@@ -179,7 +180,7 @@ def test_apply_detach_returns_without_waiting(stackd: CliRunner, shop: str) -> N
 
 
 def test_apply_waits_for_convergence_even_without_changes(stackd: CliRunner, shop: str) -> None:
-    stackd.control.apply_response = ApplyResponse(revision="", changed=False, services=("shop_web",))
+    stackd.control.apply_response = ApplyResponse(revision="", changed=False, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service(rollout=a_rollout("paused"))],)
     ended = stackd("apply", "-f", shop)
     assert ended.code == 5
@@ -321,24 +322,37 @@ def test_apply_sends_nothing_for_an_invalid_stack_file(stackd: CliRunner, tmp_pa
     assert stackd.control.requests == []
 
 
+def watch_a_revert(stackd: CliRunner, results: Iterator[str]) -> None:
+    """Let the deployment r2 fail, and its revert r3 have each of the `results` in turn."""
+    result = next(results)
+
+    def snapshot() -> Services:
+        remaining = Remaining.REVERT if result == "rolling" else Remaining.NOTHING
+        ending = EndingView(state="rolled_back", remaining=remaining, decision="done", failed="r2", revert="r3")
+        returning = a_service(spec_version=6, revision="r3", outcome=OutcomeView(state=result))
+        return Services(items=(returning,), ending=ending)
+
+    def services(request: ListRequest) -> Services:
+        nonlocal result
+        if request.revisions:
+            result = next(results)
+        return snapshot()
+
+    def history(_request: object) -> Revisions:
+        change = RevisionChangeView(service="shop_web", action="update")
+        revert = a_revision(id="r3", back_from="bad", result=result, message="crash", changes=(change,), source="")
+        failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image", source="")
+        return Revisions(items=(revert, failed))
+
+    stackd.control.handlers |= {WATCH: lambda _: [snapshot()], SERVICES: services, HISTORY: history}
+
+
 @pytest.mark.parametrize(
     ("ending", "said"),
     [("converged", "no such image\n"), ("failed", "the revert failed too: crash"), ("rolling", "is not complete yet")],
 )
 def test_apply_waits_until_the_revert_has_ended_and_says_if_it_has_not_worked(stackd, shop, ending, said):
-    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
-    stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
-    failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image", source="")
-    change = RevisionChangeView(service="shop_web", action="update")
-    returning = a_service(spec_version=6, outcome=OutcomeView(state="rolling"))
-    stackd.control.handlers[SERVICES] = lambda _: Services(items=(returning,))
-    results = itertools.chain(["rolling"] * 3, itertools.repeat(ending))
-
-    def history(request):
-        revert = a_revision(id="r3", back_from="bad", principal="system:stackd", result=next(results), message="crash")
-        return Revisions(items=(structs.replace(revert, changes=(change,)), failed))
-
-    stackd.control.handlers[HISTORY] = history
+    watch_a_revert(stackd, itertools.chain(["rolling"] * 3, itertools.repeat(ending)))
     ended = stackd("apply", "-f", shop, "--on-failure", "revert", "--timeout", "1s" if ending == "rolling" else "1m")
     assert ended.code == 6
     assert said in ended.err
@@ -346,25 +360,14 @@ def test_apply_waits_until_the_revert_has_ended_and_says_if_it_has_not_worked(st
 
 
 def test_apply_ends_its_progress_with_a_revert_that_has_already_ended(stackd, shop):
-    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
-    stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
-    stackd.control.service_list = (a_service(spec_version=6, outcome=OutcomeView(state="converged")),)
-    change = RevisionChangeView(service="shop_web", action="update")
-    revert = a_revision(id="r3", back_from="bad", principal="system:stackd", result="converged", changes=(change,))
-    stackd.control.revision_list = (revert, a_revision(id="r2", commit="bad", result="failed", source=""))
+    watch_a_revert(stackd, itertools.repeat("converged"))
     ended = stackd("apply", "-f", shop, "--on-failure", "revert")
     assert ended.code == 6
     assert "running  rolled back\n" in ended.err
 
 
 def test_apply_on_failure_revert_exits_with_6_after_a_revert(stackd: CliRunner, shop: str) -> None:
-    stackd.control.apply_response = ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
-    stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
-    failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image", source="")
-    stackd.control.revision_list = (
-        a_revision(id="r3", commit="good", back_from="bad", principal="system:stackd", source=""),
-        failed,
-    )
+    watch_a_revert(stackd, itertools.repeat("converged"))
     ended = stackd("apply", "-f", shop, "--on-failure", "revert")
     assert ended.code == 6
     assert "reverted to the previous version: shop_web: no such image" in ended.err

@@ -48,6 +48,15 @@ services:
       - type: bind
         source: {folder}/html
         target: /srv
+    x-stackd:
+      executor: container
+      on_failure: revert-unless-data
+      max_restart_delay: 1m0s
+      volumes:
+        host_folders: local
+      update:
+        group: web
+        max_crashes: 3
 configs:
   site:
     file: {folder}/site.conf
@@ -126,7 +135,9 @@ x-note: costs $5
         for path, more in (("shop.yaml", ("--profile", "all")), ("else/flat.yaml", ()))
     )
     assert (first.code, first.err) == (again.code, again.err) == (0, "")
-    assert first.out == again.out
+    filled = {"UpdateConfig": {"Parallelism": 1, "FailureAction": "rollback"}}  # the printed file has the default written out
+    bodies = json.loads(first.out)
+    assert json.loads(again.out) == bodies | {"services": [service | filled for service in bodies["services"]]}
     assert "PRICE=$5" in first.out
 
 

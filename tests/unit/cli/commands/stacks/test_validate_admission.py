@@ -104,7 +104,7 @@ def test_refusal_that_names_no_entry_of_a_cluster_file_is_reported_once(validate
     assert len(validate({CLUSTER_FILE: "settings:\n  backup: {to: 'no name'}\n"})) == 1
 
 
-def test_a_commit_id_or_a_base_that_a_source_would_not_supply_gets_a_warning(validate):
+def test_a_commit_id_or_a_base_that_a_source_would_not_supply_is_reported(validate):
     files = {
         ".stackd.yaml": "build: true",
         "blog.yaml": app("blog:${STACKD_COMMIT:-latest}"),
@@ -112,7 +112,8 @@ def test_a_commit_id_or_a_base_that_a_source_would_not_supply_gets_a_warning(val
         "a/Dockerfile": "FROM shop-b",
         "b/Dockerfile": "FROM shop-a",
     }
-    assert {code for code, _ in validate(files, "--git", severity="warning")} >= {"build.base.bad", "spec.variable.commit"}
+    assert [code for code, _ in validate(files, "--git")] == ["spec.variable.commit"]
+    assert "build.base.bad" in {code for code, _ in validate(files, "--git", severity="warning")}
 
 
 def test_env_file_that_git_ignores_gets_the_command_for_its_encrypted_copy(stackd, tmp_path):
