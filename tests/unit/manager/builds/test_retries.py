@@ -5,8 +5,6 @@ from itertools import pairwise
 
 import pytest
 
-from stackd.base.levels import downgrade
-from stackd.engine.state.images.build_retries import retryable_builds, will_retry
 from stackd.manager.builds.builders import plan_builds
 from stackd.manager.notify.pending import statuses_due
 from stackd.manager.notify.topics import topics_of
@@ -92,16 +90,6 @@ def test_no_timer_retries_after_a_person_has_stepped_in(command):
         await project.run(command, 0)
         await project.poll(600)
         assert not builder.starts
-
-    with_builder(story)
-
-
-def test_a_failure_from_before_the_upgrade_is_not_retried():
-    async def story(project, _builder):
-        await project.push(CHANGE)
-        source = project.view.sources["main"]
-        (build,) = retryable_builds(project.view, source)
-        assert not will_retry(project.view, source, downgrade(build, 9))
 
     with_builder(story)
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.control.service import APPLY, PLAN, ApplyRequest, PlanRequest
-from stackd.base.errors import Forbidden, Refused
+from stackd.api.control.service import APPLY, ApplyRequest
+from stackd.base.errors import Refused, StackdError
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import PutSource, RaiseLevel
-from stackd.engine.state.values import SYSTEM
+from stackd.engine.admit.inputs import ApplyStacks, PutSource, RaiseLevel
+from stackd.engine.state.values import SYSTEM, Owner
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.manager.deploy.staging import deploy, prepare
 from stackd.manager.views.stacks.ignored_keys import ignored_key_warnings
 from tests.support.builders.commits import Repository
 from tests.support.builders.live_manager import ANN, play
@@ -26,13 +27,21 @@ def shop(settings, rest=""):
 
 async def apply(manager, settings, rest=""):
     await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-    request = ApplyRequest(stacks=(shop(settings, rest).spec,), files=("shop.yaml",), lists_compose_keys=True)
+    request = ApplyRequest(stacks=(shop(settings, rest).spec,), files=("shop.yaml",))
     return await manager.calls.call(APPLY, request, ANN)
 
 
 def as_read_before(settings):
     spec = shop(settings).spec
     return replace(spec, services=tuple(replace(service, compose_keys=()) for service in spec.services))
+
+
+async def deploy_ignoring_keys(manager, settings):
+    """Deploy a stack as `docker stack deploy` does, which ignores these keys and can't list them."""
+    await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+    prepared = prepare([(as_read_before(settings), Owner(file="shop.yaml"))], manager.key)
+    command = ApplyStacks(label="first", stacks=prepared.manifests, principal=ANN.principal, role=ANN.role)
+    await deploy(manager.writer, prepared, command)
 
 
 def task(manager):
@@ -75,7 +84,7 @@ def test_next_service_change_applies_ignored_compose_keys_but_host_access_needs_
     keys = "container_name: front\nipc: host\n"
 
     async def story(manager):
-        await manager.apply(as_read_before(keys))
+        await deploy_ignoring_keys(manager, keys)
         assert not (await apply(manager, keys)).changed
         await apply(manager, f"{keys}user: '7'")
         assert (task(manager).networks[0].aliases, task(manager).container.host_namespaces) == (("front", "web"), ())
@@ -114,7 +123,7 @@ def test_compose_keys_that_give_host_access_are_checked_against_the_allowlist(ke
         await repository.follow()
         await manager.submit(PutSource(source=replace(manager.view.sources["main"], allowed=("/srv",)), principal=SYSTEM))
         repository.commit = SourceSnapshot(label="one", stacks=(shop(key),))
-        with pytest.raises(Forbidden, match="not allowed"):
+        with pytest.raises(StackdError, match=r"skipped stack shop: .* not allowed"):
             await repository.poll()
 
     play(story)
@@ -129,25 +138,5 @@ def test_fixed_address_is_reserved_and_passes_to_the_next_task_in_an_update():
             (current,) = (one for one in manager.tasks() if one.spec == manager.service().spec)
             assert current.attachments[0].v4 == "10.9.0.2/24"
         assert "10.9.0.4" in repr(manager.view.endpoints[manager.service().id])
-
-    play(story)
-
-
-@pytest.mark.parametrize("key", ["pids_limit: -1", "deploy: {resources: {limits: {pids: -1}}}"])
-def test_unlimited_pids_deploys_beside_older_managers_and_later_applies_without_a_new_version_or_run(key):
-    job = "\n  migrate: {image: nginx, deploy: {mode: replicated-job}, x-stackd: {run: each-deploy}}\nvolumes: {}"
-    stacks = {"stacks": (shop(key, job).spec,), "files": ("shop.yaml",)}
-
-    async def story(manager):
-        await manager.submit(RaiseLevel(level=7))
-        await manager.calls.call(APPLY, ApplyRequest(**stacks), ANN)
-        web, migrate = manager.service(), manager.service("shop_migrate")
-        assert not web.settings.unlimited_pids
-        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-        plan = await manager.calls.call(PLAN, PlanRequest(**stacks), ANN)
-        assert [change.field for one in plan.services for change in one.changes] == ["unlimited_pids"]
-        await apply(manager, key, job)
-        assert manager.service() == replace(web, settings=replace(web.settings, unlimited_pids=True))
-        assert manager.service("shop_migrate") == migrate
 
     play(story)

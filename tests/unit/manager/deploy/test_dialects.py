@@ -9,7 +9,6 @@ from stackd.engine.admit.inputs import ReportTasks, UpdateNode
 from stackd.engine.slots.health import service_health
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.model.manifest import ServiceManifest
-from stackd.engine.state.nodes.features import LEVEL_6_SPECS, LEVEL_7_SPECS
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.compose_keys import _Decider
@@ -18,13 +17,6 @@ from tests.support.builders.engine import TEST_USER, ToyCluster
 from tests.support.builders.spec import load, service_file
 
 IMPLIED, COMPOSE = "x-stackd: {env_file: compose}", "x-stackd: {dialect: compose}"
-
-
-def a_cluster(features=(LEVEL_6_SPECS, LEVEL_7_SPECS)) -> ToyCluster:
-    cluster = ToyCluster(2)
-    for number in (1, 2):
-        cluster.describe_node(number, features=features)
-    return cluster
 
 
 def deploy(cluster: ToyCluster, top: str, settings: str = "user: '1'"):
@@ -54,20 +46,13 @@ def report(cluster: ToyCluster, **fields) -> None:
     ],
 )
 def test_deployed_service_keeps_its_recovery_until_its_file_names_the_dialect(files, lifecycle, restart) -> None:
-    cluster = a_cluster()
+    cluster = ToyCluster(2)
     *_, task = (deploy(cluster, top, f"user: '{number}'") for number, top in enumerate(files))
     assert (task.lifecycle, task.restart.condition) == (lifecycle, restart)
 
 
-def test_older_nodes_keep_running_files_without_a_dialect_and_get_none_with_one() -> None:
-    cluster = a_cluster((LEVEL_6_SPECS,))
-    assert (deploy(cluster, IMPLIED).lifecycle, len(cluster.running())) == ("", 1)
-    deploy(cluster := a_cluster((LEVEL_6_SPECS,)), COMPOSE)
-    assert "too old" in service_health(cluster.view, cluster.service()).message
-
-
 def test_task_without_restart_leaves_a_drained_node_but_is_not_restarted_after_a_crash() -> None:
-    deploy(cluster := a_cluster(), COMPOSE)
+    deploy(cluster := ToyCluster(2), COMPOSE)
     (first,) = cluster.running()
     cluster.submit(UpdateNode(id=first.node_id, availability=Availability.DRAIN, principal=TEST_USER))
     cluster.settle()
@@ -77,7 +62,7 @@ def test_task_without_restart_leaves_a_drained_node_but_is_not_restarted_after_a
 
 
 def test_service_is_not_called_healthy_while_an_unhealthy_task_is_left_running() -> None:
-    deploy(cluster := a_cluster(), COMPOSE)
+    deploy(cluster := ToyCluster(2), COMPOSE)
     for check, health in (("exit code 1", "degraded"), ("", "healthy")):
         report(cluster, failed_check=check)
         assert service_health(cluster.view, cluster.service()).health == health

@@ -15,7 +15,7 @@ from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
 from stackd.api.control.service import APPLY, PLAN, ApplyRequest, PlanRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import StackdError
-from stackd.engine.admit.inputs import PutUser, RaiseLevel, RemoveSource, RemoveUser
+from stackd.engine.admit.inputs import PutUser, RemoveSource, RemoveUser
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.security import age
@@ -90,14 +90,10 @@ def test_source_needs_a_binding_even_for_its_own_environment() -> None:
     play(story)
 
 
-def test_environment_key_needs_upgraded_managers_and_cannot_become_the_clusters_key() -> None:
+def test_environment_key_cannot_become_the_clusters_key() -> None:
     request = AddEnvironmentKeyRequest(name="production", identity=age.new_identity())
 
     async def story(manager) -> None:
-        await manager.submit(RaiseLevel(level=6))
-        with pytest.raises(StackdError) as error:
-            await manager.calls.call(ADD_ENVIRONMENT_KEY, request, ANN)
-        assert error.value.code == "cluster.upgrading"
         await key_of(manager)
         await manager.calls.call(ADD_ENVIRONMENT_KEY, request, ANN)
         with pytest.raises(StackdError, match="environment production"):

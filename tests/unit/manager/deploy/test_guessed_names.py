@@ -73,11 +73,3 @@ def test_user_at_a_terminal_can_decline(apply, monkeypatch):
         assert live.service("deploy_web").spec == before
 
     play(story)
-
-
-def test_cluster_with_older_managers_still_accepts_the_file(apply):
-    async def story(live):
-        await live.submit(RaiseLevel(level=8))
-        assert (await apply(live, "first", SHOP)).exit_code == 0
-
-    play(story)

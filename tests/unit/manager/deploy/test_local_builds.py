@@ -193,7 +193,7 @@ async def kept_builds(manager: LiveManager) -> list[str]:
 def test_a_command_takes_the_new_build_or_says_that_it_is_pinned(extension, expected, command) -> None:
     async def story(manager: LiveManager) -> None:
         await ready(manager)
-        request = ApplyRequest(stacks=(from_file(extension),), files=("shop.yaml",), lists_compose_keys=True)
+        request = ApplyRequest(stacks=(from_file(extension),), files=("shop.yaml",))
         await manager.calls.call(APPLY, request, ANN)
         await manager.settle()
         build(manager, NEW)

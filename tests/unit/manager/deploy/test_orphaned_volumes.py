@@ -11,7 +11,7 @@ from stackd.api.control.revisions import PREVIEW_ROLLBACK, RollbackRevisionReque
 from stackd.api.control.service import STATUS
 from stackd.api.control.volumes import VOLUMES
 from stackd.api.rpc.method import Empty
-from stackd.base.errors import Refused
+from stackd.base.errors import StackdError
 from stackd.gitops.settings.file import NO_SETTINGS
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.orphaned_volumes import RECENT_REVISIONS
@@ -24,7 +24,7 @@ from stackd.spec.load import LoadedStack, load_stack
 from stackd.spec.load_context import LoadContext
 from stackd.spec.stack import StackSpec
 from tests.support.builders.commits import Repository
-from tests.support.builders.live_manager import ANN, play
+from tests.support.builders.live_manager import ANN, at_once, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.simulator.loop import VirtualClock
 
@@ -40,7 +40,7 @@ def a_stack(name="shop", service="db", volume="data", target="/data", image="pos
 async def push(manager, *stacks, settings=NO_SETTINGS, **options):
     repository = Repository(manager)
     repository.commit = SourceSnapshot(label=f"commit{manager.view.version}", stacks=stacks, settings=settings)
-    watcher = SourceWatcher("main", repository, SourceDeployer(manager.writer, manager.key), VirtualClock())
+    watcher = SourceWatcher("main", repository, SourceDeployer(manager.writer, manager.key, off_loop=at_once), VirtualClock())
     await watcher.sync_now(SyncOptions(**options))
     await manager.settle()
 
@@ -69,8 +69,8 @@ def with_database(story, *first):
 def test_commit_with_a_rename_is_not_deployed_until_the_new_volume_has_the_old_name(renamed):
     async def story(manager):
         before = manager.service("shop_db")
-        with pytest.raises(Refused) as held:
-            await push(manager, a_stack(**renamed))
+        with pytest.raises(StackdError, match="the commit is waiting") as held:
+            await push(manager, a_stack(**renamed), settings=dataclasses.replace(NO_SETTINGS, skips_errors=False))
         assert "`name: shop_data`" in held.value.hint
         assert "`stackd sync main --abandon-volume shop_data`" in held.value.hint
         assert manager.service("shop_db") == before
@@ -90,7 +90,7 @@ def test_service_rename_is_not_deployed_if_its_volume_is_named_after_the_service
         return LoadedStack(msgspec.json.decode(spec, type=StackSpec), SourceMap(), (), stack.file, ())
 
     async def story(manager):
-        with pytest.raises(Refused) as held:
+        with pytest.raises(StackdError, match="the commit is waiting") as held:
             await push(manager, templated("postgres"))
         assert "`name: shop_db-data`" in held.value.hint
         await push(manager, a_stack(service="postgres", options="{name: shop_db-data}"))
@@ -100,7 +100,7 @@ def test_service_rename_is_not_deployed_if_its_volume_is_named_after_the_service
 
 def test_abandoning_the_volume_by_name_deploys_the_commit_and_keeps_the_old_data():
     async def story(manager):
-        with pytest.raises(Refused):
+        with pytest.raises(StackdError, match="the commit is waiting"):
             await push(manager, a_stack("store"), abandoned=("another",))
         await push(manager, a_stack("store"), abandoned=("shop_data",))
         await push(manager, a_stack("store", image="postgres:16"))
@@ -134,10 +134,10 @@ def test_stack_rename_is_not_deployed_while_the_removal_of_the_old_stack_is_pend
     careful = dataclasses.replace(NO_SETTINGS, prune_limit=0)
 
     async def story(manager):
-        with pytest.raises(Refused, match="empty volume"):
+        with pytest.raises(StackdError, match="empty volume"):
             await push(manager, a_stack("store"), settings=careful)
         kept = a_stack("store", options="{name: shop_data}")
-        with pytest.raises(Refused, match="shop_db still runs on it"):
+        with pytest.raises(StackdError, match="shop_db still runs on it"):
             await push(manager, kept, settings=careful)
         await push(manager, kept, settings=careful, approve_prune=True)
         assert [stack.name for stack in manager.view.stacks.values()] == ["store"]
@@ -166,7 +166,7 @@ def test_rename_split_over_two_commits_is_not_deployed_if_it_would_orphan_a_volu
 
     async def story(manager):
         await push(manager, staging, *between, approve_prune=True)
-        with pytest.raises(Refused) as held:
+        with pytest.raises(StackdError, match="the commit is waiting") as held:
             await push(manager, staging, a_stack(**renamed))
         assert "`name: shop_data`" in held.value.hint
         await push(manager, staging, a_stack(**renamed), abandoned=("shop_data",))
@@ -185,7 +185,7 @@ def test_rename_is_noticed_after_many_commits_for_another_stack():
         await source.push({"shop.yaml": app()})
         for number in range(RECENT_REVISIONS):
             await source.push({"blog.yaml": app(f"blog:{number}")})
-        with pytest.raises(Refused) as held:
+        with pytest.raises(StackdError, match="the commit is waiting") as held:
             await source.push(shop("renamed"))
         assert "`name: shop_data`" in held.value.hint
 
@@ -208,7 +208,7 @@ def test_hint_for_an_environment_names_its_overlay_and_works():
         source = await PlannedSource(manager).add(environment="staging", suffix="-staging")
         stack = app(more="volumes: ['data:/srv']") + "volumes: {data: {}}"
         await source.push({".stackd.yaml": "environments: {staging: {}}", "shop.yaml": stack})
-        with pytest.raises(Refused) as held:
+        with pytest.raises(StackdError, match="the commit is waiting") as held:
             await source.push({"shop.yaml": stack.replace("data", "files")})
         assert "`name: shop-staging_data` under `volumes:` in shop.staging.yaml (create it if" in held.value.hint
         await source.push({"shop.staging.yaml": "volumes: {files: {name: shop-staging_data}}"})

@@ -17,7 +17,6 @@ from stackd.notify.commit_status import Outcome
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
 
-LINE = {".stackd.yaml": 'defaults: "1.3"'}
 NOWHERE = "deploy: {placement: {constraints: [node.labels.disk == ssd]}}"
 
 
@@ -38,7 +37,7 @@ def entries_of(plan, name="shop_web"):
 
 def test_a_change_that_would_be_reverted_is_shown_with_its_cause() -> None:
     async def story(manager) -> None:
-        source = await deployed(manager, LINE | {"shop.yaml": app()})
+        source = await deployed(manager, {"shop.yaml": app()})
         source.commit({"shop.yaml": app("app:2", NOWHERE)})
         for plan in (await source.plan(), await source.plan(values=False)):
             web = service_of(plan)
@@ -58,7 +57,7 @@ def test_a_change_that_would_be_reverted_is_shown_with_its_cause() -> None:
 
 def test_services_and_stacks_that_return_with_a_failed_one_name_its_failure() -> None:
     async def story(manager) -> None:
-        rules = {".stackd.yaml": "on_failure: revert"}
+        rules = {".stackd.yaml": "{on_failure: revert, revert_group: all}"}
         source = await deployed(manager, rules | {"shop.yaml": app() + "  old: {image: 'app:1'}\n"})
         source.commit({"shop.yaml": app("app:2", NOWHERE) + "  new: {image: 'app:1'}\n", "blog.yaml": app()})
         plan = await source.plan()
@@ -70,7 +69,7 @@ def test_services_and_stacks_that_return_with_a_failed_one_name_its_failure() ->
 
 def test_the_digest_for_an_approval_changes_once_the_same_commit_would_be_reverted() -> None:
     async def story(manager) -> None:
-        source = await deployed(manager, LINE | {"shop.yaml": app()})
+        source = await deployed(manager, {"shop.yaml": app()})
         source.commit({"shop.yaml": app("app:2", "deploy: {resources: {reservations: {cpus: '7'}}}")})
         fitting = await source.plan()
         other = await PlannedSource(manager, "other").add("y")
@@ -84,12 +83,12 @@ def test_the_digest_for_an_approval_changes_once_the_same_commit_would_be_revert
 
 
 @pytest.mark.parametrize(
-    ("rules", "cause"), [({}, "has not reached all its tasks"), ({".stackd.yaml": "on_failure: revert"}, "was rolled back")]
+    ("action", "cause"), [("failure_action: pause", "has not reached all its tasks"), ("", "was rolled back")]
 )
-def test_a_failed_change_stays_in_later_plans_without_failing_other_pull_requests(rules, cause) -> None:
+def test_a_failed_change_stays_in_later_plans_without_failing_other_pull_requests(action, cause) -> None:
     async def story(manager) -> None:
-        source = await deployed(manager, rules | {"shop.yaml": app(), "blog.yaml": app()})
-        source.commit({"shop.yaml": app("app:2", NOWHERE)})
+        source = await deployed(manager, {"shop.yaml": app(), "blog.yaml": app()})
+        source.commit({"shop.yaml": app("app:2", NOWHERE.replace("deploy: {", f"deploy: {{update_config: {{{action}}}, "))})
         await source.sync()
         await asyncio.sleep(900)
         source.commit({"README.md": "hello"})
@@ -109,7 +108,7 @@ def test_a_failed_change_stays_in_later_plans_without_failing_other_pull_request
 
 def test_a_manual_change_that_a_commit_keeps_is_shown() -> None:
     async def story(manager) -> None:
-        source = await deployed(manager, LINE | {"shop.yaml": app()})
+        source = await deployed(manager, {"shop.yaml": app()})
         await manager.submit(ScaleService(name="shop_web", replicas=3, override=True, principal=SYSTEM))
         await manager.settle()
         source.commit({"README.md": "hello"})
@@ -158,8 +157,7 @@ def test_the_plan_of_a_command_shows_a_change_that_would_be_rolled_back() -> Non
     async def story(manager) -> None:
         await deployed(
             manager,
-            LINE
-            | {
+            {
                 "shop.yaml": app(),
                 "blog.yaml": app("app:2", "deploy: {replicas: 0, placement: {constraints: [node.labels.disk == ssd]}}"),
             },

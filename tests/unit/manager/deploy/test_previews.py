@@ -26,9 +26,9 @@ from tests.support.state_checks import check_state
 WITH_DATA = app(more="volumes: ['data:/data']") + "volumes: {data: {}}\n"
 
 
-async def apply(manager, text=WITH_DATA, name="pr", preview=HOUR, level=FEATURE_LEVEL, caller=ANN, **options):
+async def apply(manager, text=WITH_DATA, name="pr", preview=HOUR, caller=ANN, **options):
     """Deploy a stack, by default as a preview, and return the refusal if there is one."""
-    await manager.submit(RaiseLevel(level=level))
+    await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
     request = ApplyRequest(stacks=(load(text, name=name).spec,), files=("shop.yaml",), preview_ns=preview, **options)
     try:
         await manager.calls.call(APPLY, request, caller)
@@ -136,7 +136,6 @@ def test_a_preview_and_an_ordinary_stack_never_replace_each_other_by_accident():
         (app() + "networks: {default: {name: shop}}", {}, "preview.shared"),
         (app(), {"preview": 91 * DAY}, "preview.time.bad"),
         (app(), {"preview": -1}, "preview.time.bad"),
-        (app(), {"level": 5}, "cluster.upgrading"),
     ],
 )
 def test_a_preview_that_cannot_be_isolated_is_refused(text, options, code):

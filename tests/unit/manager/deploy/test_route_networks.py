@@ -3,13 +3,11 @@
 import asyncio
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.engine.admit.inputs import UpdateCluster, UpdateNode
 from stackd.engine.state.model import ENTRY_LABEL
-from stackd.engine.state.nodes.features import MIXED_NETWORKS, SPEC_FEATURES
 from stackd.engine.state.releases.history import releases_of
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.deploy.route_networks import route_network_name
@@ -21,22 +19,16 @@ LABELS = "labels: {traefik.http.routers.a.rule: 'Host(`shop.test`)', traefik.htt
 
 
 class Shop(PlannedSource):
-    async def open(self, *, is_upgraded=True, has_entry=True):
+    async def open(self, *, has_entry=True):
         await self.add()
-        await self.describe_node(is_upgraded=is_upgraded)
         await self.manager.writer.execute(UpdateCluster(allow=("host",), principal=SYSTEM))
         if has_entry:
             await self.manager.writer.execute(UpdateNode(id=NODE, labels=((ENTRY_LABEL, "on"),), principal=SYSTEM))
         return self
 
-    async def describe_node(self, *, is_upgraded):
-        node = self.manager.registration()
-        features = (*node.description.features, *SPEC_FEATURES.values(), *[MIXED_NETWORKS] * is_upgraded)
-        await self.manager.submit(replace(node, description=replace(node.description, features=features)))
-
     async def release(self, web=ROUTE, network="driver: bridge", worker="v1"):
         services = f"web: {{image: web, {web}}}, db: {{image: db}}, worker: {{image: {worker}, depends_on: [web]}}"
-        text = f"x-stackd: {{defaults: '1.3'}}\nservices: {{{services}}}\nnetworks: {{default: {{{network}}}}}"
+        text = f"services: {{{services}}}\nnetworks: {{default: {{{network}}}}}"
         await self.push({"shop.yaml": text})
         await asyncio.sleep(900)
 
@@ -69,21 +61,6 @@ def test_a_route_is_served_on_the_bridge_of_another_stack_in_the_same_commit():
         shop.commit({"base.yaml": "services: {cache: {image: cache}}\nnetworks: {default: {name: shared, driver: bridge}}"})
         await shop.release(network="name: shared, external: true")
         assert await shop.is_served()
-
-    play(story)
-
-
-def test_an_upgrade_serves_the_route_at_the_stacks_next_change_and_keeps_the_bridge():
-    async def story(manager):
-        shop = await Shop(manager).open(is_upgraded=False)
-        await shop.release()
-        before = manager.view.networks["shop_default"], manager.tasks("shop_db")
-        await shop.describe_node(is_upgraded=True)
-        await shop.push({"blog.yaml": "services: {web: {image: blog}}"})
-        assert not await shop.is_served()
-        await shop.release(worker="v2")
-        assert await shop.is_served()
-        assert (manager.view.networks["shop_default"], manager.tasks("shop_db")) == before
 
     play(story)
 

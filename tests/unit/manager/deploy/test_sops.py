@@ -157,20 +157,3 @@ def test_preview_without_an_environment_is_told_what_it_inherits() -> None:
         assert "the preview shop inherits encrypted values from db.yaml: password" in str(plan.warnings)
 
     play(story)
-
-
-def test_env_file_that_an_older_leader_has_mounted_gets_its_line_breaks_only_with_its_next_change(monkeypatch) -> None:
-    async def story(manager: LiveManager) -> None:
-        recipients = [await key_of(manager)]
-
-        async def deploy(text: bytes) -> bool:
-            return (await manager.apply(a_secretive_stack(encrypt(text, ".env.live", recipients, NOW), ".env.live"))).changed
-
-        with monkeypatch.context() as version_1_3:
-            version_1_3.setattr("stackd.security.sops.file.with_line_breaks", str)
-            await deploy(b"KEY='a\nb'\n")
-        assert not await deploy(b"KEY='a\nb'\n")
-        await deploy(b"KEY='a\nc'\n")
-        assert content(manager) == b"KEY='a\nc'\n"
-
-    play(story)

@@ -28,6 +28,7 @@ from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
+from stackd.manager.sources.deciding.drift_correction import repair_command
 from stackd.spec.stack import StackSpec
 from tests.support.builders.live_manager import ANN, NODE, LiveManager
 from tests.support.builders.live_manager import play as play_on
@@ -458,5 +459,28 @@ def test_a_restart_takes_a_new_local_build_only_for_a_service_without_data_that_
         kept = (await manager.calls.call(STATUS, Empty(), ANN)).kept_builds
         assert builds(manager)["web"] == (OLD if reason else NEW)
         assert [view.message.rpartition(": ")[2] for view in kept if view.service == "shop_web"] == [reason] * bool(reason)
+
+    play(story)
+
+
+def test_a_restart_takes_a_new_local_build_for_a_service_that_was_created_alone() -> None:
+    async def story(manager: LiveManager) -> None:
+        rebuild(manager, OLD)
+        await apply(manager, load(f"name: web\n{text(web='')}").spec, alone=True)
+        rebuild(manager, NEW)
+        await manager.calls.call(UPDATE, UpdateRequest(name="web", force=True), ANN)
+        assert builds(manager, "web") == {"web": NEW}
+
+    play(story)
+
+
+def test_healing_resolves_nothing() -> None:
+    async def story(manager: LiveManager) -> None:
+        await commit_and_move(manager, web="")
+        deployed = manager.service().spec
+        await manager.calls.call(UPDATE, UpdateRequest(name="shop_web", env_add=("B=1",), override=True), ANN)
+        await manager.settle()
+        await manager.writer.execute(repair_command(manager.view, "main"))
+        assert (manager.service().spec, builds(manager)) == (deployed, {"web": OLD})
 
     play(story)

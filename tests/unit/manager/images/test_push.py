@@ -13,7 +13,6 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from stackd.api.content import FetchContentRequest
 from stackd.api.control.images import PushImagesRequest, UnpushImageRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Refused, StackdError
@@ -83,9 +82,7 @@ def test_pushed_image_is_recorded_only_after_its_archive_is_replicated(tmp_path:
     asyncio.run(story())
 
 
-def test_layers_reach_a_new_manager_and_an_older_node_and_leave_with_their_last_image(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_layers_reach_a_new_manager_and_leave_with_their_last_image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(content_replicator, "SWEEP_SECONDS", 0.01)
     monkeypatch.setattr(content_replicator, "UNUSED_SECONDS", 0.0)
     cluster = LayerCluster(tmp_path)
@@ -126,7 +123,5 @@ def test_layers_reach_a_new_manager_and_an_older_node_and_leave_with_their_last_
 
             (image,) = manager.view.cluster.images
             assert (image.content, image.size_bytes) == (hashlib.sha256(archives[1]).hexdigest(), len(archives[1]))
-            pieces = joined.fetch(FetchContentRequest(digest=image.content, offset=1000), ANN)
-            assert b"".join([piece.data async for piece in pieces]) == archives[1][1000:]
 
     asyncio.run(story())

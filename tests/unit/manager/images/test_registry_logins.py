@@ -27,9 +27,6 @@ HUB = LoginRequest(login=RegistryLogin(registry="https://index.docker.io/v1/", u
 
 def test_registry_login_is_stored_encrypted_and_its_password_is_never_returned() -> None:
     async def story(manager: LiveManager) -> None:
-        with pytest.raises(Refused) as early:  # an older manager would drop the login
-            await manager.calls.call(LOG_IN, HUB, ANN)
-        assert early.value.code == "cluster.upgrading"
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
 
         shown = await manager.calls.call(LOG_IN, HUB, ANN)

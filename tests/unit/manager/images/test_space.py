@@ -243,7 +243,7 @@ def test_the_list_shows_commit_and_use_and_only_a_user_removes_an_image_in_use(a
 
 def test_an_image_stays_while_it_waits_for_a_promotion():
     async def story(manager):
-        project = await pipeline(manager)
+        project = await pipeline(manager, "promote: commit,")
         del project.sources["main"]  # it isn't polled, so it has no build of its own for the commit
         for code in "23456":
             await project.push({"shop/src/code": code})

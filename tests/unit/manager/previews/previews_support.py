@@ -26,8 +26,8 @@ class Repository:
         self.now = 0
         self.change_leader()
 
-    async def start(self, *numbers, level=0, **settings):
-        self.main = await PlannedSource(self.manager).add(f"{self.forge.address}/acme/old.git", level)
+    async def start(self, *numbers, **settings):
+        self.main = await PlannedSource(self.manager).add(f"{self.forge.address}/acme/old.git")
         await self.main.push({"shop.yaml": app()})
         await self.set(hosts=("pr-{number}.example.org",), forge=self.forge.kind, token=TOKEN, **settings)
         await self.open(*numbers)

@@ -12,7 +12,6 @@ from stackd.daemon.roles import sources as source_roles
 from stackd.engine.admit.commands.images import builds as build_commands
 from stackd.engine.admit.inputs import PutSource, SetLogin
 from stackd.engine.state.images.built_images import images_for_room
-from stackd.engine.state.nodes.features import LEVEL_11_SPECS
 from stackd.engine.state.sources.previews import preview_source
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.values.source_previews import PreviewSettings
@@ -22,7 +21,7 @@ from stackd.manager.builds.secrets import open_secrets
 from stackd.manager.images.registry_logins import logins_of, seal_login
 from stackd.manager.images.retention import retained_images
 from stackd.manager.views.releases.commit_builds import build_hint
-from tests.support.builders.live_manager import ANN, NODE, play
+from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.variables import encrypted
 from tests.support.servers.registry import FakeRegistry, write_docker_logins
@@ -228,7 +227,7 @@ def test_a_private_image_needs_a_login_that_an_admin_has_named(tmp_path, monkeyp
         play(story)
 
 
-def test_a_build_has_its_own_cache_needs_a_new_builder_and_gives_way_to_production():
+def test_a_build_has_its_own_cache_and_gives_way_to_production():
     async def story(manager):
         project = await production(manager)
         scopes = set()
@@ -243,10 +242,6 @@ def test_a_build_has_its_own_cache_needs_a_new_builder_and_gives_way_to_producti
         assert "`stackd source update main --auto-builder`" in refusal.value.hint
         unbuilt = replace(project.view.sources[branch.name], builder="", auto_builder=False)
         assert build_hint(unbuilt) == "run `stackd source update main --auto-builder`"
-        assert not plan_builds(project.view, ()).jobs
-        node = project.view.node_statuses[NODE].description
-        node = replace(node, features=(*node.features, LEVEL_11_SPECS))
-        await manager.submit(replace(manager.registration(), description=node))
         (running,) = plan_builds(project.view, ()).jobs
         await project.push({"shop/src/code": "2"})
         assert [job.build.source for job in plan_builds(project.view, {running.id}).jobs] == ["main"]

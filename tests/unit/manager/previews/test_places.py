@@ -10,8 +10,7 @@ from stackd.api.control.service import STATUS
 from stackd.api.control.sources import REMOVE_SOURCE, RemoveSourceRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
-from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import RaiseLevel, RecordBuildFailure, RemoveStack, ReportTasks
+from stackd.engine.admit.inputs import RecordBuildFailure, RemoveStack, ReportTasks
 from stackd.engine.state.model.builds import FailureKind
 from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.task_state import TaskState
@@ -109,19 +108,6 @@ def test_a_failed_preview_stays_while_nobody_needs_its_place_and_new_settings_br
         assert await repository.open(3) == [2, 3]
         await repository.set(max_count=3)
         assert await repository.poll() == [1, 2, 3]
-
-    play(story)
-
-
-def test_an_upgrade_gives_no_waiting_pull_request_a_place_before_its_next_push(forge):
-    async def story(manager):
-        repository = await Repository(manager, forge).start(1, max_count=1, level=11)
-        await push(repository, 1, REFUSED)
-        assert await repository.open(2) == [1]
-        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-        assert await repository.poll() == await repository.poll() == [1]
-        forge.open(2, "change-2", "b" * 40)
-        assert await repository.poll() == [2]
 
     play(story)
 

@@ -21,9 +21,9 @@ def paused(view):
     return [one.subject for one in backup_problems(view, view.now) if one.kind == "backup-paused" and one.remind_daily]
 
 
-async def schedule(manager, *features):
+async def schedule(manager):
     registration = manager.registration()
-    described = msgspec.structs.replace(registration.description, features=(BACKUP_FEATURE, *features))
+    described = msgspec.structs.replace(registration.description, features=(*registration.description.features, BACKUP_FEATURE))
     await manager.submit(msgspec.structs.replace(registration, description=described))
     service = msgspec.structs.replace(SHOP.services[0], settings=ServiceSettings(backup=SCHEDULE))
     await manager.apply(msgspec.structs.replace(SHOP, services=(service,)))

@@ -41,7 +41,6 @@ from stackd.base.records import encode
 from stackd.engine.admit.inputs import PutUser, RegisterNode, UpdateCluster, UpdateNode
 from stackd.engine.state.events.audit import audit_events_after
 from stackd.engine.state.host_policy import EVERYTHING
-from stackd.engine.state.nodes.features import LEVEL_8_SPECS
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM, Availability, Principal, PrincipalKind, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
@@ -56,7 +55,7 @@ from tests.unit.manager.volumes.backup_handlers_support import MOUNTS, NAS, SNAP
 
 def test_new_backup_repository_is_verified_and_its_password_is_stored_encrypted() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
-        assert node.asked == [OpenRepository()]
+        assert node.asked == [OpenRepository(), ListSnapshots(label="", widely=True)]
         (shown,) = (await manager.calls.call(BACKUP_TARGETS, Empty(), ANN)).items
         assert (shown.location, shown.credentials) == ("/mnt/nas", ("password",))
         for written in (encode(manager.view.cluster), msgspec.json.encode(shown), repr(VolumeRequest(repository=NAS)).encode()):
@@ -88,8 +87,8 @@ def test_volume_backup_uses_the_last_snapshot_as_parent_and_records_failures() -
 
         await back_up()
         await back_up()
-        assert [(one.label, one.parent) for one in node.asked[1:]] == [("shop_data", ""), ("shop_data", "dddd")]
-        assert all({"manual", f"cluster:{manager.view.cluster.id}"} <= set(one.tags) for one in node.asked[1:])
+        assert [(one.label, one.parent) for one in node.asked[2:]] == [("shop_data", ""), ("shop_data", "dddd")]
+        assert all({"manual", f"cluster:{manager.view.cluster.id}"} <= set(one.tags) for one in node.asked[2:])
         node.failure = "no route to host"
         with pytest.raises(StackdError, match="no route"):
             await back_up()
@@ -294,9 +293,6 @@ def test_restore_is_refused_on_a_node_that_cannot_run_the_service() -> None:
 
 def test_another_clusters_snapshot_gets_a_pointer_only_on_resume_and_a_failure_is_a_warning() -> None:
     async def story(manager: LiveManager, node: Node) -> None:
-        known = manager.view.node_statuses.get("node1").description
-        upgraded = msgspec.structs.replace(known, features=(*known.features, LEVEL_8_SPECS))
-        await manager.submit(msgspec.structs.replace(manager.registration(), description=upgraded))
         async for _ in manager.calls.stream(RESTORE_VOLUME, RestoreRequest(volume="shop_data"), ANN):
             pass
         assert not any(isinstance(one, AddPointer) for one in node.asked)

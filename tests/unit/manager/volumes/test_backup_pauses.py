@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.api.agent.volumes import EXEMPT_FEATURE, BackUp, ExpireSnapshots
+from stackd.api.agent.volumes import BackUp, ExpireSnapshots
 from stackd.api.control.backups import (
     ADD_BACKUP_TARGET,
     BACK_UP_VOLUME,
@@ -19,7 +19,6 @@ from stackd.backup.snapshots import CONSISTENT_TAG, MANUAL_TAG, Snapshot, select
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR
 from stackd.engine.admit.inputs import MoveVolumes, RecordRestore, ReleaseVolume, RemoveVolume
-from stackd.engine.state.nodes.features import LEVEL_7_SPECS
 from stackd.engine.state.status import VolumeBackup
 from stackd.engine.state.values import SYSTEM
 from stackd.spec.stack import Keep, WhenLost
@@ -35,14 +34,9 @@ async def restore(manager, **fields):
     return updates[-1].restored
 
 
-@pytest.mark.parametrize(
-    ("features", "exempt"),
-    [((EXEMPT_FEATURE, LEVEL_7_SPECS), {("bbbb",)}), ((EXEMPT_FEATURE,), set()), ((), set())],
-    ids=["current", "node-without-histories", "old-node"],
-)
-def test_restore_shows_the_path_of_the_database_dump_and_pauses_scheduled_backups_until_they_are_resumed(features, exempt):
+def test_restore_shows_the_path_of_the_database_dump_and_pauses_scheduled_backups_until_they_are_resumed():
     async def story(manager, node):
-        await schedule(manager, *features)
+        await schedule(manager)
         restored = await restore(manager)
         assert (restored.dump, restored.backups_paused) == ("/data/app.dump", True)
         assert (await scheduled_work(manager, node), paused(manager.view)) == ([], ["shop_data"])
@@ -51,7 +45,7 @@ def test_restore_shows_the_path_of_the_database_dump_and_pauses_scheduled_backup
         await manager.calls.call(RESUME_BACKUPS, ResumeBackupsRequest(volume="shop_data"), ANN)
         work = await scheduled_work(manager, node)
         assert {one.tags[:1] for one in work if isinstance(one, BackUp)} == {("dump:/data/app.dump",)}
-        assert {one.exempt for one in work if isinstance(one, ExpireSnapshots) and not one.prune} == exempt
+        assert {one.exempt for one in work if isinstance(one, ExpireSnapshots) and not one.prune} == {("bbbb",)}
         assert paused(manager.view) == []
 
     beside(story)

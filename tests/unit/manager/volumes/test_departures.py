@@ -11,7 +11,6 @@ from stackd.engine.admit.inputs import LeaveCluster
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.values.data_identity import AgentHost, Candidacy
-from stackd.engine.state.volumes.departures import DEPARTURES_LEVEL
 from stackd.manager.views.volumes.backups import backup_problems
 from stackd.manager.views.volumes.data_problems import data_problems
 from stackd.manager.views.volumes.leaving import plan_leave
@@ -100,13 +99,6 @@ def test_a_node_that_connects_again_after_a_forced_leave_can_be_lost():
     cluster.settle()
     cluster.lose_home()
     assert any(find_lost_volumes(cluster.view, cluster.now + DAY))
-
-
-def test_until_all_managers_are_upgraded_the_warning_says_that_a_restore_follows():
-    cluster, home = a_backed_up_database(DataCluster(2, level=DEPARTURES_LEVEL - 1))
-    assert "restores the last backup of shop_web by itself" in plan_leave(cluster.view, home, is_forced=False).effect
-    leave(cluster, home)
-    assert any(find_lost_volumes(cluster.view, cluster.now))
 
 
 @pytest.mark.parametrize("depart", [leave, remove])

@@ -21,6 +21,11 @@ from tests.unit.manager.volumes.backup_handlers_support import beside
 from tests.unit.manager.volumes.held_stacks_support import BACKED_UP
 
 
+def problems_of(text):
+    tree = text_tree({"shop.yaml": text, ".stackd.yaml": "on_error: stop"})
+    return StackReader({}).read(tree, "ops").snapshot("one").problems
+
+
 def mounting(source, read_only=False):
     mount = Mount(type=MountType.BIND, source=source, target="/data", read_only=read_only)
     return TaskSpec(container=ContainerSpec(image="a:1", mounts=(mount,)))
@@ -44,7 +49,7 @@ def test_only_a_writable_mount_of_the_service_is_backed_up(entry, paths):
 def test_a_file_that_names_another_folder_is_refused(mount, entry, why):
     backup = f"backup: {{schedule: '@daily', folders: [{entry}]}}"
     text = f"services: {{db: {{image: a, volumes: ['{mount}'], x-stackd: {{{backup}}}}}}}"
-    problems = StackReader({}).read(text_tree({"shop.yaml": text}), "ops").snapshot("one").problems
+    problems = problems_of(text)
     assert [why in one.message for one in problems if one.code == "spec.backup.folder"] == [True]
 
 
@@ -92,5 +97,5 @@ def test_a_link_is_a_problem_before_the_first_backup_and_not_after_its_stack():
 def test_a_backup_cannot_both_stop_a_task_and_run_a_command_in_it(keys, is_refused):
     backup = f"backup: {{schedule: '@daily', folders: [/data], {keys}}}"
     text = f"services: {{db: {{image: a, volumes: ['/srv/db:/data'], x-stackd: {{{backup}}}}}}}"
-    problems = StackReader({}).read(text_tree({"shop.yaml": text}), "ops").snapshot("one").problems
+    problems = problems_of(text)
     assert any(problem.code == "spec.backup.hold" for problem in problems) == is_refused

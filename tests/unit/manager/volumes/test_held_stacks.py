@@ -3,8 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.agent.volumes import HELD_STACKS_FEATURE, BackUp
-from stackd.base.errors import Refused
+from stackd.api.agent.volumes import BackUp
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutUser, RestartVolumeUsers
 from stackd.engine.state.limited_access import LimitedAccess
@@ -12,7 +11,7 @@ from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, UserRol
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.views.volumes.backups import backup_problems
 from stackd.manager.volumes.folders import folder_access
-from stackd.manager.volumes.held_stacks import check_node_spares_others, held_stacks
+from stackd.manager.volumes.held_stacks import held_stacks
 from tests.support.builders.engine import settings
 from tests.unit.engine.volumes.task_data_support import FOLDER, NAMED, DataCluster
 from tests.unit.engine.volumes.volumes_support import a_database
@@ -70,15 +69,6 @@ def test_a_schedule_is_limited_once_a_limited_user_can_change_it():
         assert await held() == {("shop",)}
 
     beside(story)
-
-
-def test_an_older_node_is_not_asked_to_spare_a_task():
-    cluster = neighbours(FOLDER, AROUND)
-    (copy,) = cluster.view.copies_of("/srv/db")
-    with pytest.raises(Refused, match="would interrupt files_share"):
-        check_node_spares_others(cluster.view, copy, ("shop",))
-    cluster.describe_node(1, features=(HELD_STACKS_FEATURE,))
-    check_node_spares_others(cluster.view, copy, ("shop",))
 
 
 def test_the_user_owns_its_folder_but_not_the_one_around_it():

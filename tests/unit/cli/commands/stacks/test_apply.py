@@ -12,7 +12,17 @@ import pytest
 from msgspec import structs
 
 from stackd.api.control.revisions import EndingView, Remaining, RevisionChangeView
-from stackd.api.control.service import HISTORY, SERVICES, WATCH, ApplyRequest, ApplyResponse, ListRequest, Revisions, Services
+from stackd.api.control.service import (
+    HISTORY,
+    SERVICES,
+    WATCH,
+    ApplyRequest,
+    ApplyResponse,
+    ListRequest,
+    PlanRequest,
+    Revisions,
+    Services,
+)
 from stackd.api.control.urls import URLS, Urls, UrlView
 from stackd.api.transport.contexts import Context, encode_token
 from stackd.api.views import OutcomeView, ProblemView, ViolationView, WarningView
@@ -371,3 +381,20 @@ def test_apply_on_failure_revert_exits_with_6_after_a_revert(stackd: CliRunner, 
     ended = stackd("apply", "-f", shop, "--on-failure", "revert")
     assert ended.code == 6
     assert "reverted to the previous version: shop_web: no such image" in ended.err
+
+
+@pytest.mark.parametrize(
+    ("options", "follows"), [((), True), (("--resolve-image", "changed"), False), (("--resolve-image", "never"), False)]
+)
+def test_only_an_omitted_resolve_image_follows_moved_tags(stackd: CliRunner, shop: str, options, follows: bool) -> None:
+    assert stackd("apply", "-f", shop, "--detach", *options).code == 0
+    requests = [request for request in stackd.control.requests if isinstance(request, ApplyRequest | PlanRequest)]
+    assert [request.follows_tags for request in requests] == [follows, follows]
+
+
+@pytest.mark.parametrize(
+    ("command", "follows"), [("plan", True), ("apply --dry-run", True), ("apply --dry-run --resolve-image changed", False)]
+)
+def test_a_plan_foresees_the_tags_that_apply_would_follow(stackd: CliRunner, shop: str, command: str, follows: bool) -> None:
+    assert stackd(*command.split(), "-f", shop).code == 0
+    assert [request.follows_tags for request in stackd.control.requests if isinstance(request, PlanRequest)] == [follows]

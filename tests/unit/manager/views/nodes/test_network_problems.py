@@ -17,7 +17,6 @@ from stackd.engine.state.store import Store, Transaction
 from stackd.engine.state.values import NarrowSender, NodeDescription, NodeState, NodeWarning, PathReport, Role
 from stackd.engine.state.values.tunnel_stage import STAGE, TunnelStage
 from stackd.manager.core.local_problems import local_problems
-from stackd.manager.networks.probe_peers import ProbeRing
 from stackd.manager.views.nodes.listing import node_view
 from stackd.manager.views.nodes.network_problems import network_problems
 from stackd.net.probes.paths import PROBES_FEATURE
@@ -82,14 +81,6 @@ def test_missing_network_probes_from_many_nodes_are_reported_as_one_problem() ->
     senders = [a_node(number, silent={"overlay": []}) for number in range(1, 6)]
     (problem,) = network_problems(view_of(*senders, a_node(6, silent={"overlay": range(1, 6)})))
     assert problem.what == "node6 receives nothing from node1 and 4 other nodes on 2377/udp"
-
-
-def test_node_with_an_older_stackd_is_excluded_from_network_probes_and_shown_as_not_probed() -> None:
-    view = view_of(a_node(1, silent={"overlay": []}), a_node(2, silent={"overlay": []}), a_node(3, features=OLD))
-    assert [ProbeRing(view).peers_of(id).hosts for id in view.nodes] == [("192.0.2.2",), ("192.0.2.1",), ()]
-    arriving, unprobed = check_probes(nodes_of(view), [])
-    assert arriving.message == "packets arrive through overlay networks (2 nodes)"
-    assert unprobed.message.startswith("not probed: node3.")
 
 
 def test_limited_networking_on_a_node_is_shown_in_status_and_node_ls_with_cause_and_fix() -> None:

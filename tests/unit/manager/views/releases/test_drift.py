@@ -43,7 +43,7 @@ def test_undoing_a_manual_change_ignores_the_fallbacks_of_an_earlier_release(tel
         current = current_manifest(view, "shop")
         assert as_running(view, current) == current
 
-    tell(story)
+    tell(story, "on_failure: keep")
 
 
 def test_applying_the_old_file_ends_a_rollback(tell, tmp_path):

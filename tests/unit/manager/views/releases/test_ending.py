@@ -4,8 +4,6 @@ from itertools import groupby
 
 import pytest
 
-from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.state.model.releases import REVERT_DECISIONS_LEVEL
 from stackd.manager.views.releases.ending import ending_of_revision
 from tests.support.builders.engine import CRASHING
 from tests.unit.engine.releases.revert_support import a_cluster_with_source, commit
@@ -30,8 +28,8 @@ def endings_of_bad_commit(cluster):
     return [stage for stage, _ in groupby(seen)]
 
 
-def a_working_cluster(level=FEATURE_LEVEL):
-    cluster = a_cluster_with_source(level)
+def a_working_cluster():
+    cluster = a_cluster_with_source()
     commit(cluster, "good", "v1")
     cluster.settle()
     return cluster
@@ -48,11 +46,6 @@ def test_failure_is_not_over_until_its_revert_is():
 
 def test_failure_is_over_once_its_revert_is_refused():
     assert endings_of_bad_commit(a_cluster_with_source())[-2:] == [("failed", "decision", "due"), ("failed", "", "refused")]
-
-
-def test_failure_beside_an_older_manager_says_that_the_decision_is_unknown():
-    stages = endings_of_bad_commit(a_working_cluster(REVERT_DECISIONS_LEVEL - 1))
-    assert {decision for state, _, decision in stages if state != "rolling"} == {"unknown"}
 
 
 @pytest.mark.parametrize("has_worked", [True, False])

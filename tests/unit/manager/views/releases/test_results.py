@@ -6,16 +6,10 @@ from stackd.engine.slots.releases import manifest_retention
 from stackd.engine.state.sources.progress import COMMITS_KEPT
 from stackd.manager.notify.pending import COMMITS_REMEMBERED, statuses_due, with_statuses
 from stackd.notify.commit_status import Outcome
-from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.planned_source import PAUSES, PlannedSource, app
 from tests.support.builders.team import ROLLS_BACK
 
-
-@pytest.fixture(params=[True, False], ids=["now", "before_level_10"])
-def keeps_results(request, monkeypatch):
-    """Run a test also with releases that expire without a record."""
-    if not request.param:
-        monkeypatch.setattr(manifest_retention, "with_expired", lambda revision, _releases: revision)
-    return request.param
+TOGETHER = "revert_group: all\n"
 
 
 async def assert_result(team, commit, result):
@@ -50,12 +44,12 @@ def test_rollback_that_holds_counts_only_for_a_commit_that_concerns_no_stack(tel
         await assert_result(team, await team.push(), "converged")
         assert (await team.read(f"history {readme}"))["result"] == "rolled_back"
 
-    tell(story, settings)
+    tell(story, TOGETHER + settings)
 
 
 def test_release_has_the_ending_of_its_own_stack(tell):
     async def story(team):
-        await team.push(shop=app("bad"), blog=app("app:2"))
+        await team.push(shop=app("bad", PAUSES), blog=app("app:2"))
         for stack, state in (("shop", "failed"), ("blog", "converged")):
             assert (await team.read(f"history {stack}"))["items"][0]["ending"]["state"] == state
 
@@ -100,21 +94,20 @@ def test_commit_that_a_hold_kept_out_stays_rolled_back_after_the_releases_expire
             await team.wait(readme, 6)
         assert rejected not in {one.label for one in team.manager.view.stored_releases(stack)}
 
-    tell(story, settings)
+    tell(story, TOGETHER + settings)
 
 
 @pytest.mark.parametrize(
     ("settings", "file", "commands", "code"),
     [
         pytest.param("", app("app:2"), [], 0, id="converged"),
-        pytest.param("", app("bad"), [], 5, id="failed"),
+        pytest.param("", app("bad", PAUSES), [], 5, id="failed"),
         pytest.param("", app("bad", ROLLS_BACK), [], 6, id="failure_action"),
         pytest.param("on_failure: revert", app("bad"), [], 6, id="revert"),
         pytest.param("", app("app:2"), ["rollback shop --yes"], 6, id="person"),
         pytest.param("", app("app:2"), ["rollback shop --yes", "sync main --retry --wait"], 0, id="retried"),
     ],
 )
-@pytest.mark.usefixtures("keeps_results")
 def test_commit_keeps_its_result_after_its_release_expires(tell, monkeypatch, settings, file, commands, code):
     monkeypatch.setattr(manifest_retention, "REVISIONS_KEPT_WHOLE", 1)
     monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 1)
@@ -131,7 +124,7 @@ def test_commit_keeps_its_result_after_its_release_expires(tell, monkeypatch, se
     tell(story, settings)
 
 
-def test_expired_commit_that_a_later_rollback_has_undone_never_succeeds(tell, monkeypatch, keeps_results):
+def test_expired_commit_that_a_later_rollback_has_undone_never_succeeds(tell, monkeypatch):
     async def story(team):
         commit = await team.push(shop=app("app:2"))
         await team.push(shop=app("app:3"))
@@ -141,7 +134,7 @@ def test_expired_commit_that_a_later_rollback_has_undone_never_succeeds(tell, mo
         monkeypatch.setattr(manifest_retention, "RELEASES_KEPT", 1)
         for version in range(4, 9):
             await team.push(shop=app(f"app:{version}"))
-        await team.wait(commit, 6 if keeps_results else 7)
+        await team.wait(commit, 6)
 
     tell(story)
 
@@ -168,7 +161,7 @@ def test_result_of_an_expired_release_after_single_stacks_were_retried(tell, mon
     ("fix", "code", "reason"),
     [
         (
-            {"shop": app("app:2"), ".stackd": "approval: manual"},
+            {"shop": app("app:2"), ".stackd": "{approval: manual, on_error: stop}"},
             5,
             "newest commit of main, {}, is blocked: shop is waiting for approval",
         ),
@@ -178,18 +171,18 @@ def test_result_of_an_expired_release_after_single_stacks_were_retried(tell, mon
 )
 def test_failure_names_the_fix_that_is_not_deployed(tell, command, fix, code, reason):
     async def story(team):
-        await team.push(shop=app("bad"))
+        await team.push(shop=app("bad", PAUSES))
         assert "newest commit" not in await team.run(command, 5)
         commit = await team.commit(**fix)
         output = " ".join((await team.run(command, code)).split())
         assert reason.format(commit[:12]) in output
 
-    tell(story)
+    tell(story, "on_error: stop")
 
 
 def test_failure_names_the_fix_that_waits_for_its_promotion(tell):
     async def story(team):
-        await team.push(shop=app("bad"))
+        await team.push(shop=app("bad", PAUSES))
         staging = await PlannedSource(team.manager, "staging").add(suffix="-staging")
         staging.commits = team.source.commits
         await team.run("source update main --after staging --after-time 1h", 0)
@@ -203,10 +196,10 @@ def test_failure_names_the_fix_that_waits_for_its_promotion(tell):
     tell(story)
 
 
-def test_expired_failure_is_not_blamed_on_a_stack_with_a_similar_name(tell, monkeypatch, keeps_results):
+def test_expired_failure_is_not_blamed_on_a_stack_with_a_similar_name(tell, monkeypatch):
     async def story(team):
         def push(image, other):
-            return team.push(shop=app(image).replace("web:", "eu_api:"), shop_eu=app(other))
+            return team.push(shop=app(image, PAUSES).replace("web:", "eu_api:"), shop_eu=app(other))
 
         await push("app:1", "app:1")
         commit = await push("bad", "app:2")
@@ -215,7 +208,7 @@ def test_expired_failure_is_not_blamed_on_a_stack_with_a_similar_name(tell, monk
         for version in range(3, 8):
             await push(f"app:{version}", f"app:{version}")
         await team.wait(commit, 5, "--stack shop")
-        await team.wait(commit, 0 if keeps_results else 7, "--stack shop_eu")
+        await team.wait(commit, 0, "--stack shop_eu")
 
     tell(story)
 

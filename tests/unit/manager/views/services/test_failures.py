@@ -11,7 +11,7 @@ from stackd.engine.admit.inputs import ReportTasks
 from stackd.engine.state.task_state import TaskState
 from stackd.notify.message import body
 from tests.support.builders.live_manager import ANN, NODE
-from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.planned_source import PAUSES, PlannedSource, app
 from tests.support.builders.team import ROLLS_BACK, migrated_app
 from tests.unit.manager.notify.sender_support import Targets
 
@@ -43,7 +43,7 @@ def test_revert_on_staging_is_one_problem(tell, promote):
         assert "now: shop is back on release 1" in block
         assert len((await team.read("status"))["problems"]) == 1 + block.count("also:") > 1
 
-    tell(story, f"on_failure: revert\npromote: {promote}")
+    tell(story, f"on_failure: revert\nrevert_group: all\npromote: {promote}")
 
 
 def test_service_that_waits_for_a_failed_migration_stands_under_it(tell):
@@ -53,17 +53,17 @@ def test_service_that_waits_for_a_failed_migration_stands_under_it(tell):
         assert "also: shop_web" in migration
         assert "on the previous version: shop_web" in migration
 
-    tell(story)
+    tell(story, "on_failure: keep")
 
 
 def test_half_a_rollback_names_the_service_that_stays_on_the_failed_release(tell):
     async def story(team):
         await team.push(shop=app("bad", ROLLS_BACK) + "  worker: {image: 'app:2'}\n")
         (block,) = await blocks(team)
-        assert "on the previous version: shop_web; still on release 2: shop_worker" in block
+        assert "on the previous version: shop_web; still on release 3: shop_worker" in block
         assert "`stackd rollback shop`" in block
 
-    tell(story)
+    tell(story, "on_failure: keep")
 
 
 def test_failure_of_the_restored_version_is_a_problem_of_its_own(tell):
@@ -77,13 +77,13 @@ def test_failure_of_the_restored_version_is_a_problem_of_its_own(tell):
 
 @pytest.mark.parametrize("is_changed", [False, True])
 def test_release_in_progress_is_blamed_only_for_a_service_that_it_changed(tell, is_changed):
-    slow = "deploy: {replicas: 2, update_config: {delay: 1h}}"
+    slow = "deploy: {replicas: 2, update_config: {delay: 1h, failure_action: pause}}"
 
     async def story(team):
         manager = team.manager
-        await team.push(shop=app("app:1", slow) + "  db: {image: 'db:1'}\n")
+        await team.push(shop=app("app:1", slow) + f"  db: {{image: 'db:1', {PAUSES}}}\n")
         image = "db:2" if is_changed else "db:1"
-        await team.push(shop=app("app:2", slow) + f"  db: {{image: '{image}'}}\n")
+        await team.push(shop=app("app:2", slow) + f"  db: {{image: '{image}', {PAUSES}}}\n")
         manager.broken.add(image)
         statuses = [manager.view.status_of(task.id) for task in manager.tasks("shop_db")]
         crashed = tuple(replace(status, state=TaskState.FAILED) for status in statuses if status.state is TaskState.RUNNING)
@@ -120,7 +120,7 @@ def test_team_with_its_own_chat_learns_of_the_consequence_for_its_stack(tell):
         assert sorted((address, "blog" in what) for address, what in targets.received) == [("chat", False), ("phone", True)]
         assert len(await blocks(team)) == len(await blocks(team, "status blog")) == 1
 
-    tell(story, "notify: [chat]\non_failure: revert\nstacks: {blog: {notify: [phone]}}")
+    tell(story, "notify: [chat]\non_failure: revert\nrevert_group: all\nstacks: {blog: {notify: [phone]}}")
 
 
 def test_alert_has_the_state_of_status_and_whole_names(tell):

@@ -80,13 +80,6 @@ def test_unused_published_ports_are_one_warning_that_is_not_notified():
     assert topics_of(cluster.view, [problem]) == []
 
 
-def test_sockets_are_not_stored_while_a_manager_is_older():
-    cluster = with_ports(Port(target=80, published=80), level=6)
-    entries = cluster.entries
-    listen(cluster)
-    assert (warnings(cluster, 60), cluster.entries) == ([], entries)
-
-
 def test_url_of_a_route_has_its_path_and_the_entry_nodes_port():
     cluster = with_route(path="/api")
     assert [one.url for one in urls(cluster)] == ["http://shop.test/api"]

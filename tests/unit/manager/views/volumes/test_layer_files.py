@@ -79,12 +79,6 @@ def test_later_stack_of_the_same_name_inherits_no_files() -> None:
     assert not list(layer_problems(cluster.view))
 
 
-def test_reports_are_not_stored_while_a_manager_is_older() -> None:
-    cluster = a_cluster(level=10)
-    cluster.describe_node(1, layers=(a_layer(cluster),))
-    assert not list(layer_problems(cluster.view))
-
-
 def test_jobs_are_not_looked_at() -> None:
     cluster = ToyCluster()
     cluster.run(wanted=settings(mode=ServiceMode.REPLICATED_JOB))
