@@ -8,10 +8,8 @@ from pathlib import Path
 from unittest import mock
 
 import click
-import pytest
 
 from stackd.base.errors import Unavailable
-from stackd.cli.core.groups import find_command
 from stackd.cli.main import SECTIONS, cli
 from tests.support.fakes.cli_runner import CliRunner
 
@@ -49,13 +47,6 @@ print([name for name in sys.modules if name.startswith("stackd.cli.commands")])
 """
     result = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=True)
     assert result.stdout.splitlines()[-1] == "[]"
-
-
-@pytest.mark.parametrize(("group", "new"), [((), ("stack", "hand-back")), (("volume",), ("volume", "abandon"))])
-def test_former_name_release_works_but_is_not_listed(stackd: CliRunner, group: tuple[str, ...], new: tuple[str, ...]) -> None:
-    assert find_command(cli, (*group, "release"))[0] is find_command(cli, new)[0]
-    assert f"\n  {new[1]} " in stackd(new[0], "--help").out
-    assert "\n  release " not in stackd("--help-all").out + stackd("volume", "--help").out
 
 
 def test_help_and_status_without_a_cluster_name_the_first_steps_in_the_order_of_the_readme(stackd: CliRunner, tmp_path) -> None:

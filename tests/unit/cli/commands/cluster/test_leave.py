@@ -53,9 +53,8 @@ def test_a_node_without_data_leaves_without_a_question(stackd):
     assert (ended.code, ended.out, ended.err) == (0, "Node left the cluster.\n", "")
 
 
-@pytest.mark.parametrize("code", ["api.method.unknown", "daemon.leave.unchecked"])
-def test_a_check_that_fails_is_reported_and_the_node_leaves(stackd, code):
-    fail_check(stackd, code)
+def test_a_check_that_fails_is_reported_and_the_node_leaves(stackd):
+    fail_check(stackd, "daemon.leave.unchecked")
     ended = stackd("cluster", "leave")
     assert "cannot check whether this node has the only copy" in ended.err
     assert (ended.code, has_left(stackd)) == (0, True)

@@ -190,7 +190,7 @@ def test_node_rm_names_the_command_that_replaces_a_named_builder(stackd: CliRunn
         a_source(name="automatic", builder="west", builder_id=WEST.id, auto_builder=True),
         a_source(name="elsewhere", builder="east", builder_id=EAST.id),
     )
-    stackd.control.handlers[SOURCES] = lambda _: SourcesView(items=sources, has_auto_builders=True)
+    stackd.control.handlers[SOURCES] = lambda _: SourcesView(items=sources)
     (warning,) = stackd("node", "rm", "--force", "west").err.splitlines()
     assert "`stackd source update named --auto-builder`" in warning
 

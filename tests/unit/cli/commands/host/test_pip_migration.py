@@ -9,7 +9,7 @@ from stackd.cli.commands.host.unit_file import PROGRAM_ON_PATH, shutdown_unit_te
 
 PIP_PROGRAM = ("/usr/local/bin/stackd",)
 
-EARLIER_UNIT = """\
+PIP_UNIT = """\
 [Unit]
 Description=stackd: runs what a git repository says on a cluster of container hosts
 Wants=network-online.target
@@ -52,14 +52,8 @@ def test_migration_to_the_debian_package_replaces_generated_units_and_keeps_the_
     assert list(migrate(tmp_path)) == []
 
 
-def test_migration_to_the_debian_package_replaces_the_systemd_unit_of_an_earlier_release(tmp_path, units):
-    (units / "stackd.service").write_text(EARLIER_UNIT)
-    list(migrate(tmp_path))
-    assert not (units / "stackd.service").exists()
-
-
 def test_edited_systemd_unit_keeps_its_settings_and_runs_the_debian_packages_executable(tmp_path, units):
-    edited = EARLIER_UNIT.replace("/var/lib/stackd", "/srv/stackd")
+    edited = PIP_UNIT.replace("/var/lib/stackd", "/srv/stackd")
     (units / "stackd.service").write_text(edited)
     assert "has your own settings" in "".join(migrate(tmp_path))
     assert (units / "stackd.service").read_text() == edited.replace("/opt/stackd/bin/stackd", "/usr/bin/stackd")

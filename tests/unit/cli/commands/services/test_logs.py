@@ -2,22 +2,17 @@
 
 import pytest
 
-from stackd.api.control.logs import SEARCH_LOGS, LogsRequest
-from stackd.base.errors import StackdError
+from stackd.api.control.logs import LogsRequest
 from stackd.base.time import DAY
 from tests.support.fakes.cli_runner import NOW
 
 
-def test_log_filters_use_a_separate_rpc_so_that_older_managers_fail_instead_of_ignoring_them(stackd):
-    def unknown(_request):
-        raise StackdError("api.method.unknown", "no such method")
-
-    stackd.control.handlers[SEARCH_LOGS] = unknown
+def test_log_filters_are_sent_to_the_manager(stackd):
     done = stackd("logs", "shop", "--since", "2d", "--until", "1d", "--grep", "oops", "-i")
     assert stackd.control.requests == [
         LogsRequest(name="shop", since_ns=NOW - 2 * DAY, until_ns=NOW - DAY, grep="(?i)oops", blocks=True)
     ]
-    assert (done.code, "a manager runs an older version" in done.err) == (3, True)
+    assert done.code == 0
 
 
 @pytest.mark.parametrize(

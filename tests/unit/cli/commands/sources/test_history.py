@@ -21,9 +21,9 @@ def test_history_lists_past_deployments_with_their_results(stackd: CliRunner) ->
     assert stackd.control.calls == [(HISTORY, HistoryRequest(source="main", limit=2, passed=True))]
 
 
-def test_history_shows_the_ending_and_infers_it_only_for_an_older_manager(stackd: CliRunner) -> None:
+def test_history_shows_the_ending(stackd: CliRunner) -> None:
     failing = a_revision(result="rolling", ending=EndingView(state="failed", remaining="updates"))
-    stackd.control.revision_list = (failing, a_revision(rolled_back_by="local-user:ben"))
+    stackd.control.revision_list = (failing, a_revision(ending=EndingView(state="rolled_back", earlier_state="converged")))
     first, second = stackd("history").out.splitlines()[1:]
     assert " failed " in first
     assert " converged, then rolled back " in second

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import msgspec
 import pytest
 
-from stackd.api.control.applications import APPLICATIONS
+from stackd.api.control.applications import APPLICATIONS, ApplicationStatus
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultView, CommitState
 from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.service import STATUS, EventsRequest, SyncRequest
@@ -31,7 +31,8 @@ def a_line(line: str, **fields: str) -> LogLineView:
     return LogLineView(line=line, **given)  # type: ignore[arg-type]  # all values are strings
 
 
-def test_status_shows_health_and_sync_if_an_older_manager_has_no_states(stackd: CliRunner) -> None:
+def test_status_shows_health_and_sync_if_the_manager_has_failed_to_find_the_states(stackd: CliRunner) -> None:
+    stackd.control.handlers[APPLICATIONS] = lambda _: ApplicationStatus(status=stackd.control.state)
     assert stackd("status").out == (
         "APPLICATION   HEALTH    SYNC     REVISION\n"
         "shop          healthy   synced   8c0d2e1f9a7b\n"
@@ -72,22 +73,6 @@ def test_status_prints_only_the_first_ten_problems(stackd: CliRunner) -> None:
     assert out.count("problem: shop_web.1") == 10
     assert "problem: 4 more; run `stackd status -o json` to list all" in out
     assert len(json.loads(stackd("status", "-o", "json").out)["problems"]) == 14
-
-
-def test_status_works_out_problems_itself_if_an_older_manager_does_not_report_them(stackd: CliRunner) -> None:
-    source = a_source(
-        error="stack.yaml has 1 error",
-        error_code="spec.key.unknown",
-        held_prune=("blog", "wiki"),
-        warnings=("x has no effect",),
-    )
-    stackd.control.state = a_status(sources=(source,), stacks=())
-    out = stackd("status").out
-    assert "problem[spec.key.unknown]: source main cannot be synced: stack.yaml has 1 error" in out
-    assert "warning: source main: x has no effect" in out
-    assert "problem: source main no longer has blog, wiki: the removal is waiting for approval" in out
-    assert "stackd sync main --approve-prune" in out
-    assert out.startswith("No stacks are deployed.\n")
 
 
 def test_status_shows_stack_removals_awaiting_approval_as_a_problem_and_in_the_source_row(stackd: CliRunner) -> None:
@@ -218,11 +203,6 @@ def test_service_logs_prints_a_warning_for_an_unreachable_node(stackd: CliRunner
     ended = stackd("service", "logs", "shop_web")
     assert ended.err == "warning: shop_web.1@east: the node is away\n"
     assert ended.out == "shop_web.1@east | up\n"
-
-
-def test_service_logs_accepts_single_lines_from_an_older_daemon(stackd: CliRunner) -> None:
-    stackd.control.handlers[LOGS] = lambda _: (a_line("one"), a_line("two"))
-    assert stackd("service", "logs", "shop_web").out == "shop_web.1@east | one\nshop_web.1@east | two\n"
 
 
 def test_service_logs_follow_resumes_after_a_lost_connection_without_duplicates(

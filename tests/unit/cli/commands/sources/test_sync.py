@@ -12,25 +12,14 @@ from stackd.api.control.commits import (
     RereadRequest,
     SyncStacksRequest,
 )
-from stackd.api.control.revisions import EvidenceView
 from stackd.api.control.service import SyncRequest
 from stackd.api.rpc.method import Empty
-from tests.support.fakes.control_service import a_revision, a_source, a_status
+from tests.support.fakes.control_service import a_source, a_status
 
 
 @pytest.mark.parametrize("line", ["main --stack shop", "main --wait --stack shop --adopt"])
 def test_misused_stack_option_changes_nothing(stackd, line):
     assert (stackd("sync", *line.split()).code, stackd.control.requests) == (64, [])
-
-
-def test_log_of_a_failed_commit_is_taken_from_the_history_of_an_older_manager(stackd):
-    task = EvidenceView(task="shop_web.1", node="", at=None, message="exit 1", exit_code=1, last_lines=("no db",))
-    stackd.control.revision_list = (a_revision(commit="abcdef0", evidence=(task,)),)
-    stackd.control.handlers[COMMIT_RESULT] = lambda _: CommitResultView(
-        commit="abcdef0", state=CommitState.ROLLED_BACK, message="exit 1"
-    )
-    ended = stackd("sync", "main", "--wait", "--commit", "abcdef0")
-    assert (ended.code, ended.err.count("exit 1"), ended.err.count("no db")) == (6, 1, 1)
 
 
 def test_open_pull_request_does_not_make_the_only_source_ambiguous(stackd):

@@ -7,7 +7,6 @@ import shlex
 
 import pytest
 
-from tests.support.builders.sources import write
 from tests.support.builders.variables import RECIPIENT
 from tests.support.stack_files.repositories import STACK, Layout
 
@@ -126,18 +125,6 @@ def test_file_named_after_an_environment_is_not_a_stack_of_that_name(stackd, tmp
         stackd, tmp_path, {"dns/compose.yaml": STACK, "dns/test.docker-compose.yml": STACK, "x/compose-example.yml": STACK}
     )
     assert [one["name"] for one in report["stacks"]] == ["dns"]
-
-
-def test_validate_without_the_git_option_searches_a_directory_like_earlier_releases(stackd, tmp_path):
-    files = {
-        "tests/a/compose.yaml": STACK,
-        "web/compose.yaml": STACK,
-        "web/web.compose.yaml": STACK,
-        "x/compose.prod.yaml": "a",
-    }
-    write(tmp_path / "plain", files)
-    done = stackd("validate", "-f", str(tmp_path / "plain"), "-o", "json")
-    assert (done.code, json.loads(done.out)["files"]) == (0, 2)
 
 
 def test_files_of_other_tools_are_excluded_and_do_not_outrank_a_compose_file(stackd, tmp_path):
