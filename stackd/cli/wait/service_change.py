@@ -26,7 +26,6 @@ def change_services(
     *,
     detach: bool,
     timeout: Duration,
-    is_rollback: bool = False,
     quiet: bool = False,
     resolves_image: bool = False,
     takes_builds: bool = False,
@@ -48,7 +47,6 @@ def change_services(
                 services=names,
                 earlier_rollouts=rollouts_of(earlier),
                 earlier_refusals=refusals_of(earlier),
-                rollback=is_rollback,
                 submissions={one.name: one.spec_version for one in changed},
             )
             wait_for(daemon, NullProgress() if quiet else create_display(invocation), expectation, timeout)

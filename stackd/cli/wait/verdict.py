@@ -32,10 +32,9 @@ class RolloutExpectation:
     """The outcome that a CLI command waits for after changing services: `services` must converge and `gone` must be removed.
     Both hold full names, as in STACK_SERVICE.
 
-    `earlier_rollouts` has the start time of each service's rollout before the command, so that an old rollback isn't mistaken
-    for the result of the new change. `earlier_refusals` does the same for tasks that a node rejected. `rollback` is True if the
-    command requested a rollback. `submissions` has the `spec_version` that the change gave each service; a higher version means
-    that another change superseded it.
+    `earlier_rollouts` has the start time of each service's rollout before the command, so that an old canary isn't mistaken for
+    that of the new change. `earlier_refusals` does the same for tasks that a node rejected. `submissions` has the
+    `spec_version` that the change gave each service; a higher version means that another change superseded it.
 
     `revisions` has the IDs of the deployments whose stored results decide. Without any, the services' outcomes do.
     `fails_fast` ends the wait when a service keeps crashing. With `needs_all`, the services of stacks that the revisions
@@ -48,7 +47,6 @@ class RolloutExpectation:
     services: tuple[str, ...]
     gone: tuple[str, ...] = ()
     earlier_rollouts: Mapping[str, str | None] = field(default_factory=dict)
-    rollback: bool = False
     earlier_refusals: Mapping[str, str | None] = field(default_factory=dict)
     submissions: Mapping[str, int] = field(default_factory=dict)
     revisions: tuple[str, ...] = ()
@@ -81,7 +79,7 @@ def without_superseded(evaluated: Iterable[ServiceVerdict]) -> tuple[ServiceVerd
 
 def rollouts_of(services: Iterable[ServiceView]) -> dict[str, str | None]:
     """Return the start time of each service's latest rollout, by service name. Commands record this before a change, so that an
-    earlier rollback isn't mistaken for the result of that change.
+    earlier canary isn't mistaken for that of the change.
     """
     return {service.name: service.rollout.started_at for service in services if service.rollout}
 

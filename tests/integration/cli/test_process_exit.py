@@ -61,7 +61,7 @@ class Handler:
 
     @handles(APPLY)
     async def apply(self, request: ApplyRequest, caller: Caller) -> ApplyResponse:
-        return ApplyResponse(revision="r2", changed=True, services=("shop_web",))
+        return ApplyResponse(revision="r2", changed=True, services=("shop_web",), submissions=(5,))
 
     @handles(STATUS)
     async def status(self, request: Empty, caller: Caller) -> StatusView:

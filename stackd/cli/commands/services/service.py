@@ -175,7 +175,7 @@ def rollback(invocation: Invocation, name: str, override: bool, detach: bool, ti
             click.echo(f"warning: {warning}", err=True)
         return [daemon.call(ROLLBACK, NameRequest(name=name, override=override))]
 
-    change_services(invocation, (name,), roll_back, detach=detach, timeout=timeout, is_rollback=True)
+    change_services(invocation, (name,), roll_back, detach=detach, timeout=timeout)
 
 
 @service.command(epilog=example("stackd service pause hello_web", "stackd service resume hello_web"))

@@ -18,7 +18,7 @@ def test_stack_deploy_applies_the_file_under_the_given_name(stackd: CliRunner, t
     file = tmp_path / "compose.yaml"
     file.write_text("services:\n  web:\n    image: nginx\n")
     stackd.control.planned = a_plan(a_service_plan(action="create"))
-    stackd.control.apply_response = ApplyResponse(revision="r1", changed=True, services=("shop_web",))
+    stackd.control.apply_response = ApplyResponse(revision="r1", changed=True, services=("shop_web",), submissions=(5,))
     stackd.control.pushed = ([a_service()],)
     for command in ("deploy", "up"):
         stackd.control.calls.clear()

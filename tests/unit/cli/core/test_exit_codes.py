@@ -112,7 +112,7 @@ def test_version_does_not_connect_to_the_daemon(stackd: CliRunner) -> None:
 
 
 def test_version_daemon_prints_the_daemon_version(stackd: CliRunner) -> None:
-    assert stackd("version", "--daemon").out.splitlines()[1] == "daemon 0.1.0 (pid 77, data in /var/lib/stackd)"
+    assert stackd("version", "--daemon").out.splitlines()[1] == f"daemon {__version__} (pid 77, data in /var/lib/stackd)"
     assert json.loads(stackd("version", "--daemon", "-o", "json").out)["daemon"]["pid"] == 77
 
 

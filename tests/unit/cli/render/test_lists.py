@@ -131,13 +131,16 @@ def test_stack_ls_shows_source_and_convergence(stackd: CliRunner) -> None:
 
 
 def test_node_ls_marks_the_connected_node_with_an_asterisk(stackd: CliRunner) -> None:
-    stackd.control.node_list = (a_node(version="0.1.0"), a_node(id="w" * 25, hostname="west", self_=False, manager_status=""))
+    stackd.control.node_list = (
+        a_node(version="2.0.0"),
+        a_node(id="w" * 25, hostname="west", self_=False, manager_status="", version="1.6.0"),
+    )
     assert stackd("node", "ls").out == (
         "ID               HOSTNAME   STATUS   AVAILABILITY   MANAGER STATUS   ENGINE VERSION   STACKD\n"
-        "n0de5m1q0x8c *   east       Ready    Active         Leader           20.10.24         0.1.0\n"
-        "wwwwwwwwwwww     west       Ready    Active                          20.10.24\n"
+        "n0de5m1q0x8c *   east       Ready    Active         Leader           20.10.24         2.0.0\n"
+        "wwwwwwwwwwww     west       Ready    Active                          20.10.24         1.6.0\n"
     )
-    assert "docker,process   2      8GiB     linux/x86_64   0.1.0    disk=ssd" in stackd("node", "ls", "-o", "wide").out
+    assert "docker,process   2      8GiB     linux/x86_64   2.0.0    disk=ssd" in stackd("node", "ls", "-o", "wide").out
 
 
 def test_service_inspect_omits_empty_fields(stackd: CliRunner) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.api.views import RefusalView, ServiceView
+from stackd.api.views import OutcomeView, RefusalView, ServiceView
 from stackd.cli.wait.results import outcome, verdicts
 from stackd.cli.wait.verdict import (
     RolloutExpectation,
@@ -51,7 +51,7 @@ def test_completed_rollback_ends_the_wait_even_if_the_old_spec_is_unhealthy() ->
 
 def test_rollout_result_ignores_a_rollback_of_an_earlier_change() -> None:
     before = a_service(rollout=a_rollout("rollback_completed"))
-    expectation = RolloutExpectation(services=("shop_web",), earlier_rollouts=rollouts_of([before]))
+    expectation = RolloutExpectation(services=("shop_web",), submissions={"shop_web": before.spec_version})
     assert result_of(before, expectation) is RolloutResult.CONVERGED
 
 
@@ -91,7 +91,7 @@ def test_description_of_the_latest_service_change_names_the_user_and_what_change
 
 
 def test_rollback_requested_by_the_user_counts_as_a_successful_rollout() -> None:
-    expectation = RolloutExpectation(services=("shop_web",), rollback=True)
+    expectation = RolloutExpectation(services=("shop_web",), submissions={"shop_web": a_service().spec_version})
     assert result_of(a_service(rollout=a_rollout("rollback_completed")), expectation) is RolloutResult.CONVERGED
 
 
@@ -168,11 +168,14 @@ def test_progress_of_a_job_counts_completed_runs() -> None:
     assert line == "shop_web  [##--------] 1/4 completed, 2 running  1 of 4 runs have completed"
 
 
-def test_rollout_wait_ends_when_all_remaining_services_depend_on_a_rejected_service() -> None:
+def test_service_fails_with_its_dependency_only_once_the_manager_says_so() -> None:
+    def failed(dependency: str) -> OutcomeView:
+        return OutcomeView(state="failed", cause="dependency", message=f"waits for {dependency}, which has failed")
+
     refused = RefusalView(reason="no such image", at="2026-05-01T11:59:00.000Z")
     services = [
-        a_service(name="shop_web", converged=False, waits_for=("shop_migrate",)),
-        a_service(name="shop_migrate", converged=False, waits_for=("shop_db",)),
+        a_service(name="shop_web", converged=False, waits_for=("shop_migrate",), outcome=failed("shop_migrate")),
+        a_service(name="shop_migrate", converged=False, waits_for=("shop_db",), outcome=failed("shop_db")),
         a_service(name="shop_db", converged=False, refused=refused),
         a_service(name="shop_worker", converged=False, waits_for=("shop_cache",)),
     ]

@@ -65,8 +65,8 @@ def test_the_cost_of_a_release_is_also_linear_when_each_route_has_its_own_port()
 
 def test_status_resolves_routes_again_only_after_a_change() -> None:
     shop = deployed("priorities", 3)
-    assert calls(lambda: status(shop), "_resolve_with") > 0
-    assert calls(lambda: status(shop), "_resolve_with") == 0
+    assert calls(lambda: status(shop), "_resolve") > 0
+    assert calls(lambda: status(shop), "_resolve") == 0
     shop.deploy(web=labelled(WEB))
     assert [one.name for one in status(shop).names] == ["a.test"]
 

@@ -22,8 +22,9 @@ from stackd.api.cluster import (
     RotateRootRequest,
     UserRequest,
 )
+from stackd.api.control.applications import APPLICATIONS
 from stackd.api.control.cluster_settings import ClusterRequest
-from stackd.api.control.service import STATUS, EventsRequest
+from stackd.api.control.service import EventsRequest
 from stackd.api.node import (
     JOIN_CLUSTER,
     LEAVE_CLUSTER,
@@ -198,7 +199,7 @@ def test_missing_leader_is_explained_if_the_quorum_is_lost(
         raise Unavailable("manager.no_leader", "an election is in progress")
 
     quorum = QuorumResponse(voters=voters, unreachable=unreachable, fenced_services=fenced)
-    stackd.control.handlers |= {STATUS: fail, CLUSTER_INFO: fail, QUORUM: lambda _request: quorum}
+    stackd.control.handlers |= {APPLICATIONS: fail, CLUSTER_INFO: fail, QUORUM: lambda _request: quorum}
     ended = stackd(*command)
     assert ended.code == 1
     assert "manager.no_leader" in ended.err

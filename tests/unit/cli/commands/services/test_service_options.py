@@ -34,7 +34,7 @@ SPEC: dict[str, Any] = {
 
 def created(stackd: CliRunner, *options: str) -> Any:
     """Run `service create` with the given options, and return the service spec that it deploys."""
-    stackd.control.apply_response = ApplyResponse(revision="r1", changed=True, services=("web",))
+    stackd.control.apply_response = ApplyResponse(revision="r1", changed=True, services=("web",), submissions=(5,))
     stackd.control.service_list = (a_service("web"),)
     ended = stackd("service", "create", "--detach", "--name", "web", *options)
     assert (ended.code, ended.out) == (0, "web\n"), ended.err

@@ -199,7 +199,7 @@ def test_approve_command_sends_the_hash_of_the_commit_that_awaits_approval(stack
     done = stackd("approve", "--detach")
     assert done.code == 0, done.err
     assert "Approved: 3f2a91c0aa7b of main." in done.err
-    assert stackd.control.requests[-4:-2] == [
+    assert stackd.control.requests[-3:-1] == [
         ApproveSourceRequest(name="main", commit="3f2a91c0aa7b4c5d"),
         SyncRequest(source="main", only_news=True),
     ]

@@ -12,7 +12,8 @@ import pytest
 from stackd.api.control.applications import APPLICATIONS, ApplicationStatus
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultView, CommitState
 from stackd.api.control.logs import LOGS, LogsRequest
-from stackd.api.control.service import STATUS, EventsRequest, SyncRequest
+from stackd.api.control.revisions import EndingView
+from stackd.api.control.service import WATCH, EventsRequest, SyncRequest
 from stackd.api.control.urls import NOT_LISTENING_YET, URLS, Urls, UrlView
 from stackd.api.views import HoldView, LogLineView, WarningView
 from stackd.api.views.problems import CLOSED_PORTS
@@ -21,8 +22,19 @@ from stackd.base.time import MILLISECOND, MINUTE, SECOND
 from stackd.cli.core import reconnect
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.main import run
+from stackd.manager.views.sources.problems import source_problems
+from stackd.manager.views.stacks.warnings import stack_problems
 from tests.support.fakes.cli_runner import NOW, CliRunner
-from tests.support.fakes.control_service import a_problem, a_revision, a_service, a_source, a_stack, a_status
+from tests.support.fakes.control_service import (
+    a_problem,
+    a_revision,
+    a_service,
+    a_source,
+    a_stack,
+    a_status,
+    an_ending,
+    some_services,
+)
 from tests.unit.cli.commands.sources.status_support import EVENT
 
 
@@ -77,7 +89,9 @@ def test_status_prints_only_the_first_ten_problems(stackd: CliRunner) -> None:
 
 def test_status_shows_stack_removals_awaiting_approval_as_a_problem_and_in_the_source_row(stackd: CliRunner) -> None:
     source = a_source(held_prune=("blog",), standing="held-back", moved=True)
-    stackd.control.state = a_status(sources=(source,), sync="out-of-sync", converged=False, held_back=("blog",))
+    stackd.control.state = a_status(
+        sources=(source,), sync="out-of-sync", converged=False, held_back=("blog",), problems=tuple(source_problems(source))
+    )
     _, note, sources, _ = stackd("status").out.split("\n\n")
     assert "waiting for approval" in sources
     assert note.startswith(
@@ -88,7 +102,7 @@ def test_status_shows_stack_removals_awaiting_approval_as_a_problem_and_in_the_s
 def test_sync_command_syncs_only_the_named_git_source_and_prints_the_status(stackd: CliRunner) -> None:
     ended = stackd("sync", "main", "--approve-prune")
     assert ended.code == 0
-    assert stackd.control.requests == [SyncRequest(source="main", approve_prune=True), APPLICATIONS, STATUS]
+    assert stackd.control.requests == [SyncRequest(source="main", approve_prune=True), APPLICATIONS]
     assert ended.out.startswith("APPLICATION")
 
 
@@ -108,7 +122,9 @@ def test_sync_wait_leaves_out_what_a_launch_deals_with_itself(stackd, capsys, is
     stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
     url = UrlView(service="web", stack="shop", url="http://shop.test", message="nothing listens yet", kind=NOT_LISTENING_YET)
     warning = WarningView(message="keeps db:5432 closed", hint="", kind=CLOSED_PORTS)
-    result = CommitResultView(commit="one", state=CommitState.CONVERGED, message="", warnings=(warning,))
+    result = CommitResultView(
+        commit="one", state=CommitState.CONVERGED, message="", warnings=(warning,), ending=an_ending("converged")
+    )
     stackd.control.handlers |= {URLS: lambda _: Urls(items=(url,)), COMMIT_RESULT: lambda _: result}
     invocation = Invocation(connect=stackd.control.connect, environment=stackd.environment)
     if is_covered:
@@ -121,13 +137,17 @@ def test_sync_wait_leaves_out_what_a_launch_deals_with_itself(stackd, capsys, is
 def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: CliRunner) -> None:
     stackd.control.state = a_status(sources=(a_source(seen="bad", reverts=True),))
     stackd.control.service_list = (a_service(spec_version=5),)
-    stackd.control.pushed = ([a_service(spec_version=6, revision="r3")],)
+    ending = EndingView(state="rolled_back", decision="done", failed="r2", revert="r3")
+    reverted = some_services([a_service(spec_version=6, revision="r3")], ending=ending)
+    usual = dict(stackd.control.handlers)
+    stackd.control.handlers[WATCH] = lambda _: [reverted]
     failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image")
     stackd.control.revision_list = (a_revision(id="r3", commit="good", back_from="bad", principal="system:stackd"), failed)
     ended = stackd("sync", "--wait")
     assert ended.code == 6
     assert "source main was reverted to good: shop_web: no such image" in ended.err
 
+    stackd.control.handlers = usual
     hold = HoldView(commit="bad", principal="system:stackd", at=None)
     stackd.control.state = a_status(sources=(a_source(seen="bad", label="good", hold=hold, stacks=("shop",)),))
     stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
@@ -246,5 +266,6 @@ def test_service_logs_since_accepts_a_duration_or_a_timestamp(stackd: CliRunner)
 
 def test_status_shows_a_warning_of_a_healthy_stack_with_its_hint(stackd: CliRunner) -> None:
     warning = WarningView(message="services are apart", hint="keep them together")
-    stackd.control.state = a_status(stacks=(a_stack(warnings=(warning,)),))
+    stack = a_stack(warnings=(warning,))
+    stackd.control.state = a_status(stacks=(stack,), problems=tuple(stack_problems(stack)))
     assert "\n\nwarning: services are apart\n  hint: keep them together\n" in stackd("status").out

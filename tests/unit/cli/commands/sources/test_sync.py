@@ -1,4 +1,4 @@
-"""Tests of the options of `stackd sync`, and of its wait against a manager of version 1.1."""
+"""Tests of the options of `stackd sync`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from stackd.api.control.commits import (
 )
 from stackd.api.control.service import SyncRequest
 from stackd.api.rpc.method import Empty
-from tests.support.fakes.control_service import a_source, a_status
+from tests.support.fakes.control_service import a_source, a_status, an_ending
 
 
 @pytest.mark.parametrize("line", ["main --stack shop", "main --wait --stack shop --adopt"])
@@ -24,14 +24,18 @@ def test_misused_stack_option_changes_nothing(stackd, line):
 
 def test_open_pull_request_does_not_make_the_only_source_ambiguous(stackd):
     stackd.control.state = a_status(sources=(a_source(), a_source(name="main-pr-7", preview_of="main")))
-    result = CommitResultView(commit="abcdef0", state=CommitState.CONVERGED, message="", stacks=("shop",))
+    result = CommitResultView(
+        commit="abcdef0", state=CommitState.CONVERGED, message="", stacks=("shop",), ending=an_ending("converged")
+    )
     stackd.control.handlers |= {COMMIT_RESULT: lambda _: result, SYNC_STACKS: lambda _: Empty()}
     assert stackd("sync", "--wait", "--commit", "abcdef0").code == 0
     assert SyncRequest(source="main", only_news=True) in stackd.control.requests
 
 
 def test_sync_of_a_commit_repairs_only_the_stacks_that_it_changed(stackd):
-    result = CommitResultView(commit="abcdef0", state=CommitState.CONVERGED, message="", stacks=("blog",))
+    result = CommitResultView(
+        commit="abcdef0", state=CommitState.CONVERGED, message="", stacks=("blog",), ending=an_ending("converged")
+    )
     stackd.control.handlers |= {COMMIT_RESULT: lambda _: result, SYNC_STACKS: lambda _: Empty()}
     assert stackd("sync", "main", "--wait", "--commit", "abcdef0").code == 0
     assert [one for one in stackd.control.requests if isinstance(one, SyncRequest | SyncStacksRequest)] == [

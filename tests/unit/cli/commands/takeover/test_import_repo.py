@@ -62,7 +62,7 @@ def test_import_repo_writes_only_stackd_yaml_and_lists_the_remaining_steps_with_
 
 def test_import_never_overwrites_settings_and_a_dry_run_writes_nothing(stackd, checkout):
     settings = checkout.path / ".stackd.yaml"
-    assert 'defaults: "1.3"' in stackd("import", "repo", str(checkout.path), "--dry-run").out
+    assert "was not written. Proposed settings:" in stackd("import", "repo", str(checkout.path), "--dry-run").out
     assert not settings.exists()
     settings.write_text("approval: manual\n")
     assert "exists and was not changed" in stackd("import", "repo", str(checkout.path)).out
