@@ -160,11 +160,28 @@ def _error_document(error: StackdError) -> dict[str, object]:
     document = _document(error.code, message, hint=error.hint, position=error.position)
     if isinstance(error, RolloutError):
         document["hint"] = error.full_hint()
-    if isinstance(error, RolloutError) and error.problems:
-        document["problems"] = error.problems
+    if isinstance(error, RolloutError) and (error.problems or error.evidence):
+        document["problems"] = error.problems or tuple(map(_past_problem, error.evidence))
     if isinstance(error, RolloutError) and error.services:
         document["services"] = error.services
     return document
+
+
+def _past_problem(evidence: EvidenceView) -> ProblemView:
+    """Describe a failed task as a problem of its service. After a revert, the cluster reports none any more."""
+    from stackd.api.views import ProblemView
+
+    return ProblemView(
+        level="act",
+        kind="failing",
+        subject=evidence.task.rpartition(".")[0] or evidence.task,
+        what=f"{evidence.task} failed",
+        why=evidence.message,
+        since=evidence.at,
+        evidence=evidence.last_lines,
+        task=evidence.task,
+        exit_code=evidence.exit_code,
+    )
 
 
 def _spec_document(error: SpecErrors) -> dict[str, object]:

@@ -12,7 +12,7 @@ import pytest
 from stackd.api.control.applications import APPLICATIONS, ApplicationStatus
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultView, CommitState
 from stackd.api.control.logs import LOGS, LogsRequest
-from stackd.api.control.revisions import EndingView
+from stackd.api.control.revisions import EndingView, EvidenceView
 from stackd.api.control.service import WATCH, EventsRequest, SyncRequest
 from stackd.api.control.urls import NOT_LISTENING_YET, URLS, Urls, UrlView
 from stackd.api.views import HoldView, LogLineView, WarningView
@@ -141,15 +141,20 @@ def test_sync_wait_exits_with_6_if_the_commit_is_reverted(stackd: CliRunner) -> 
     reverted = some_services([a_service(spec_version=6, revision="r3")], ending=ending)
     usual = dict(stackd.control.handlers)
     stackd.control.handlers[WATCH] = lambda _: [reverted]
-    failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image")
+    task = EvidenceView(task="shop_web.1", node="east", at=None, message="no such image", exit_code=None, last_lines=())
+    failed = a_revision(id="r2", commit="bad", result="failed", message="shop_web: no such image", evidence=(task,))
     stackd.control.revision_list = (a_revision(id="r3", commit="good", back_from="bad", principal="system:stackd"), failed)
     ended = stackd("sync", "--wait")
     assert ended.code == 6
     assert "source main was reverted to good: shop_web: no such image" in ended.err
+    as_json = stackd("sync", "--wait", "-o", "json")
+    assert '"subject":"shop_web"' in "".join((as_json.out + as_json.err).split()), "the problems outlast the revert"
 
     stackd.control.handlers = usual
     hold = HoldView(commit="bad", principal="system:stackd", at=None)
-    stackd.control.state = a_status(sources=(a_source(seen="bad", label="good", hold=hold, stacks=("shop",)),))
+    stackd.control.state = a_status(
+        sources=(a_source(seen="bad", label="good", hold=hold, stacks=("shop",), held_stacks=("shop",)),)
+    )
     stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
     ended = stackd("sync", "--wait")
     assert ended.code == 6, "the commit was reverted before the wait began"
