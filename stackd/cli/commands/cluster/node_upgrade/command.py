@@ -22,8 +22,10 @@ from stackd.cli.commands.cluster.node_upgrade.rules import (
     Health,
     check_installation,
     fenced_tasks_at_risk,
+    is_shut_out,
     needs_upgrade,
     refusal,
+    restart_order,
 )
 from stackd.cli.core.confirm import confirm, yes_option
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -103,7 +105,7 @@ def upgrade(
         for host in hosts:
             if not host.is_outdated:
                 _report(host, "already has", backup="")
-        outdated = sorted((host for host in hosts if host.is_outdated), key=lambda host: host.node.manager_status == "leader")
+        outdated = sorted((host for host in hosts if host.is_outdated), key=lambda host: restart_order(host.node))
         if not outdated:
             return
         nodes = [host.node for host in outdated]
@@ -213,7 +215,7 @@ def _fenced_tasks(daemon: Daemon, health: Health) -> list[TaskView]:
 
 
 def _backup_host(hosts: Sequence[_Host]) -> _Host | None:
-    return next((host for host in hosts if host.node.role == Role.MANAGER), None)
+    return next((host for host in hosts if host.node.role == Role.MANAGER and not is_shut_out(host.node)), None)
 
 
 def _show_plan(hosts: Sequence[_Host], health: Health, fenced: Sequence[TaskView], *, has_autolock: bool) -> None:

@@ -17,6 +17,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import EventView, NodeView, ServicePlanView, ServiceView, SourceView, StackView, WaitView
 from stackd.base.errors import Refused
 from stackd.base.time import MINUTE
+from stackd.base.versions import is_supported
 from stackd.cli.commands.cluster.node_upgrade.rules import version_order
 from stackd.cli.core.invocation import Daemon
 from stackd.engine.state.values import Role, WaitReason
@@ -69,14 +70,14 @@ def check_no_release_is_skipped(upgraded: Sequence[NodeView], nodes: Sequence[No
     if _release(version) <= _PREVIOUS:
         return
     present = (node for node in nodes if node.state == "ready" or node in upgraded)
-    behind = [node for node in present if _release(node.version) < _PREVIOUS]
+    behind = [node for node in present if not is_supported(node.version)]
     if not behind:
         return
     names = _listed([f"{node.hostname} ({node.version})" for node in behind])
     raise Refused(
         "node.upgrade.refused",
         f"cannot upgrade to stackd {version}: it works only with 1.6 and later, and these nodes are older: {names}",
-        hint="first upgrade them to 1.6, with `stackd node upgrade USER@HOST...` of stackd 1.6, and then repeat this command",
+        hint="first upgrade them to 1.6, with `stackd node upgrade USER@HOST... --package FILE` and the package of 1.6",
     )
 
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from stackd.api.views import NodeView, ServiceView, TaskView
 from stackd.base.errors import Refused
+from stackd.base.versions import is_supported
 from stackd.cli.servers.payload import python_version
 from stackd.cli.servers.system import System
 from stackd.engine.state.values import Role
@@ -49,6 +50,16 @@ def needs_upgrade(destination: str, node: NodeView, system: System, version: str
     return present != {version} or not system.has_stackd
 
 
+def is_shut_out(node: NodeView) -> bool:
+    """Return True if a node runs, but is too old to take part in the cluster. Its restart can't make anything worse."""
+    return node.state == "unhealthy" and not is_supported(node.version)
+
+
+def restart_order(node: NodeView) -> tuple[bool, bool]:
+    """Return a key that sorts the nodes that are shut out first, since the quorum may need them, and the leader last."""
+    return not is_shut_out(node), node.manager_status == "leader"
+
+
 def fenced_tasks_at_risk(fenced: Sequence[TaskView], upgraded: Sequence[NodeView], nodes: Sequence[NodeView]) -> list[TaskView]:
     """Return the fenced tasks whose node will be without a manager for a moment, and may exceed its lease."""
     managers = [node for node in nodes if node.role == Role.MANAGER]
@@ -67,9 +78,12 @@ class Health:
 
     def doubts(self, before: Health, upgraded: Sequence[NodeView]) -> list[str]:
         """Return what forbids the next restart. What was broken `before` is no reason, except for these nodes and managers."""
-        needed = {node.id for node in upgraded} | {node.id for node in before.nodes if node.state == "ready"}
+        upgraded_ids = {node.id for node in upgraded}
+        needed = upgraded_ids | {node.id for node in before.nodes if node.state == "ready"}
         doubts = []
         for node in self.nodes:
+            if node.id in upgraded_ids and is_shut_out(node):
+                continue
             if node.role == Role.MANAGER and node.manager_status not in ("leader", "reachable"):
                 doubts.append(f"the manager {node.hostname} is unreachable")
             elif node.id in needed and node.state != "ready":

@@ -15,6 +15,7 @@ from stackd.base.errors import StackdError
 from stackd.cli.commands.cluster.node_upgrade import command
 from stackd.cli.commands.cluster.node_upgrade.rules import version_order
 from stackd.cli.servers.installation import Installation
+from stackd.cli.servers.payload import Payload
 from stackd.cli.servers.system import System
 from tests.support.fakes.control_service import a_node, a_service, a_source, a_stack, a_task
 
@@ -281,3 +282,13 @@ def test_cluster_with_a_node_from_before_1_6_is_sent_through_1_6(stackd, cluster
 def test_old_node_that_is_down_does_not_stop_the_upgrade_of_the_others(stackd, cluster):
     cluster.change("north", version="1.5.0", role="worker", manager_status="", state="down")
     assert stackd("node", "upgrade", "east", "west").code == 0
+
+
+def test_manager_that_is_shut_out_for_its_age_is_taken_to_1_6_first_and_makes_no_backup(stackd, cluster, monkeypatch):
+    cluster.change("north", version="1.5.0", state="unhealthy", manager_status="unreachable")
+    cluster.systems["north"] = replace(cluster.systems["north"], package_version="1.5.0")
+    assert "first upgrade them to 1.6" in " ".join(stackd(*UPGRADE).err.split())
+    monkeypatch.setattr(command, "payload_for", lambda *_: Payload("package", "1.6.1", b""))
+    cluster.after_restart = lambda name: cluster.change(name, version="1.6.1", state="ready", manager_status="reachable")
+    assert stackd("node", "upgrade", "west", "north").code == 0
+    assert cluster.done[2:] == ["back up west", "install north", "install west"]
