@@ -57,7 +57,10 @@ class FailedDeployment:
         if self._failed is not None and self._revert is not None:
             error = self._revert_error(self._failed, self._revert)
         elif ending.revert:
-            error = RolledBack("rollout.rolled_back", f"reverted: {error.message}", hint=error.hint)
+            reverted = RolledBack("rollout.rolled_back", f"reverted: {error.message}", hint=error.hint)
+            reverted.problems = error.problems
+            reverted.evidence = error.evidence
+            error = reverted
         self.add_unfinished_revert(error)
         add_service_results(error, results, self._failed.remains if self._failed is not None else ())
         return error
