@@ -53,3 +53,6 @@ SPARE_METHODS = ("stackd.api.cluster:ISSUE_USER", "stackd.api.control.logs:SEARC
 
 REQUEST_MARKS = {"ApplyRequest": "revert_groups", "ListRequest": "deployments"}
 """A 1.6 client sends no version. It differs from older ones by these keys, which it always sends in these requests."""
+
+IMAGE_PIN_READERS = ("stackd.spec.stack.loose_pins:has_default_image_pin", "stackd.manager.deploy.tag_groups:_tagged_service")
+"""The functions that also recognize an omitted `pin_image` in the forms in which 1.6 sends and stores it."""
