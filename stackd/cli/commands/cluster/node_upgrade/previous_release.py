@@ -58,7 +58,7 @@ class VoidApproval(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class UpgradeEffects(msgspec.Struct, frozen=True, kw_only=True):
-    """What the upgrade means for the stacks. The cluster has refused to say how the `unchecked` ones were deployed."""
+    """The effects of the upgrade on the stacks. The cluster has refused to say how the `unchecked` ones were deployed."""
 
     changing: tuple[ChangingStacks, ...]
     unchecked: tuple[str, ...]

@@ -52,7 +52,7 @@ def needs_upgrade(destination: str, node: NodeView, system: System, version: str
 
 def is_shut_out(node: NodeView) -> bool:
     """Return True if a node runs, but is too old to take part in the cluster. Its restart can't make anything worse."""
-    return node.state == "unhealthy" and not is_supported(node.version)
+    return node.unhealthy and not is_supported(node.version)
 
 
 def restart_order(node: NodeView) -> tuple[bool, bool]:

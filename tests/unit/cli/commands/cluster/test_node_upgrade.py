@@ -285,7 +285,7 @@ def test_old_node_that_is_down_does_not_stop_the_upgrade_of_the_others(stackd, c
 
 
 def test_manager_that_is_shut_out_for_its_age_is_taken_to_1_6_first_and_makes_no_backup(stackd, cluster, monkeypatch):
-    cluster.change("north", version="1.5.0", state="unhealthy", manager_status="unreachable")
+    cluster.change("north", version="1.5.0", state="disconnected", unhealthy=True, manager_status="unreachable")
     cluster.systems["north"] = replace(cluster.systems["north"], package_version="1.5.0")
     assert "first upgrade them to 1.6" in " ".join(stackd(*UPGRADE).err.split())
     monkeypatch.setattr(command, "payload_for", lambda *_: Payload("package", "1.6.1", b""))
