@@ -61,7 +61,7 @@ def processes(mark):
 
 def serves_site(entry, visitor):
     command = [*visitor.where, sys.executable, "-I", "-c", _GET, entry.host_of.address]
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
+    return subprocess.run(command, stdout=subprocess.DEVNULL, check=False).returncode == 0
 
 
 def restart(node, program):
@@ -81,7 +81,7 @@ def run_as(program, node, *arguments):
 
 def deploy_on_worker(manager, worker, directory):
     """Start a site and a fenced task on the worker, which is also the entry node. Either task may run on any node."""
-    serve = f"{sys.executable} -I -m http.server 8000 --directory {directory}"
+    serve = f"{sys.executable} -I -m http.server 8000 --directory /usr"
     web = a_service(directory, "web", serve, route={"host": "shop.test", "port": 8000, "tls": "off"})
     shop = write_stack(directory, "shop", {"web": web, "db": a_service(directory, "db", fence=True)})
     run(manager, "node", "update", "--entry", "on", worker.name)
