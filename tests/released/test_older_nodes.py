@@ -104,7 +104,7 @@ def assert_commands_are_checked(manager, worker, older, previous, directory):
     refused = run_as(STACKD, worker, "cluster", "leave")
     assert refused.code != 0
     assert f"runs stackd 1.5.0, {RULE}" in " ".join(refused.err.split())
-    assert "1.5.0" in run_as(STACKD, worker, "version").out
+    assert "1.5.0" in run_as(STACKD, worker, "version", "--daemon").out
 
 
 def assert_node_is_explained(manager, worker, directory):
