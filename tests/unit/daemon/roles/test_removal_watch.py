@@ -10,7 +10,7 @@ from stackd.daemon.roles.removal_watch import EPOCH_TIMEOUT_SECONDS, wait_exclud
 from tests.support.simulator.loop import run
 
 SILENT = None
-OLDER_STACKD = StackdError("api.method.unknown", "unknown method")
+REFUSAL = StackdError("api.access.denied", "not a manager of this cluster")
 
 
 class PausedMember:
@@ -56,7 +56,7 @@ def answer(node, epoch, *, has_leader=False):
     return EpochResponse(node=node, epoch=epoch, has_leader=has_leader)
 
 
-@pytest.mark.parametrize("other", [SILENT, OLDER_STACKD, answer("b", 1), answer("b", 0, has_leader=True)])
+@pytest.mark.parametrize("other", [SILENT, REFUSAL, answer("b", 1), answer("b", 0, has_leader=True)])
 def test_starting_manager_never_votes_if_a_peer_has_a_newer_epoch(other):
     member = PausedMember(answer("a", 2, has_leader=True), other)
     assert member.watch() == "a:2377"
@@ -69,7 +69,7 @@ def test_starting_manager_never_votes_if_a_peer_has_a_newer_epoch(other):
         pytest.param(answer("a", 1), answer("b", 1), 0, id="all start together"),
         pytest.param(SILENT, answer("b", 1, has_leader=True), 0, id="a dead peer beside a leader"),
         pytest.param(SILENT, SILENT, EPOCH_TIMEOUT_SECONDS, id="nobody answers"),
-        pytest.param(OLDER_STACKD, OLDER_STACKD, 0, id="older peers"),
+        pytest.param(REFUSAL, REFUSAL, 0, id="the peers refuse"),
         pytest.param(answer("copy", 2, has_leader=True), answer("b", 1), 0, id="a restored copy at a peer's address"),
         pytest.param(answer("a", 2, has_leader=True), answer("b", 1, has_leader=True), 0, id="its own epoch has a leader"),
         pytest.param(answer("a", 0), answer("b", 0), 0, id="the peers are the former managers"),

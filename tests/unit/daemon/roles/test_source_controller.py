@@ -26,9 +26,7 @@ pytestmark = pytest.mark.needs("git")
 HOUR = Duration(3600 * SECOND)
 
 
-def follow(
-    tmp_path: Path, story: Callable[[LiveManager, SourceController, Repository], Awaitable[None]], level: int = FEATURE_LEVEL
-) -> None:
+def follow(tmp_path: Path, story: Callable[[LiveManager, SourceController, Repository], Awaitable[None]]) -> None:
     """Run a test against a source controller, in real time because git is a subprocess."""
 
     async def main() -> None:
@@ -36,7 +34,7 @@ def follow(
         repository.commit({"a/shop.yaml": a_stack_file(), "b/blog.yaml": a_stack_file()})
         options = UpOptions(data_dir=tmp_path / "data")
         async with LiveManager(threads=True).running() as manager, asyncio.timeout(60):
-            await manager.submit(RaiseLevel(level=level))
+            await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
             controller = SourceController(options, NODE, manager.key, VirtualClock())
             controller.attach(manager.writer)
             running = asyncio.create_task(controller.run())
@@ -92,16 +90,14 @@ def test_paused_git_source_is_polled_again_when_the_pause_expires(tmp_path: Path
     follow(tmp_path, story)
 
 
-def test_git_source_settings_are_stored_once_all_managers_are_new_enough_to_support_them(tmp_path: Path) -> None:
+def test_git_source_settings_are_stored(tmp_path: Path) -> None:
     async def story(manager: LiveManager, controller: SourceController, repository: Repository) -> None:
         repository.commit({"a/.stackd.yaml": "notify: [chat]"})
         await manager.submit(put(repository, "one", "a"))
         await sync(controller, "one")
-        assert manager.view.source_statuses["one"].outlets == NotificationSettings()
-        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-        await manager.until(lambda: manager.view.source_statuses["one"].outlets != NotificationSettings())
+        assert manager.view.source_statuses["one"].outlets != NotificationSettings()
 
-    follow(tmp_path, story, level=3)
+    follow(tmp_path, story)
 
 
 def test_an_approval_and_a_resumption_wake_the_poller_and_do_not_replace_it(tmp_path: Path) -> None:

@@ -215,8 +215,8 @@ def test_call_forwarded_by_a_manager_gets_the_lesser_of_the_users_certificate_an
         caller = state.caller(user("ann", certificate), STATUS)
         assert caller.role is role
         assert state.caller(manager, STATUS, caller).role is role
-    of_an_older_manager = called_by(PrincipalKind.CERTIFICATE, "ann")
-    assert state.caller(manager, STATUS, of_an_older_manager).role is UserRole.DEPLOYER
+    without_generation = called_by(PrincipalKind.CERTIFICATE, "ann")
+    assert state.caller(manager, STATUS, without_generation).role is UserRole.DEPLOYER
     assert state.caller(manager, STATUS, called_by(PrincipalKind.LOCAL_USER, "0")).role is UserRole.ADMIN
 
 

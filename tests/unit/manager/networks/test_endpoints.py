@@ -129,11 +129,11 @@ def test_leader_change_does_not_remove_tasks_from_load_balancing() -> None:
     assert harness.after(a_node(HERE, state=NodeState.UNKNOWN)) == [("192.0.2.2", True)]
 
 
-@pytest.mark.parametrize("old", [HERE, THERE])
-def test_node_with_an_older_stackd_has_no_cross_node_overlay_traffic_until_it_is_upgraded(old: str) -> None:
-    harness = EndpointHarness(a_node(old, features=(CLUSTER_NETWORKS_FEATURE,)))
+@pytest.mark.parametrize("node", [HERE, THERE])
+def test_node_without_tunnels_has_no_cross_node_overlay_traffic_until_it_reports_them(node: str) -> None:
+    harness = EndpointHarness(a_node(node, features=(CLUSTER_NETWORKS_FEATURE,)))
     assert harness.after() == []
-    assert harness.after(a_node(old)) == [("192.0.2.2", False)]
+    assert harness.after(a_node(node)) == [("192.0.2.2", False)]
 
 
 def test_encrypted_network_routes_through_wireguard_between_nodes_with_keys() -> None:

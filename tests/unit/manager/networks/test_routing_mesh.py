@@ -82,7 +82,7 @@ def test_mesh_port_routes_to_the_running_tasks_of_all_nodes() -> None:
 
 
 @pytest.mark.parametrize("node", [a_node("n2", state=NodeState.DOWN), a_node("n2", features=()), a_node("n2", address="")])
-def test_routing_mesh_skips_down_nodes_and_older_nodes(node: NodeStatus) -> None:
+def test_routing_mesh_skips_nodes_that_are_down_or_outside_the_mesh(node: NodeStatus) -> None:
     harness = MeshHarness(Port(target=80, published=8080))
     assert harness.after(node) == {"8080/tcp": {"192.0.2.1": 1}}
     assert harness.after(a_node("n2")) == {"8080/tcp": {"192.0.2.1": 1, "192.0.2.2": 1}}

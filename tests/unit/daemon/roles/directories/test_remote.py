@@ -14,7 +14,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.directories.supplier import DirectorySupplier
 from stackd.daemon.roles.sources import SourceController
-from stackd.engine.admit.inputs import PutSource, RaiseLevel, ReportSource, UpdateNode
+from stackd.engine.admit.inputs import PutSource, RaiseLevel, UpdateNode
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Role, SourceKind
 from stackd.gitops.sources.copied_readings import CopyReader
@@ -195,25 +195,6 @@ def test_manager_serves_only_the_directories_of_its_own_sources(play, stored):
     async def story(managers):
         await managers.manager.submit(PutSource(source=replace(managers.source, **stored), principal=SYSTEM))
         assert await managers.poll() == ("source.not_found", set())
-
-    play(story)
-
-
-@pytest.mark.parametrize("ended_by", ["sync", "new location"])
-def test_directory_that_an_earlier_release_did_not_read_is_dormant(play, ended_by):
-    async def story(managers):
-        submit = managers.manager.submit
-        await submit(ReportSource(name="lab", seen="", error="it is on node1", error_code="source.elsewhere"))
-        for _ in range(2):
-            await submit(PutSource(source=managers.source, principal=SYSTEM))  # a restart of `stackd up DIR`
-            assert await managers.poll() == ("source.elsewhere", set())
-        if ended_by == "sync":
-            await managers.poll(SYNC)
-        else:
-            moved = replace(managers.source, location=str(managers.root.rename(managers.root.with_name("new"))))
-            await submit(PutSource(source=moved, principal=SYSTEM))
-            managers.watcher = managers.leader.create_watcher(moved)
-        assert await managers.poll() == ("", BOTH)
 
     play(story)
 
