@@ -17,6 +17,7 @@ import random
 import sys
 import time
 
+from stackd import __version__
 from stackd.agent.agent import Agent
 from stackd.agent.options import MembershipHooks
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, NodeConfig
@@ -72,7 +73,9 @@ class SimulatedNode:
 async def join_cluster(token: JoinToken, address: str, name: str) -> SimulatedNode:
     """Join the cluster with the given hostname, retrying temporary errors."""
     key = NodeKey.create()
-    request = JoinRequest(secret=token.secret, request=key.request(), hostname=name, address="10.0.0.0:2377")
+    request = JoinRequest(
+        secret=token.secret, request=key.request(), hostname=name, address="10.0.0.0:2377", version=__version__
+    )
     while True:
         try:
             response = await join(address, token, request)

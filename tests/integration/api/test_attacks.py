@@ -188,7 +188,7 @@ def test_raft_rejects_the_old_certificate_of_a_demoted_manager() -> None:
 async def try_join(manager: Attacked, secret: str) -> str:
     """Try to join with this secret. Return the error code, or "" on success."""
     token = manager.host.manager.issuer.token(Role.WORKER)
-    request = JoinRequest(secret=secret, request=NodeKey.create().request(), hostname="new")
+    request = JoinRequest(secret=secret, request=NodeKey.create().request(), hostname="new", version=__version__)
     try:
         await join_protocol.join(f"127.0.0.1:{manager.join_port}", token, request)
     except StackdError as error:

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from stackd import __version__
 from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.service import (
     DOWN,
@@ -60,7 +61,7 @@ class Handler:
     @handles(VERSION)
     async def version(self, request: Empty, caller: Caller) -> VersionResponse:
         self.callers.append(str(caller.principal))
-        return VersionResponse(version="1", data_dir="/data", pid=1)
+        return VersionResponse(version=__version__, data_dir="/data", pid=1)
 
     @handles(STACKS)
     async def stacks(self, request: Empty, caller: Caller) -> Stacks:
@@ -88,10 +89,10 @@ class Handler:
             yield EventView(seq=seq, at=None, kind="k", subject="s", stack="", message="m", principal="p")
 
     @handles(LOGS)
-    async def logs(self, request: LogsRequest, caller: Caller) -> AsyncIterator[LogLineView]:
+    async def logs(self, request: LogsRequest, caller: Caller) -> AsyncIterator[tuple[LogLineView, ...]]:
         try:
             while True:
-                yield LogLineView(at=None, task="t", node="n", stream="stdout", line="x")
+                yield (LogLineView(at=None, task="t", node="n", stream="stdout", line="x"),)
                 await asyncio.sleep(0.001)
         finally:
             self.ended.append("logs")
@@ -132,7 +133,7 @@ def until(predicate: Callable[[], bool]) -> None:
 def test_unix_socket_call_has_the_socket_owner_as_its_caller(client: Client, handler: Handler) -> None:
     assert client.call(VERSION, Empty()).data_dir == "/data"
     assert client.call(SERVICES, ListRequest(stack="shop")).index == 4
-    assert handler.callers == [f"local-user:{os.geteuid()}"]
+    assert set(handler.callers) == {f"local-user:{os.geteuid()}"}
 
 
 @pytest.mark.parametrize(
@@ -174,7 +175,7 @@ def test_stream_error_arrives_after_the_items_sent_before_it(client: Client) -> 
 
 def test_closing_a_client_stream_stops_its_handler(client: Client, handler: Handler) -> None:
     lines = client.stream(LOGS, LogsRequest(name="web", follow=True))
-    assert next(lines).line == "x"
+    assert next(lines)[0].line == "x"
     lines.close()
     until(lambda: handler.ended == ["logs"])
 
@@ -189,7 +190,7 @@ def test_stream_limit_rejects_more_streams_but_still_allows_unary_calls(
         with pytest.raises(Refused) as refused:
             next(client.stream(LOGS, LogsRequest(name="web", follow=True)))
         assert refused.value.code == "api.streams.too_many"
-        assert daemon.counted == [("Control.Logs", "api.streams.too_many", "here")]
+        assert daemon.counted == [("Control.Version", "ok", "here"), ("Control.Logs", "api.streams.too_many", "here")]
         assert client.call(VERSION, Empty())
 
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import pytest
 
+from stackd import __version__
 from stackd.api.transport import join_protocol
 from stackd.api.transport.join_protocol import (
     JoinRequest,
@@ -30,7 +31,7 @@ WAIT_SECONDS = 30.0
 
 
 def a_request(token: JoinToken, key: NodeKey) -> JoinRequest:
-    return JoinRequest(secret=token.secret, request=key.request(), hostname="host1")
+    return JoinRequest(secret=token.secret, request=key.request(), hostname="host1", version=__version__)
 
 
 def test_join_returns_a_certificate_with_the_tokens_role() -> None:

@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from stackd.base.errors import StackdError
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import pairs
 from stackd.raft.consensus import InstalledSnapshot, Member, NotLeader, OutcomeUnknown, SnapshotView
 from stackd.raft.directory import open_directory
@@ -200,7 +201,7 @@ def test_raft_members_can_be_added_and_removed_while_the_cluster_accepts_writes(
             await cluster.until(lambda: new.data == [b"1"])
             removed = next(name for name in "abc" if name != leader.name)
             assert {running.member.leader() for running in cluster.running.values()} == {leader.name}
-            assert leader.member.feature_level() == 1
+            assert leader.member.feature_level() == FEATURE_LEVEL
             members: dict[str, Member] = {}
             while not ("d" in members and members["d"].is_voter):
                 members = {member.node: member for member in await leader.member.members()}
