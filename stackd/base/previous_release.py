@@ -39,10 +39,14 @@ SENT_FIELDS = {
     ),
     "stackd.api.control.volumes:Volumes": ("selects_copies",),
     "stackd.api.transport.join_protocol:JoinRequest": ("knows_data_path_port",),
+    "stackd.api.views:SourceView": ("new_names",),
 }
 """The fields of messages that every sender sets to True. Those for agents are positional, so they keep their places."""
 
 STORED_FIELDS = {
+    "stackd.agent.executor.task_dir:TaskRecord": ("is_confined",),
+    "stackd.engine.state.model:Cluster": ("rebalances_compose",),
+    "stackd.engine.state.model:Source": ("new_names",),
     "stackd.engine.state.model:Service": ("reads_label_rules", "orders_routers", "knows_drain_order"),
     "stackd.engine.state.model:Revision": ("covers_all_services", "has_outcomes"),
 }
@@ -56,3 +60,11 @@ REQUEST_MARKS = {"ApplyRequest": "revert_groups", "ListRequest": "deployments"}
 
 IMAGE_PIN_READERS = ("stackd.spec.stack.loose_pins:has_default_image_pin", "stackd.manager.deploy.tag_groups:_tagged_service")
 """The functions that also recognize an omitted `pin_image` in the forms in which 1.6 sends and stores it."""
+
+CODE = (
+    "stackd.cli.apply.planning:_check_no_replacement_by_default",
+    "stackd.cli.commands.cluster.node_upgrade.previous_release",
+    "stackd.engine.state.services.previous_release",
+    "stackd.manager.sources.upgrade.mixed_managers",
+)
+"""The modules and functions that serve only the step from 1.6. They stay in the layers whose records they need."""

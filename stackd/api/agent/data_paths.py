@@ -9,9 +9,6 @@ from stackd.engine.state.values import PushedImage
 from stackd.images.model import ImageSettings
 from stackd.spec.stack import ContainerSpec
 
-DATA_PATHS_FEATURE = "data-paths"
-"""Node feature: the agent answers both requests."""
-
 IMAGE_SECONDS = 20.0
 """Time that a node may take to get an image. The whole call of `stackd sync` or `stackd apply` has a minute."""
 

@@ -5,14 +5,6 @@ from __future__ import annotations
 from stackd.base.ids import TaskId
 from stackd.base.records import Record
 
-EXEC_FEATURE = "runs-commands"
-"""Feature flag by which a node tells managers that its agent can run commands in tasks, like `docker exec`."""
-
-TASK_REQUESTS_FEATURE = "opens-tasks"
-"""Feature flag by which a node tells managers that its agent can run detached commands in tasks, and serve Docker container API
-requests for them, such as file copies and stats.
-"""
-
 COMMAND_WINDOW = 256 * 1024
 """Flow-control window of an exec session, in bytes, for input and for output."""
 

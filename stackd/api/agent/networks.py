@@ -19,9 +19,6 @@ INGRESS_FEATURE = "takes-names"
 (`NodeIngress`).
 """
 
-ROUTE_RULES_FEATURE = "route-rules"
-"""Feature flag by which a node tells managers that its ingress proxy enforces the rules of routes."""
-
 INGRESS_ERROR_PREFIX = "it takes no requests for host names"
 """Prefix of the warning that an ingress node reports when its proxy can't serve requests."""
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from stackd.api.agent.query import QueryRequest, QueryResponse
 
-PROBES_HOSTS_FEATURE = "probes-hosts"
-
 
 class SendProbesRequest(QueryRequest, tag="send-probes-request"):
     """Request to send the ID `sender` to the IP address `host`. Each port is a number and a protocol."""

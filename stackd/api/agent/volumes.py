@@ -13,12 +13,6 @@ from stackd.spec.stack import Keep, Mount
 BACKUP_FEATURE = "backup:restic"
 """Feature flag by which a node tells managers that restic is installed, and that its agent can back up and restore volumes."""
 
-EXEMPT_FEATURE = "backup:exempt"
-"""Feature flag of an agent that exempts manual and restored snapshots from retention."""
-
-HELD_STACKS_FEATURE = "backup:held-stacks"
-"""Feature flag of an agent that obeys `BackUp.held_stacks`."""
-
 
 class OpenRepository(Record, tag="open-repository"):
     """Request to open the backup repository, creating it if necessary."""
@@ -141,10 +135,6 @@ class VolumeReport(Record, tag="volume-report"):
     code: str = ""
     error: str = ""
     hint: str = ""
-
-
-REMOVES_VOLUMES = "removes-volumes"
-"""Node feature flag: the agent supports `RemoveVolumes`."""
 
 
 class RemoveVolumes(Record, tag="remove-volumes"):

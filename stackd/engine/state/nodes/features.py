@@ -21,30 +21,6 @@ receives each network before any task attached to that network.
 OVERLAY_FEATURE = "networks-span-nodes"
 """Node feature flag: the node's overlay networks connect to the other nodes that have this flag."""
 
-MIXED_NETWORKS = "names-on-mixed-networks"
-"""Feature flag of nodes on which a task with an overlay network also resolves the names on its bridge networks."""
-
-FETCHES_FILES = "side-files"
-"""Feature flag of nodes that can download files of a git repository from the managers, for tasks that mount those files."""
-
-LEVEL_6_SPECS = "specs-level-6"
-"""Feature flag of nodes that know the task spec fields of feature level 6. An older node would silently drop them."""
-
-LEVEL_7_SPECS = "specs-level-7"
-"""Feature flag of nodes that know the fields of feature level 7 in task specs, assignments and routes."""
-
-LEVEL_8_SPECS = "specs-level-8"
-"""Feature flag of nodes that know the fields of feature level 8 in task specs, assignments and routes."""
-
-LEVEL_9_SPECS = "specs-level-9"
-"""Feature flag of nodes that know the fields of feature level 9 in task specs, assignments and routes."""
-
-LEVEL_10_SPECS = "specs-level-10"
-"""Feature flag of nodes that know the fields of feature level 10 in task specs, assignments and routes."""
-
-LEVEL_11_SPECS = "specs-level-11"
-"""Feature flag of nodes that know the fields of feature level 11 in task specs, assignments and routes."""
-
 SPEC_FEATURES = {level: f"specs-level-{level}" for level in range(OLDEST_LEVEL + 1, FEATURE_LEVEL + 1)}
 """By feature level, the flag of the nodes that know its fields in task specs, assignments and routes. A node of the previous
 release would silently drop them.
