@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.raft.entry import Entry
 from stackd.raft.frame import FileRecord, Kind, RaftIdentity
 from stackd.raft.member import ClusterMember
+from stackd.raft.membership import Membership
 from stackd.raft.recovery import RecoveredLog, read_log
 from stackd.raft.settings import Settings
 from stackd.raft.wal import SEGMENT_BYTES, WriteAheadLog
@@ -42,7 +44,8 @@ def entries_of(records: Sequence[FileRecord]) -> list[Entry]:
 
 def a_member(disk: MemoryDisk, **settings: int) -> ClusterMember:
     """Return the member of a single-member cluster on `disk`."""
-    return ClusterMember(disk, SEALER, US, settings=Settings(**settings))  # type: ignore[arg-type]
+    initial = Membership.sole(US.member).at_level(FEATURE_LEVEL)
+    return ClusterMember(disk, SEALER, US, initial=initial, settings=Settings(**settings))  # type: ignore[arg-type]
 
 
 def last_segment(disk: MemoryDisk) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.raft.frame import RaftIdentity
 from stackd.raft.membership import Membership
 from stackd.raft.restore import recover_disk
@@ -29,7 +30,7 @@ def test_member_recovered_from_quorum_loss_becomes_leader_with_its_whole_log() -
     alone = recovered(nodes, "a")
     nodes.run_until(lambda: alone.node.leads)
     assert alone.data == [b"1", b"2"]
-    assert alone.node.membership == Membership(epoch=1, voters=(("a", "a:1"),), index=4)
+    assert alone.node.membership == Membership(epoch=1, voters=(("a", "a:1"),), feature_level=FEATURE_LEVEL, index=4)
     ticket = alone.node.propose(b"3", alone.node.term)
     nodes.run_until(lambda: ticket.is_done)
     assert alone.data == [b"1", b"2", b"3"]
