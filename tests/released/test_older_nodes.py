@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from stackd import __version__
+from stackd.cli.commands.cluster.node_upgrade.rules import is_shut_out
 from stackd.engine.state.values import Role
 from tests.released.life import run
 from tests.released.releases import Release
@@ -143,7 +144,7 @@ def test_a_node_before_the_previous_release_keeps_its_tasks_and_gets_nothing_unt
         assert_commands_are_checked(manager, worker, older, release, tmp_path)
         assert_node_is_explained(manager, worker, tmp_path)
         time.sleep(max(0, recognized_at + LEASE_AND_GRACE_SECONDS - time.monotonic()))  # nothing may happen in that time
-        assert manager.nodes()[worker.name].unhealthy
+        assert is_shut_out(manager.nodes()[worker.name])
         assert processes(tmp_path) == before
         assert not processes(tmp_path / "tied")
         assert not serves_site(worker, manager)

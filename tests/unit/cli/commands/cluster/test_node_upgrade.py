@@ -289,6 +289,8 @@ def test_manager_that_is_shut_out_for_its_age_is_taken_to_1_6_first_and_makes_no
     cluster.systems["north"] = replace(cluster.systems["north"], package_version="1.5.0")
     assert "first upgrade them to 1.6" in " ".join(stackd(*UPGRADE).err.split())
     monkeypatch.setattr(command, "payload_for", lambda *_: Payload("package", "1.6.1", b""))
-    cluster.after_restart = lambda name: cluster.change(name, version="1.6.1", state="ready", manager_status="reachable")
+    cluster.after_restart = lambda name: cluster.change(
+        name, version="1.6.1", state="ready", unhealthy=False, manager_status="reachable"
+    )
     assert stackd("node", "upgrade", "west", "north").code == 0
     assert cluster.done[2:] == ["back up west", "install north", "install west"]
