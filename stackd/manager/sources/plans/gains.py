@@ -32,7 +32,9 @@ def _describe_gains(commit: SourceCommit, stack: StackSpec) -> str:
     if keys := sorted(set(_gained_keys(stack, commit.unchanged[stack.name]))):
         parts.append(f"{stack.name} gets new defaults with its next change: {', '.join(keys)}")
     if variables := commit.held_variables.get(stack.name):
-        parts.append(f"that change of {stack.name} will be held, because {', '.join(variables)} would get another value")
+        parts.append(
+            f"that change of {stack.name} will wait for your consent, because {', '.join(variables)} would get another value"
+        )
     return "; ".join(parts)
 
 

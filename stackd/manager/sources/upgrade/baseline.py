@@ -31,7 +31,7 @@ ABSENT = ""
 
 
 class Deployed(msgspec.Struct, frozen=True, array_like=True):
-    """What a stack's files read as now, and the `manifest` that the previous release had made of the same files."""
+    """The digest of a stack as it is read now, and the `manifest` that the previous release had made of the same files."""
 
     reading: str
     manifest: ManifestDigest
