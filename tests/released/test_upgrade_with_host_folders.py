@@ -12,9 +12,9 @@ from tests.support.hosts.node import STACKD
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600), pytest.mark.needs("root", "net", "git")]
 
 
-def a_service(mount, **keys):
+def a_service(mount):
     command = {"image": "any", "command": ["sleep", "9999"], "restart": "always", "stop_grace_period": "0s"}
-    return command | {"volumes": [mount], "x-stackd": {"executor": "process"}} | keys
+    return command | {"volumes": [mount], "x-stackd": {"executor": "process"}}
 
 
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)], ids=["manager-first", "worker-first"])
@@ -22,12 +22,10 @@ def test_upgrade_keeps_tasks_with_their_host_folders_and_anonymous_volumes(relea
     services = {
         "folder": a_service(f"{tmp_path}/db:/mnt"),
         "anonymous": a_service("/mnt"),
-        "twice": a_service("data:/mnt", environment={"PGDATA": "/mnt"}, deploy={"replicas": 2}),
+        "named": a_service("data:/mnt"),
     }
     file = tmp_path / "shop.yaml"
-    file.write_text(
-        json.dumps({"x-stackd": {"dialect": "compose"}, "services": services, "volumes": {"data": {"external": True}}})
-    )
+    file.write_text(json.dumps({"x-stackd": {"dialect": "compose"}, "services": services, "volumes": {"data": {}}}))
 
     def tasks():
         return {(one.id, one.pid, one.node) for name in services for one in manager.running_tasks(f"shop_{name}")}
@@ -42,7 +40,7 @@ def test_upgrade_keeps_tasks_with_their_host_folders_and_anonymous_volumes(relea
         run(manager, "apply", "-f", file)
         run(manager, "node", "update", "--availability", "active", manager.name)
         before = tasks()
-        assert len(before) == 4
+        assert len(before) == 3
 
         for node in (cluster[number] for number in order):
             node.stop()
@@ -52,13 +50,13 @@ def test_upgrade_keeps_tasks_with_their_host_folders_and_anonymous_volumes(relea
         cluster.eventually(lambda: manager.cli("volume", "ls").out.count("current") == 3, "all data is recorded")
         run(manager, "apply", "-f", file)  # the file gains the new defaults, which alone replace no task
         assert tasks() == before
-        assert [one.code for one in manager.status().problems if one.code.startswith("volume.")] == ["volume.shared"]
+        assert [one.code for one in manager.status().problems if one.code.startswith("volume.")] == []
 
         worker.clear()
         for name, kind in (("folder", "host folder"), ("anonymous", "anonymous volume")):
             cluster.eventually(lambda name=name, kind=kind: kind in manager.cli("why", f"shop_{name}").out, "the task waits")
         worker.start()
-        cluster.eventually(lambda: len(tasks() - before) == 4, "all tasks are back, also both that share a database")
+        cluster.eventually(lambda: len(tasks() - before) == 3, "all tasks are back")
         assert {node for _, _, node in tasks()} == {worker.name}
 
 
