@@ -43,7 +43,7 @@ def test_upgrade_keeps_what_is_held_and_a_retry_frees_it(release):
         node.start()
         run(node, "cluster", "update", "--allow-add", "host")
         repositories = {name: Repository(node.home / name) for name in SOURCES}
-        repositories["revert"].commit({"bystander.yaml": a_stack(1)})
+        repositories["revert"].commit({"bystander.yaml": a_stack(1), ".stackd.yaml": "revert_group: all"})
         for name, options in SOURCES.items():
             repositories[name].commit({f"{name}.yaml": a_stack(1)})
             run(node, "source", "add", name, "--git", node.home / name, "--interval", "1h", *options)
