@@ -31,6 +31,24 @@ BREAKS = {
         "spec.ServiceSpec.corrections*",
         "spec.ServiceSpec, field 6",
     ),
+    "Every file gets the safe defaults, most of which depend on the service.": (
+        "key *.deploy.*_config.order, by default",
+        "key *.deploy.update_config.failure_action, by default",
+        *(
+            f"key *x-stackd.{key}, by default"
+            for key in ("executor", "fence", "max_restart_delay", "on_failure", "stops_before")
+        ),
+        *(f"key *x-stackd.update.{key}, by default" for key in ("finish_time", "max_crashes", "switch_at_once", "unless_*")),
+    ),
+    "One version check replaces the refusals for single features of older nodes.": (
+        "error code exec.node",
+        "error code schedule.executor_outdated",
+        "error code schedule.files",
+    ),
+    "Only clients before 1.6 asked for log lines singly.": (
+        "call /stackd.v1.Control/Logs",
+        "call /stackd.v1.Control/SearchLogs",
+    ),
     "Unless a user chooses, only services with data keep their image when its tag moves.": (
         "key *x-stackd.pin_image, by default",
         "stackd * --resolve-image, by default",

@@ -239,5 +239,5 @@ def test_three_managers_roll_under_traffic_and_replace_only_what_a_commit_change
             site.poll()
             running = site.assert_replaced(running, "blog_app 2", "blog_app 3")
 
-        run(one, "approve", "ops", "--yes", "--detach")
+        assert "Approved" in one.cli("approve", "ops", "--yes", "--detach").err  # it then fails for the skipped stack
         site.assert_replaced(running, "gated_app 1", "gated_app 2")

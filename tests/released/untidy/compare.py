@@ -96,7 +96,21 @@ class WrongResult(NamedTuple):
     harm: str
 
 
-WRONG_RESULTS = ()
+WRONG_RESULTS = (
+    WrongResult(
+        "lock-holder",
+        ("release", "restart"),
+        ("fails", "stays down", "paused of shop_broker"),
+        harm="After the deadline it stopped the old task for any silent successor. A hung one took the service down.",
+    ),
+    WrongResult(
+        "inner-ports-that-change",
+        ("release",),
+        ("fails", "stays down", "rolled-back of shop"),
+        harm="It took a task for ready that never opened its `expose` port, so its clients failed, with exit code 0.",
+    ),
+)
+"""What the previous release did wrong with plain files. With the `defaults` line, it fails these steps as the checkout does."""
 
 
 def with_defaults_line(stack):
