@@ -11,9 +11,6 @@ from __future__ import annotations
 import enum
 from ipaddress import IPv4Network
 
-ENCRYPTION_LEVEL = 9
-"""Cluster feature level from which the setting is stored."""
-
 TUNNEL_ADDRESSES = IPv4Network("240.83.0.0/16")
 """The nodes' stable addresses inside the tunnel. The range is reserved (RFC 1112), so no LAN, VPN or provider uses it."""
 
