@@ -13,18 +13,13 @@ from stackd.spec.stack import Dependency, ServiceMode
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after
 from tests.support.builders.engine import BAD, ENDING, TEST_USER, ToyCluster, a_node, a_spec, on, once, settings
 from tests.support.builders.jobs import finished, next_minute, scheduled
+from tests.unit.engine.jobs.migrations_support import attempts, release, result_of
 
 pytestmark = pytest.mark.slow
 
 SLOW = "never ends"
 MIGRATE = {"name": "shop_migrate", "principal": TEST_USER}
 WITH_DATABASE = replace(JOB, depends_on=(Dependency(service="db"),))
-
-
-def release(cluster, version, image=ENDING, *, job=JOB, name="migrate", migration=None, db=None, **fields):
-    services = [(name, a_job_spec(migration or version, image), job), ("web", a_spec(version), after(name, COMPLETED))]
-    cluster.round()
-    return cluster.deploy(*services, *([("db", a_spec(db), settings())] if db else ()), **{"label": version} | fields)
 
 
 def migrating(nodes=1, **fields):
@@ -37,20 +32,9 @@ def migrating(nodes=1, **fields):
     return cluster, cluster.running("shop_migrate")[0]
 
 
-def attempts(cluster, name="shop_migrate"):
-    """Return the versions of all tasks that a job has ever had, oldest first."""
-    job = cluster.service(name).id
-    tasks = {row.id: row for one in cluster.history for row in one.puts if hasattr(row, "desired") and row.service_id == job}
-    return [cluster.view.specs.get(task.spec).spec.container.env[0].removeprefix("VERSION=") for task in tasks.values()]
-
-
 def keeps_running(cluster, task):
     cluster.rounds(15)
     return task.id in cluster.view.tasks and cluster.state(task) is TaskState.RUNNING
-
-
-def result_of(cluster, reply):
-    return cluster.view.revisions.get(reply.revision).state
 
 
 @pytest.mark.parametrize("end", [TaskState.COMPLETE, TaskState.FAILED])

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
+from stackd import __version__
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import RegisterNode, ReportNode, UpdateCluster
 from stackd.engine.state.networks.encryption import current_stage
@@ -50,10 +51,11 @@ class Nodes:
     def set(self, wanted: bool):
         return self.cluster.submit(UpdateCluster(principal=TEST_USER, encrypts_traffic=wanted))
 
-    def register(self, number: int, **fields) -> None:
+    def register(self, number: int, version: str = __version__, **fields) -> None:
         description = replace(a_description(number), **fields)
         node = a_node(number)
-        self.cluster.submit(RegisterNode(id=node.id, description=description, node=node, address=self.addresses[number]))
+        address = self.addresses[number]
+        self.cluster.submit(RegisterNode(id=node.id, description=description, node=node, address=address, version=version))
 
     def report(self, number: int, *more: str, paths: Sequence[PathReport] | None = None) -> None:
         """Let a node report that it has applied the current stage, and by default that the tunnel's probes arrive."""
@@ -192,15 +194,17 @@ def test_nodes_behind_one_router_get_different_names() -> None:
     assert {host_of(nodes.status(number)) for number in (2, 3)} == {"240.83.0.2", ROUTER}
 
 
-def test_a_node_that_can_no_longer_encrypt_is_left_out_and_reported_and_does_not_prevent_turning_encryption_off() -> None:
+def test_a_downgraded_node_is_left_out_and_reported_and_does_not_prevent_turning_encryption_off() -> None:
     nodes = Nodes()
     nodes.encrypt()
-    nodes.register(2, features=(*NETWORKS, f"{ERROR}wg is missing"))
+    nodes.register(2, version="1.2.0", features=(*NETWORKS, f"{KEY}old"))
     assert (host_of(nodes.status(2)), nodes.problems) == ("", ["net.encryption.unsupported"])
     nodes.set(False)
     for _ in range(3):
         nodes.report(1)
-    assert (nodes.stage, host_of(nodes.status(2))) == (OFF, "203.0.113.2")
+    assert nodes.stage is OFF
+    nodes.report(2)
+    assert host_of(nodes.status(2)) == "203.0.113.2"
 
 
 def test_a_new_key_waits_for_nodes_without_tasks_and_for_a_host_whose_daemon_is_stopped() -> None:

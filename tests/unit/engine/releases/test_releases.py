@@ -7,28 +7,12 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import RemoveStack, ScaleService, SuspendSource
 from stackd.engine.outcome.revisions import latest_revision
-from stackd.engine.state.releases.history import release_images, releases_of
 from stackd.spec.stack import FailureAction, UpdateConfig
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
+from tests.unit.engine.releases.releases_support import listed, push, running
 from tests.unit.engine.releases.revert_support import a_cluster_with_source
-from tests.unit.engine.sources.moved_sources_support import INFRA
 
 pytestmark = pytest.mark.slow
-
-
-def push(cluster, label, wanted=None, rounds=40, **images):
-    """Deploy a commit that has these stacks, each with one service, and let it take its course."""
-    parts = [
-        cluster.deployment(("web", a_spec(image), wanted or settings(1)), stack=name, source="infra", principal=INFRA)
-        for name, image in images.items()
-    ]
-    prune = tuple(row.name for row in cluster.view.stacks.values() if row.name not in images)
-    cluster.submit(replace(parts[0], label=label, stacks=tuple(part.stacks[0] for part in parts), prune=prune))
-    cluster.rounds(rounds)
-
-
-def listed(cluster, stack="shop"):
-    return [(one.number, one.label, release_images(cluster.view, one)["web"]) for one in releases_of(cluster.view, stack)]
 
 
 def test_commit_adds_a_release_only_to_the_stacks_whose_definition_it_changes():
@@ -56,10 +40,6 @@ def test_new_stack_inherits_the_releases_of_a_removed_one_only_from_the_same_own
     cluster.rounds(5)
     cluster.run(a_spec("v2"), source=source)
     assert [image for _, _, image in listed(cluster)] == images
-
-
-def running(cluster):
-    return {row.name: "".join(cluster.images(f"{row.name}_web")) for row in cluster.view.stacks.values()}
 
 
 def test_revert_holds_changed_added_and_removed_stacks_through_other_commits():

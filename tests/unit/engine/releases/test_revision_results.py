@@ -13,26 +13,13 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.spec.stack import FailureAction, RestartPolicy, ServiceMode, UpdateConfig
 from tests.support.builders.commits import FaultyNode
-from tests.support.builders.dependencies import COMPLETED, JOB, STARTED, a_job_spec, after
+from tests.support.builders.dependencies import JOB, STARTED, after
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, on, once, settings
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.unit.engine.releases.revert_support import a_cluster_with_source, commit, results
-from tests.unit.engine.releases.revision_results_support import states
+from tests.unit.engine.releases.revision_results_support import release, states
 from tests.unit.engine.sources.moved_sources_support import INFRA
-
-
-def release(cluster, label, version, *, migration=ENDING, proxy="p1", **fields):
-    """Deploy a commit with a migration job, a service that waits for it and an independent one, and let it take its course."""
-    cluster.deploy(
-        ("migrate", a_job_spec(version, migration), JOB),
-        ("web", a_spec(version), after("migrate", COMPLETED)),
-        ("proxy", a_spec(proxy), settings()),
-        source="infra",
-        label=label,
-        **fields,
-    )
-    cluster.rounds(25)
 
 
 def test_commit_that_follows_a_failed_migration_also_fails_and_is_not_a_rollback_target():

@@ -3,45 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.time import SECOND
-from stackd.engine.admit.inputs import UpdateCluster
 from stackd.engine.schedule.host_ties import may_spread
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SYSTEM, Availability
 from stackd.engine.state.values.data_identity import DataMount
 from stackd.engine.state.values.layers import DataFolder, LayerReport
-from stackd.spec.stack import Device, Lifecycle, Mount, MountType, Port, PublishMode, UpdateOrder
+from stackd.spec.stack import Device, Mount, MountType, Port, PublishMode, UpdateOrder
 from tests.support.builders.engine import QUICK, a_spec, on, settings
+from tests.unit.engine.schedule.host_ties_support import CROWDED, SPREAD, crowded, nodes, rebalance, web
 from tests.unit.engine.volumes.task_data_support import ANONYMOUS, DataCluster
-
-SPREAD = ["node1", "node2", "node3"]
-CROWDED = ["node1"] * 3
-
-
-def web(image="v1", ports=(), **container):
-    spec = a_spec(image, lifecycle=Lifecycle.COMPOSE, ports=ports)
-    return replace(spec, container=replace(spec.container, **container))
-
-
-def crowded(spec, wanted=None, cluster=None):
-    cluster = cluster or DataCluster(3)
-    for number in (2, 3):
-        cluster.drain(number)
-    cluster.run(spec, wanted or settings(3))
-    for number in (2, 3):
-        cluster.drain(number, Availability.ACTIVE)
-    cluster.rounds(20, SECOND)
-    assert cluster.running("shop_web"), cluster.describe()
-    return cluster
-
-
-def nodes(cluster):
-    cluster.rounds(60, SECOND)
-    return sorted(task.node_id for task in cluster.running("shop_web"))
-
-
-def rebalance(cluster):
-    cluster.submit(UpdateCluster(rebalance_tasks=1, principal=SYSTEM))
 
 
 @pytest.mark.parametrize("order", UpdateOrder)

@@ -5,43 +5,23 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import CreateService, PutUser, Rejected, StageContent, UpdateCluster
-from stackd.engine.state.host_policy import EVERYTHING
+from stackd.engine.admit.inputs import CreateService, Rejected, StageContent
 from stackd.engine.state.model import SpecRow
-from stackd.engine.state.services.executor_choice import PER_NODE, chosen_executor
-from stackd.engine.state.values import Principal, PrincipalKind, UserRole
+from stackd.engine.state.services.executor_choice import PER_NODE
 from stackd.manager.views.stacks.host_access_warnings import host_access_warnings
 from stackd.spec.stack import ContainerSpec, ServiceMode, TaskSpec
 from stackd.spec.stack.digest import spec_digest
-from tests.support.builders.engine import TEST_USER, ToyCluster, settings
-
-ANN = Principal(kind=PrincipalKind.CERTIFICATE, name="ann")
-DOCKER, PROCESS, UNREACHABLE_DOCKER = ("docker", "container"), ("process", "container"), ()
-
-
-def a_cluster(*nodes):
-    cluster = ToyCluster(nodes=0)
-    cluster.submit(UpdateCluster(principal=TEST_USER, disallow=EVERYTHING))
-    cluster.submit(PutUser(name="ann", role=UserRole.DEPLOYER, principal=TEST_USER))
-    for executors in nodes:
-        join(cluster, executors)
-    return cluster
-
-
-def join(cluster, executors):
-    number = len(cluster.view.nodes) + 1
-    cluster.alive.add(f"node{number}")
-    cluster.describe_node(number, executors=executors)
-
-
-def deploy(cluster, *, owner=TEST_USER, executor="", command=("serve",), image="v1", **fields):
-    spec = TaskSpec(container=ContainerSpec(image=image, command=command), executor=executor)
-    return cluster.deploy(("web", spec, settings(**fields)), principal=owner)
-
-
-def choice(cluster):
-    service = cluster.service()
-    return chosen_executor(service, cluster.view.specs[service.spec].spec)
+from tests.support.builders.engine import TEST_USER, settings
+from tests.unit.engine.services.default_executor_support import (
+    ANN,
+    DOCKER,
+    PROCESS,
+    UNREACHABLE_DOCKER,
+    a_cluster,
+    choice,
+    deploy,
+    join,
+)
 
 
 def hints(cluster):

@@ -11,10 +11,10 @@ from stackd.engine.state.releases.history import releases_of
 from stackd.engine.state.values import RevisionState
 from stackd.spec.stack import FailureAction, UpdateConfig
 from tests.support.builders.engine import BAD, ENDING, FLAPPING, TEST_USER, ToyCluster, a_spec, settings
-from tests.unit.engine.jobs import test_migrations as migrations
+from tests.unit.engine.jobs import migrations_support as migrations
+from tests.unit.engine.releases.releases_support import listed, push, running
 from tests.unit.engine.releases.revert_support import a_cluster_with_source
-from tests.unit.engine.releases.test_releases import listed, push, running
-from tests.unit.engine.releases.test_revision_results import release
+from tests.unit.engine.releases.revision_results_support import release
 from tests.unit.engine.upgrade.old_records_support import age, upgrade
 
 

@@ -16,10 +16,10 @@ from stackd.engine.state.store import Transaction
 from stackd.engine.state.values import SYSTEM
 from stackd.spec.stack import ContainerSpec, Mount, MountType
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
-from tests.unit.engine.schedule import test_host_ties as host_ties
-from tests.unit.engine.services import test_default_executor as executors
+from tests.unit.engine.schedule import host_ties_support as host_ties
+from tests.unit.engine.services import default_executor_support as executors
 from tests.unit.engine.upgrade.old_records_support import age, upgrade
-from tests.unit.engine.volumes.test_data_writers import a_site, first_spec
+from tests.unit.engine.volumes.data_writers_support import a_site, first_spec
 
 
 @pytest.mark.parametrize(

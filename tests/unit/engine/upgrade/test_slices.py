@@ -23,8 +23,8 @@ from stackd.raft.entry import MAX_ENTRY_BYTES, StorageFailed
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import LiveManager, play
 from tests.support.raft.memory_consensus import MemoryConsensus, MemoryLog
+from tests.unit.engine.releases.releases_support import push
 from tests.unit.engine.releases.revert_support import a_cluster_with_source
-from tests.unit.engine.releases.test_releases import push
 from tests.unit.engine.upgrade.old_records_support import age, records
 
 pytestmark = pytest.mark.slow

@@ -9,19 +9,9 @@ from stackd.engine.slots.volumes import data_writers
 from stackd.engine.slots.volumes.data_guard import later_writes
 from stackd.engine.slots.volumes.data_writers import WRITERS_KEPT, program_of
 from stackd.engine.state.status import VolumeBackup
-from stackd.spec.stack import FileRef, Mount, MountType
+from stackd.spec.stack import FileRef
 from tests.support.builders.engine import TEST_USER, a_spec
-from tests.unit.engine.update.update_rule_support import Site
-
-
-def a_site(source="data", replicas=1, **update):
-    mounts = (Mount(type=MountType.VOLUME, source=source, target="/data"),)
-    return Site(replicas, container={"mounts": mounts}, **update)
-
-
-def first_spec(site):
-    spec = a_spec("v1")
-    return replace(spec, container=replace(spec.container, **site.container))
+from tests.unit.engine.volumes.data_writers_support import a_site, first_spec
 
 
 def blocks_first_version(site):
