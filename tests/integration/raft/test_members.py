@@ -30,7 +30,7 @@ from tests.support.raft.streams import Network
 WAIT_SECONDS = 40.0
 LONG_ELECTION_TIMEOUTS: dict[str, Any] = {"election_min_seconds": 1.5, "election_max_seconds": 2.0}
 """Long election timeouts. On a busy machine, a slow sync would otherwise trigger an election that the tests do not expect."""
-THREE = Membership(epoch=0, voters=pairs({name: f"{name}:1" for name in "abc"}))
+THREE = Membership(epoch=0, voters=pairs({name: f"{name}:1" for name in "abc"}), feature_level=FEATURE_LEVEL)
 
 
 @dataclass

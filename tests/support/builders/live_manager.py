@@ -141,7 +141,7 @@ class FakeAgentSession:
         return works
 
     async def read(
-        self, task_id: str, *, follow: bool, tail: int, since: Instant, until: int, grep: str
+        self, task_id: str, *, follow: bool, tail: int, since: Instant, until: int = 0, grep: str = ""
     ) -> AsyncGenerator[Sequence[LogLine], None]:
         self.open += 1
         try:
@@ -188,7 +188,7 @@ class EndlessLogs:
         return self
 
     async def read(
-        self, task_id: str, *, follow: bool, tail: int, since: Instant, until: int, grep: str
+        self, task_id: str, *, follow: bool, tail: int, since: Instant, until: int = 0, grep: str = ""
     ) -> AsyncGenerator[Sequence[LogLine], None]:
         while True:
             self.taken += 1
