@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from stackd import __version__
 from stackd.base.ids import NodeId, RevisionId, ServiceId
 from stackd.base.records import encode
 from stackd.base.time import Instant
@@ -166,7 +167,7 @@ def test_task_start_timestamp_uses_cluster_time() -> None:
 def test_repeated_node_registration_writes_nothing() -> None:
     cluster = ToyCluster(nodes=1)
     before = cluster.entries
-    cluster.submit(RegisterNode(id=NodeId("node1"), description=a_description(1), node=a_node(1)))
+    cluster.submit(RegisterNode(id=NodeId("node1"), version=__version__, description=a_description(1), node=a_node(1)))
     assert cluster.entries == before
 
 
