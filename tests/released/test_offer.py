@@ -45,6 +45,7 @@ BREAKS = {
         "error code schedule.executor_outdated",
         "error code schedule.files",
     ),
+    "The conversion suspends dormant sources.": ("error code source.elsewhere",),
     "Only clients before 1.6 asked for log lines singly.": (
         "call /stackd.v1.Control/Logs",
         "call /stackd.v1.Control/SearchLogs",
