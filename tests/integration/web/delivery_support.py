@@ -12,6 +12,7 @@ from stackd.engine.admit.inputs import RaiseLevel, RegisterNode, ReportSource, U
 from stackd.engine.state.model import ENTRY_LABEL, Source
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind
 from stackd.engine.state.values.environments import DeployEnvironment
+from stackd.engine.state.values.pending_changes import PendingChange, SyncProgress
 from stackd.manager.core.reply import accepted
 from stackd.spec.stack import ContainerSpec, Dependency, Mount, MountType, Route, TaskSpec
 from tests.support.builders.engine import BAD, a_spec, settings
@@ -54,6 +55,12 @@ def shop(name):
         ("db", TaskSpec(container=ContainerSpec(image="postgres:16", mounts=(data,))), settings()),
         ("report", a_spec("shop:1"), scheduled("")),
     ]
+
+
+def waiting_at(*gates):
+    """Return the progress of a source that has one change waiting at each gate."""
+    changes = (PendingChange(stack=gate.stack, definition="", commit="", group="", gates=(gate,)) for gate in gates)
+    return SyncProgress(pending=tuple(changes))
 
 
 def a_cluster(stacks):

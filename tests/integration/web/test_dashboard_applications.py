@@ -9,11 +9,10 @@ from stackd.engine.admit.inputs import RecordBuildFailure, ReportSource, StartOn
 from stackd.engine.state.model.builds import Build
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SkippedCommit, Wait, WaitReason
-from stackd.engine.state.values.pending_changes import progress_from_waits
 from stackd.engine.state.values.source_previews import PreviewOrigin, PreviewSettings
 from stackd.spec.builds.recipe import BuildRecipe
 from stackd.spec.stack import ContainerSpec, TaskSpec
-from tests.integration.web.delivery_support import BROKEN, NEW, OLD, SUBJECTS, TEXTS, TOOLS, a_cluster, deploy
+from tests.integration.web.delivery_support import BROKEN, NEW, OLD, SUBJECTS, TEXTS, TOOLS, a_cluster, deploy, waiting_at
 from tests.support.builders.engine import TEST_USER, settings
 from tests.support.fakes.dashboard_cluster import running_dashboard
 
@@ -30,7 +29,7 @@ LOG = BuildLogView(
 def push(cluster):
     cluster.put(replace(cluster.view.sources.get("production"), builder="node1"))
     cluster.put(BUILD)
-    progress = progress_from_waits((Wait(stack="shop", reason=WaitReason.BUILD, build=BUILD.key, why=BUILD.subject),))
+    progress = waiting_at(Wait(stack="shop", reason=WaitReason.BUILD, build=BUILD.key, why=BUILD.subject))
     cluster.submit(
         ReportSource(name="production", seen=NEW, progress=progress, passed=(SkippedCommit(commit=NEW, subject=MARKUP),))
     )

@@ -13,11 +13,10 @@ from stackd.engine.admit.inputs import RecordBuildFailure, ReportSource
 from stackd.engine.state.model.builds import Build
 from stackd.engine.state.model.data_operations import Rehearsal, RehearsalSettings, RehearsalState, StackData
 from stackd.engine.state.values import SYSTEM, SkippedCommit, Wait, WaitReason
-from stackd.engine.state.values.pending_changes import progress_from_waits
 from stackd.spec.builds.recipe import BuildRecipe
 from stackd.spec.stack import ContainerSpec, TaskSpec
 from stackd.spec.stack.canary import CanarySettings
-from tests.integration.web.delivery_support import BROKEN, NEW, OLD, SUBJECTS, TEXTS, TOOLS, a_cluster, deploy
+from tests.integration.web.delivery_support import BROKEN, NEW, OLD, SUBJECTS, TEXTS, TOOLS, a_cluster, deploy, waiting_at
 from tests.support.builders.engine import a_spec, settings
 from tests.support.fakes.dashboard_cluster import running_dashboard
 from tests.support.needs import AXE
@@ -99,7 +98,7 @@ def test_a_commit_shows_the_phase_of_its_build(browser, phase):
     cluster.put(replace(cluster.view.sources.get("tools"), builder="node1"))
     cluster.put(build)
     passed = (SkippedCommit(commit=commit),)
-    cluster.submit(ReportSource(name="tools", seen=commit, progress=progress_from_waits((wait,)), passed=passed))
+    cluster.submit(ReportSource(name="tools", seen=commit, progress=waiting_at(wait), passed=passed))
     if phase == "build failed":
         cluster.submit(RecordBuildFailure(build=build.key, attempt=0, error="it broke", principal=SYSTEM))
     with running_dashboard(cluster) as server:
@@ -124,7 +123,7 @@ def test_sources_say_what_a_commit_waits_for(browser):
         Wait(stack="notes", reason=WaitReason.BUILD, build="tools/notes/1"),
     )
     deploy(cluster, "tools", TOOLS, {"grafana": [("web", a_spec("app:2"), settings(2, canary=CanarySettings()))]})
-    cluster.submit(ReportSource(name="tools", seen=OLD, progress=progress_from_waits(waits)))
+    cluster.submit(ReportSource(name="tools", seen=OLD, progress=waiting_at(*waits)))
     with running_dashboard(cluster) as server:
         browser.open(server.link(), "Applications")
         gates = "\n".join(browser.run(TEXTS % ".gate"))
