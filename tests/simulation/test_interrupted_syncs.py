@@ -46,19 +46,24 @@ async def approval_and_image(source):
 
 
 async def separate_pushes(source):
-    await source.change(f"on_failure: revert\n{source.window}", shop=app("v2"))
+    await source.change(f"revert_group: all\non_error: stop\n{source.window}", shop=app("v2"))
     yield
     await source.change(blog=app("bad"))
     yield
 
 
 async def one_push(source):
-    await source.change(f"on_failure: revert\n{source.window}", shop=app("v2"), blog=app("bad"))
+    await source.change(source.window, shop=app("v2"), blog=app("bad"))
+    yield
+
+
+async def one_push_to_one_group(source):
+    await source.change(f"revert_group: all\n{source.window}", shop=app("v2"), blog=app("bad"))
     yield
 
 
 async def separate_pushes_with_skipping(source):
-    await source.change(f"on_failure: revert\n{source.window}", shop=app("v2"))
+    await source.change(f"revert_group: all\n{source.window}", shop=app("v2"))
     await source.change(blog=app("bad"))
     yield
 
@@ -78,7 +83,7 @@ async def removal_and_approval(source):
 
 async def removal_and_image(source):
     source.manager.registry_errors["v2"] = "missing"
-    await source.change("prune: manual", shop=app("v2"), blog=None)
+    await source.change("prune: manual\non_error: stop", shop=app("v2"), blog=None)
     await source.poll(approve_prune=True)
     yield
     source.manager.registry_errors.clear()
@@ -103,7 +108,8 @@ HISTORIES = {
     approval_and_window: {"shop": "v2"},
     approval_and_image: {"shop": "v2"},
     separate_pushes: {"shop": "v2"},
-    one_push: {},
+    one_push: {"shop": "v2"},
+    one_push_to_one_group: {},
     separate_pushes_with_skipping: {"shop": "v2"},
     removal_and_window: {"blog": None},
     removal_and_approval: {"blog": None},

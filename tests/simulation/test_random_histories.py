@@ -43,9 +43,7 @@ UNREACHABLE = {
     "branch: updater.update: last_rollout is not None and last_rollout.handovers": (
         "these programs have no sockets; tests/explore/test_port_guesses.py has those that do"
     ),
-    "filter: schedule.executor_outdated": "all simulated nodes run this release",
     "filter: schedule.outdated": "all simulated nodes run this release",
-    "filter: schedule.files": "all simulated nodes can mount what a stack brings along",
 }
 """Coverage items that cannot occur in a simulated cluster, with the reason."""
 

@@ -14,7 +14,7 @@ release checks also end in `act_on_failure`. No task is changed here: a rollback
 
 from __future__ import annotations
 
-from itertools import product
+from itertools import product, starmap
 from typing import Any, assert_never
 
 import msgspec
@@ -39,7 +39,7 @@ from stackd.engine.state.values.canary import Canary
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.exclusive_data import keeps_exclusive_volume
 from stackd.engine.update.versions import present_version, with_history
-from stackd.spec.stack import FailureAction, PublishMode, ServiceSettings
+from stackd.spec.stack import FailureAction, Port, PublishMode, ServiceSettings
 from stackd.spec.stack.service import UnlessData
 
 
@@ -234,20 +234,23 @@ def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: Fai
 
 def _heir_of_port(view: View, service: Service) -> Service | None:
     """Return another service that publishes a port which the service's previous version would need back."""
-    if service.previous is None:
-        return None
+    previous = spec_of(view, service.previous.spec).ports if service.previous is not None else ()
     kept = spec_of(view, service.spec).ports
-    dropped = [port for port in spec_of(view, service.previous.spec).ports if port.published and port not in kept]
+    dropped = [port for port in previous if port.published and port not in kept]
     if not dropped:
         return None
-    for other in view.services.values():
-        if other.id == service.id or other.removing:
-            continue
-        for wanted, taken in product(dropped, spec_of(view, other.submitted.spec).ports):
-            is_same = (wanted.protocol, wanted.published) == (taken.protocol, taken.published)
-            if is_same and PublishMode.INGRESS in (wanted.mode, taken.mode):
-                return other
+    others = (other for other in view.services.values() if other.id != service.id and not other.removing)
+    for other in others:
+        taken = spec_of(view, other.submitted.spec).ports
+        if any(starmap(_are_in_conflict, product(dropped, taken))):
+            return other
     return None
+
+
+def _are_in_conflict(port: Port, other: Port) -> bool:
+    """Return True if two services can't publish these ports. Two in host mode can, on different nodes."""
+    is_same = (port.protocol, port.published) == (other.protocol, other.published)
+    return is_same and PublishMode.INGRESS in (port.mode, other.mode)
 
 
 def roll_back(draft: Draft, service: Service, message: str, cause: str = "", *, keep_present: bool = False) -> None:

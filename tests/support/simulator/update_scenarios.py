@@ -100,7 +100,18 @@ async def member_is_lost_while_another_moves(driver: ScenarioDriver) -> None:
     await driver.cluster.wait_converged()
 
 
+async def failed_service_has_given_its_port_away(driver: ScenarioDriver) -> None:
+    """Fail an update that has moved a port to another service. It pauses, because the old version couldn't start."""
+    first = (a_service(port=30_000, failure_action=FailureAction.ROLLBACK), a_service("worker"))
+    await driver.deploy(*first)
+    broken = a_service(image="img:exits-1-after-1s", failure_action=FailureAction.ROLLBACK)
+    await driver.start_deploy(broken, a_service("worker"), a_service("proxy", port=30_000))
+    await driver.until_update_is(RolloutState.PAUSED)
+    await driver.deploy(*first)
+
+
 UPDATE_SCENARIOS = (
+    failed_service_has_given_its_port_away,
     member_is_lost_while_another_moves,
     task_is_stopped_before_its_node_hears_of_it,
     release_crashes_after_its_monitor_period,
