@@ -110,12 +110,13 @@ class StatusHandlers:
             activity=self._writer.ingress_activity,
             now=self._writer.now,
         )
+        moved_tags = self._tags.newer()
         newer = (
-            *newer_image_views(self._view, self._tags.newer()),
+            *newer_image_views(self._view, moved_tags),
             *newer_base_views(self._view, self._tags.bases.outdated(self._view)),
         )
         return msgspec.structs.replace(
-            self._builds.add_to(status), newer_images=newer, kept_builds=tuple(self._tags.kept_builds())
+            self._builds.add_to(status), newer_images=newer, kept_builds=tuple(self._tags.kept_builds(moved_tags))
         )
 
     @handles(service.SYNC)

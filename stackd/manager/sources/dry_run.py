@@ -48,8 +48,9 @@ def refused_stacks(copy: Store, prepared: PreparedStacks, command: DeployCommit)
         return reply if isinstance(reply, Rejected) else None
 
     # Staging verifies each digest, which would make a commit to one stack pay for all the others.
-    specs = tuple(row for row in prepared.specs if row.digest not in copy.view.specs)
-    blobs = tuple(row for row in prepared.blobs if row.digest not in copy.view.blobs)
+    view = copy.view
+    specs = tuple(row for row in prepared.specs if row.digest not in view.specs)
+    blobs = tuple(row for row in prepared.blobs if row.digest not in view.blobs)
     stage = StageContent(specs=specs, blobs=blobs)
     if is_admitted(copy, (stage, command)):
         return {}
