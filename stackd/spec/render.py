@@ -115,7 +115,7 @@ class _Renderer:
         rendered = {name: value for name, value in _record(service).items() if name not in _HIDDEN}
         if service.depends_on and not any(service.depends_on.values()):
             rendered["depends_on"] = list(service.depends_on)
-        if extension := _extension(_without_default_pin(service.extension), _SERVICE_KEYS):
+        if extension := _extension(_without_binding_defaults(service.extension), _SERVICE_KEYS):
             rendered[EXTENSION] = extension
         if service.volumes:
             rendered["volumes"] = [self._mount(section.value) for section in service.volumes]
@@ -141,11 +141,13 @@ class _Renderer:
         return rendered
 
 
-def _without_default_pin(extension: Extension) -> Extension:
-    """Leave out a `pin_image` that the file lacks. Once written, it would also pin a service without data."""
-    if DEFAULT_IMAGE_PIN not in extension.loose_pins:
-        return extension
-    return msgspec.structs.replace(extension, pin_image=None)
+def _without_binding_defaults(extension: Extension) -> Extension:
+    """Leave out the defaults that would mean more once they are written. Loading the output fills them in again."""
+    if DEFAULT_IMAGE_PIN in extension.loose_pins:  # it would also pin a service without data
+        extension = msgspec.structs.replace(extension, pin_image=None)
+    if "update_group" in extension.filled_fields and not extension.unhealthy:  # a written group keeps its unhealthy tasks
+        extension = msgspec.structs.replace(extension, group=None)
+    return extension
 
 
 def _extension(extension: Extension, keys: Iterable[ExtensionKey]) -> dict[str, Any]:

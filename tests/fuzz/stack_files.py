@@ -137,6 +137,7 @@ def _check_canonical_form(loaded: LoadedDocument, expected: StackSpec) -> None:
             return  # as in the Docker CLI, merging two files can duplicate a list item
         raise FuzzFailure(f"the canonical form is rejected: {error}") from error
     expected = structs.replace(expected, services=tuple(map(_as_written_out, expected.services)))
+    again = structs.replace(again, services=tuple(map(_as_written_out, again.services)))
     if again != expected:
         raise FuzzFailure(f"the canonical form is not equivalent: {_first_difference(expected, again)}")
     if [spec_digest(each.task) for each in again.services] != [spec_digest(each.task) for each in expected.services]:
@@ -146,10 +147,9 @@ def _check_canonical_form(loaded: LoadedDocument, expected: StackSpec) -> None:
 
 
 def _as_written_out(service: ServiceSpec) -> ServiceSpec:
-    """Return a service as its canonical form loads, which has each key that the defaults filled in but `pin_image`."""
-    if DEFAULT_IMAGE_PIN in service.loose_pins:
-        return structs.replace(service, filled_fields=("pin_image",), loose_pins=(DEFAULT_IMAGE_PIN,))
-    return structs.replace(service, filled_fields=(), loose_pins=())
+    """Drop the notes of which keys the defaults filled in. Only that of `pin_image` must survive the canonical form."""
+    loose_pins = tuple(key for key in service.loose_pins if key == DEFAULT_IMAGE_PIN)
+    return structs.replace(service, filled_fields=(), loose_pins=loose_pins)
 
 
 def _rendered(loaded: LoadedDocument) -> dict[str, Any]:

@@ -55,7 +55,6 @@ services:
       volumes:
         host_folders: local
       update:
-        group: web
         max_crashes: 3
 configs:
   site:

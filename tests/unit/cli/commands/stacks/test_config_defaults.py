@@ -40,3 +40,11 @@ def test_printed_stack_has_the_defaults(stackd, tmp_path, dialect):
     assert load(printed).spec == replace(filled, services=written_out)
     (tmp_path / "shop.yaml").write_text(printed)
     assert stackd("config", "-f", str(tmp_path / "shop.yaml")).out == printed
+
+
+def test_printed_stack_gives_a_single_database_the_same_task_and_settings(stackd, tmp_path):
+    text = "name: shop\nservices: {db: {image: db, volumes: [/srv/db:/data]}}"
+    (tmp_path / "shop.yaml").write_text(text)
+    (written,) = load(text).spec.services
+    (printed,) = load(stackd("config", "-f", str(tmp_path / "shop.yaml")).out).spec.services
+    assert (printed.task, printed.settings) == (written.task, written.settings)
