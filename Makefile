@@ -122,7 +122,7 @@ test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/docker
 test-vm: $(STAMP) deb  ## test the package on Debian 13 virtual machines (ARGS='-k apparmor', TESTS=PATHS); needs root and QEMU
 	PATH="$$PATH:/usr/sbin:/sbin" STACKD_VM=1 STACKD_LONG=1 $(BIN)/pytest -v --timeout=0 --durations=10 $(or $(TESTS),tests/vm) $(ARGS)
 
-test-untidy: $(STAMP)  ## compare stacks and applications with earlier releases (ARGS=--help); applications need root
+test-untidy: $(STAMP)  ## compare stacks and applications with the previous release (ARGS=--help); applications need root
 	PATH="$$PATH:/usr/sbin:/sbin" $(BIN)/python -m tests.released.untidy $(ARGS)
 
 test-targets: $(STAMP)  ## run each of the other targets in its smallest form; needs root
