@@ -112,7 +112,7 @@ def test_chosen_commit_and_hotfix_reach_production_without_the_newer_commit_on_s
         lambda: "update shop_web" in str(runner.gitea.api(f"repos/{REPOSITORY}/issues/1/comments")), "a plan"
     )
 
-    manual = (EXAMPLE.parents[1] / "docs" / "reference" / "compatibility.md").read_text().partition("### A hotfix")[2]
+    manual = (EXAMPLE.parents[1] / "docs" / "guides" / "environments.md").read_text().partition("### A hotfix")[2]
     begin, end = re.findall(r"```\n(.*?)```", manual, re.DOTALL)[:2]
     runner.admin(f"git switch -c hotfix {commits['chosen']}; {release('fix')} --pin --commit; git push origin hotfix")
     runner.admin(begin.replace("approve production", "approve production --yes"))
