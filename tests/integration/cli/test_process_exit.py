@@ -130,7 +130,7 @@ def interrupted(*arguments: str, wait_for_text: str, stream: str) -> tuple[int, 
     [
         (a_service(), 0),
         (a_service(rollout=a_rollout("paused")), 5),
-        (a_service(rollout=a_rollout("rollback_completed")), 6),
+        (a_service(rollout=a_rollout("rollback_completed"), spec_version=4), 6),
     ],
 )
 def test_apply_exits_when_the_rollout_ends_even_if_the_daemon_keeps_streaming_updates(

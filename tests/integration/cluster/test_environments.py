@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(400)]
 
 _DATA = "    volumes: ['data:/data']\nvolumes: {data: {}}\n"
 FILES = {
-    ".stackd.yaml": "environments: {staging: {}, production: {}, preview: {}}\n",
+    ".stackd.yaml": "promote: commit\nenvironments: {staging: {}, production: {}, preview: {}}\n",
     "shop/stack.yaml": workers("${RELEASE}", name="shop", replicas=1, update="monitor: '${MONITOR:-200ms}'", extra=_DATA),
     "shop/stack.staging.yaml": "services: {job: {environment: {LOG: debug}}}\n",
     "shop/stack.preview.yaml": "services: {job: {x-stackd: {route: 'pr-7.shop.test:80'}}}\n",

@@ -188,24 +188,24 @@ def test_git_source_follows_symlinks_only_within_the_commit(repository: Reposito
     assert poll(a_source(repository)).stack_names() == {"real", "linked", "good"}
     for path in ("passwd", "loop", "../outside", "/etc/passwd", "real/../../x"):
         repository.commit({"good.yaml": a_stack_file(extra=f"    {config}{path}\n")})
-        assert [problem.code for problem in poll(a_source(repository)).problems] == ["spec.file.escapes"], path
+        assert [one.problem.code for one in poll(a_source(repository)).broken] == ["spec.file.escapes"], path
 
 
 def test_git_source_that_cannot_store_files_rejects_a_relative_bind_mount(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file(extra="    volumes: ['./data:/data']\n")})
-    assert [problem.code for problem in poll(a_source(repository)).problems] == ["spec.mount.relative_in_git"]
+    assert [one.problem.code for one in poll(a_source(repository)).broken] == ["spec.mount.relative_in_git"]
 
 
 def test_git_source_reports_the_line_that_references_a_missing_file(repository: Repository) -> None:
     repository.commit({"blog/stack.yaml": WITH_CONFIG})
-    problem = poll(a_source(repository)).problems[0]
+    problem = poll(a_source(repository)).broken[0].problem
     assert problem.code == "spec.file.missing"
     assert str(problem.position).startswith("blog/stack.yaml:7:")
 
 
 def test_git_source_rejects_a_stack_file_over_the_size_limit(repository: Repository) -> None:
     repository.commit({"shop.yaml": a_stack_file() + "#" * (2 << 20)})
-    assert [problem.code for problem in poll(a_source(repository)).problems] == ["spec.file.too_large"]
+    assert [one.problem.code for one in poll(a_source(repository)).broken] == ["spec.file.too_large"]
 
 
 def test_git_fetch_failure_is_an_error_and_never_treated_as_a_repository_without_stacks(repository: Repository) -> None:

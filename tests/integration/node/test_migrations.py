@@ -6,7 +6,7 @@ from tests.support.hosts.node import RunningNode
 
 STACK = """
 name: shop
-x-stackd: {executor: auto}
+x-stackd: {{executor: auto}}
 services:
   migrate:
     image: python:3-alpine

@@ -12,11 +12,12 @@ from tests.support.hosts.node import RunningNode
 pytestmark = pytest.mark.usefixtures("shared_nodes")
 
 CRASHING = """
-x-stackd: {executor: auto, update: {max_crashes: 0}}
+x-stackd: {executor: auto}
 services:
   web:
     image: python:3-alpine
     command: ["sh", "-c", "sleep 0.3; exit 3"]
+    x-stackd: {update: {max_crashes: 0}}
     deploy:
       restart_policy: {delay: 100ms}
       update_config: {monitor: 3s}
