@@ -191,7 +191,7 @@ def test_a_good_release_loses_no_request_and_an_unreachable_one_is_rolled_back()
         site.install()
         with site.losing_no_request():
             site.release()
-            assert "until it listens on 0.0.0.0:800;" in site.move_route(800, FAILED)
+            assert "until it listens on 0.0.0.0:800;" in site.move_route(800, ROLLED_BACK)
             site.move_route(site.port, 0)
         assert site.request("/")[1] == "release 2"
         with site.losing_no_request():
