@@ -40,8 +40,8 @@ class NodeMeshPorts(Record, tag="node-entrances"):
     `here` is the node's own advertised address, and `hosts` are the addresses of the mesh's nodes. With `complete`, `entrances`
     lists all ports; otherwise only the changed ones.
 
-    `senders` are all addresses from which VXLAN is accepted; they are sent only with `complete`. Without any, for example while
-    a node hasn't reported its addresses, VXLAN is accepted from everywhere.
+    `senders` are all addresses from which VXLAN is accepted; they are sent only with `complete`. Without any, as in a cluster
+    of one node, VXLAN is accepted from everywhere.
     """
 
     here: str

@@ -28,10 +28,9 @@ def report(senders: VxlanSenders, number: int, *features: str) -> bool:
     return senders.update(status.id, status)
 
 
-def test_allowed_vxlan_senders_are_all_addresses_of_all_nodes_once_every_node_reports_them() -> None:
+def test_allowed_vxlan_senders_are_all_addresses_of_all_nodes_once_there_are_several() -> None:
     senders = VxlanSenders()
     assert report(senders, 1, "addresses=10.0.0.1")
-    assert report(senders, 2)
     assert not senders.addresses
     assert report(senders, 2, "addresses=")
     assert not report(senders, 2, "addresses=")

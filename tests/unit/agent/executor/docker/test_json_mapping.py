@@ -215,7 +215,6 @@ def test_docker_info_is_parsed_to_a_node_description() -> None:
     )
     assert description.features == (
         "ports-map",
-        "removes-volumes",
         "log:syslog",
         "network:bridge",
         "network:overlay",
