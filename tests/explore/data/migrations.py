@@ -36,7 +36,8 @@ class MigratedWorld(DataWorld):
 
     @asynccontextmanager
     async def running(self):
-        with mock.patch("stackd.manager.rehearsal.placement._ISOLATES", frozenset()):  # simulated hosts have no networks
+        # Simulated hosts have no networks, so a feature that they all have stands in.
+        with mock.patch("stackd.manager.rehearsal.placement.CLUSTER_NETWORKS_FEATURE", "ports-map"):
             async with super().running():
                 yield self
 
