@@ -51,19 +51,19 @@ class RouteBackend(Record):
     is_canary: bool = False
     listener: Listener | None = None
     relieves: TaskId | None = None
-    """The predecessor whose new requests this task gets. An older node ignores this and the next fields, and uses both."""
+    """The predecessor whose new requests this task gets."""
     is_outdated: bool = False
     """The task has another version than the route's newest task."""
     is_failing: bool = False
     """The task is unhealthy, so it isn't asked for the assets that another version lacks."""
     has_passed_check: bool = False
     """The task has passed a health check or `x-stackd.ready`. Otherwise the proxy must see it answer before it relieves
-    another. A node with stackd 1.4 ignores this, and doesn't wait for an answer.
+    another.
     """
     node: str = ""
-    """The ID of the task's node, or "" from a leader with stackd 1.4."""
+    """The ID of the task's node."""
     also_relieves: TaskId | None = None
-    """A second predecessor, if the replica was moving to another node. A node with stackd 1.4 ignores this."""
+    """A second predecessor, if the replica was moving to another node."""
 
 
 class AuthService(Record):
@@ -100,9 +100,9 @@ class IngressRoute(Record):
     cell: RouteCell | None = None
     """Replaces `path` and `match` in lookups."""
     is_dashboard: bool = False
-    """Sends the requests to the node's daemon. An older node sees a route without tasks, and answers 503."""
+    """Sends the requests to the node's daemon."""
     waits: bool = False
-    """Without `servers`, requests wait for the next task. An older node answers 503."""
+    """Without `servers`, requests wait for the next task."""
     is_stopped: bool = False
     """A user has stopped the service. Without `servers`, visitors read that the site is under maintenance."""
 

@@ -118,7 +118,7 @@ WAITING_ADDRESS = f"unix@/{_WAITING_SOCKET}"
 
 _TICKET = "%[var(txn.route),field(5,|),concat(|,txn.start),concat(|,txn.timeout)]|{instance}|%rt|%[var(txn.route),field(1,|)]"
 """The text that a request takes to an internal frontend: TARGET|START|TIMEOUT|INSTANCE|NUMBER|BACKEND. Each is unique,
-so no request reuses another's internal connection. The proxy of stackd 1.2 passes on only the first three fields.
+so no request reuses another's internal connection.
 """
 
 _WITH_TICKET = "send-proxy-v2 proxy-v2-options unique-id"

@@ -12,10 +12,11 @@ from typing import Any
 
 import pytest
 
+from stackd.api.agent.usage import UsageReport
 from stackd.api.control.methods import METHODS
 from stackd.api.transport.server import serve_unix
 from stackd.spec.stack import ContainerSpec, ServiceSpec, StackSpec, TaskSpec
-from tests.support.builders.live_manager import ANN, LiveManager
+from tests.support.builders.live_manager import ANN, FakeAgentSession, LiveManager
 from tests.support.fakes.exec_node import FakeExecNode, exec_helper_pids
 from tests.support.hosts.node import STACKD, CommandResult
 
@@ -119,7 +120,15 @@ def test_exec_command_is_stopped_when_the_cli_is_killed() -> None:
 
 
 @pytest.mark.needs("root")
-def test_cp_copies_files_from_and_to_a_task(tmp_path: Path) -> None:
+class UnmeasuringNode:
+    """Answers the leader's query for usage without any task, so that `stats` asks for each one."""
+
+    async def ask(self, _query, _request):
+        return UsageReport(at_ns=0, tasks=())
+
+
+def test_cp_copies_files_from_and_to_a_task(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(FakeAgentSession, "queries", UnmeasuringNode())
     root, mine = tmp_path / "root", tmp_path / "mine"
     (root / "data/deep").mkdir(parents=True)
     (root / "data/deep/page").write_bytes(b"x" * 3_000_000)

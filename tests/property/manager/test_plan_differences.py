@@ -26,7 +26,7 @@ OBSTACLES = {
     "constraint": {"placement": {"constraints": ["node.labels.disk == ssd"]}},
     "reservation": {"resources": {"reservations": {"cpus": "900"}}},
 }
-POLICIES = ("none", "line", "revert", "rollback")
+POLICIES = ("none", "default", "revert", "rollback")
 
 
 class Program(NamedTuple):
@@ -44,16 +44,15 @@ STACKS = st.fixed_dictionaries({"web": PROGRAMS}, optional={"worker": PROGRAMS, 
 def files_of(programs, policy):
     services = {}
     for name, program in programs.items():
-        update = {"failure_action": "rollback"} if policy == "rollback" else {}
+        update = {} if policy == "default" else {"failure_action": "rollback" if policy == "rollback" else "pause"}
         services[name] = {
             "image": program.image,
             "environment": {"V": program.variable},
             "deploy": {"update_config": update} | OBSTACLES[program.obstacle],
             "x-stackd": {"update": {"progress_deadline": "20s"}},
         }
-    line = {"x-stackd": {"defaults": "1.3"}} if policy == "line" else {}
     rules = {"on_failure": "revert"} if policy == "revert" else {}
-    return {"shop.yaml": json.dumps({"services": services} | line), ".stackd.yaml": json.dumps(rules)}
+    return {"shop.yaml": json.dumps({"services": services}), ".stackd.yaml": json.dumps(rules)}
 
 
 def running_programs(view):
@@ -96,7 +95,7 @@ def check_plan(plan, programs, running, known):
 
 @settings(max_examples=20, deadline=None)
 @given(st.sampled_from(POLICIES), st.booleans(), st.lists(STACKS, min_size=2, max_size=3))
-@example("line", False, [{"web": Program(variable="two", obstacle="constraint")}] * 2)
+@example("default", False, [{"web": Program(variable="two", obstacle="constraint")}] * 2)
 @example("revert", True, [{"web": Program("app:2"), "mail": Program(obstacle="reservation")}] * 2)
 @example("rollback", True, [{"web": Program("app:2", obstacle="reservation")}])
 @example("none", False, [{"web": Program("app:2", obstacle="constraint")}] * 2 + [{"web": Program("app:2")}])

@@ -22,7 +22,7 @@ from stackd.notify.message import document
 from tests.property.manager.posted_output_support import MISUSES, PLANTED, USES, a_secret
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, at_once, play
-from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.planned_source import STOPS, PlannedSource, app
 from tests.support.simulator.loop import VirtualClock
 
 pytestmark = pytest.mark.slow
@@ -48,6 +48,10 @@ def test_the_plan_of_a_commit_has_no_value_of_the_daemons_variables(seed: int) -
         plan = await source.planner.plan(PlanSourceRequest(source="main", hide_values=True), values=True)
         posted = plan_markdown(plan) + comment_text("", "main", plan_report(await source.plan(values=False)), ())
         source.commit({"shop.yaml": a_file(rng, **rng.choice(MISUSES))})
+        skipping = await source.plan(values=False)
+        assert skipping.skipped == ("shop",)
+        posted += plan_markdown(skipping) + comment_text("", "main", plan_report(skipping), ())
+        source.commit(STOPS)
         with pytest.raises(StackdError) as error:
             await source.plan(values=False)
         posted += comment_text("", "main", error_report(error.value), ())

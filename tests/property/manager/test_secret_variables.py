@@ -6,15 +6,13 @@ import json
 import random
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.api.control.environment_keys import ADD_ENVIRONMENT_KEY, AddEnvironmentKeyRequest
 from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
 from stackd.base.errors import StackdError
-from stackd.engine.state.nodes.features import SPEC_FEATURES
 from tests.property.manager.posted_output_support import MISUSES, PLANTED, USES, a_secret
 from tests.support.builders.live_manager import ANN, play
-from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.planned_source import STOPS, PlannedSource, app
 from tests.support.builders.variables import IDENTITY, encrypted
 
 KEYS = ("environment", "command", "entrypoint", "healthcheck", "secrets")
@@ -22,8 +20,6 @@ KEYS = ("environment", "command", "entrypoint", "healthcheck", "secrets")
 
 async def a_source(manager) -> PlannedSource:
     source = await PlannedSource(manager).add()
-    node = manager.registration()
-    await manager.submit(replace(node, description=replace(node.description, features=tuple(SPEC_FEATURES.values()))))
     await manager.calls.call(ADD_FILE_KEY, AddFileKeyRequest(identity=IDENTITY), ANN)
     return source
 
@@ -51,7 +47,13 @@ def test_planted_value_is_only_in_a_sealed_secret_of_its_users(seed: int) -> Non
         assert {manager.key.open_blob(view.blobs[ref.digest].data, ref.digest) for ref in refs} == {value.encode()}
         said = [repr(plan)]
         for broken in (commit(value, **rng.choice(MISUSES)), commit(f"{value}' {value}")):
-            source.commit(broken)
+            source.commit(broken | {".stackd.yaml": None})
+            skipping = await source.plan()
+            assert skipping.skipped == ("shop",)
+            with pytest.raises(StackdError) as caught:
+                await source.sync()
+            said += [repr(skipping), repr(vars(caught.value))]
+            source.commit(STOPS)
             for action in (source.plan, source.sync):
                 with pytest.raises(StackdError) as caught:
                     await action()
@@ -67,7 +69,7 @@ def test_file_of_an_environment_opens_only_for_a_bound_source() -> None:
         source = await a_source(manager)
         (key,) = (await manager.calls.call(ADD_ENVIRONMENT_KEY, AddEnvironmentKeyRequest(name="live"), ANN)).items
         data = encrypted("PW=x", recipient=key.keys[0].recipient)
-        source.commit({"shop.yaml": app(more="environment: [PW]"), ".env.enc": data.decode()})
+        source.commit({"shop.yaml": app(more="environment: [PW]"), ".env.enc": data.decode()} | STOPS)
         with pytest.raises(StackdError, match="source main is not bound"):
             await source.plan()
 

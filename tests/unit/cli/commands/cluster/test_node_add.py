@@ -16,8 +16,8 @@ from stackd.net.firewall.commands import UFW, Firewall
 from tests.support.fakes.control_service import a_node
 
 TOKEN = "STKN-1-secret"
-EAST = a_node(version="1.5.0", manager_address="10.0.0.1:2377", traffic_address="10.0.0.1")
-WEST = a_node(id="w", hostname="west", version="1.5.0", manager_address="10.0.0.2:2377", manager_status="reachable")
+EAST = a_node(version="1.6.0", manager_address="10.0.0.1:2377", traffic_address="10.0.0.1")
+WEST = a_node(id="w", hostname="west", version="1.6.0", manager_address="10.0.0.2:2377", manager_status="reachable")
 PROBE = (EAST.id, (2377, "udp"))
 ADD = ("node", "add", "root@west", "--manager", "--entry")
 
@@ -28,7 +28,7 @@ class Host:
     def __init__(self, control):
         self.control = control
         self.settings = {"user": "root"}
-        self.version = "1.5.2"
+        self.version = "1.6.2"
         self.has_docker = True
         self.has_stackd = True
         self.report = HostReport(hostname="west", address="10.0.0.2")
@@ -141,7 +141,7 @@ def test_bare_server_gets_docker_only_if_all_nodes_have_it(stackd, host, executo
     assert host.installed == ("install", "source", docker)
 
 
-@pytest.mark.parametrize(("version", "said"), [("1.5.0", "stackd node upgrade"), ("99.0.0", "on this computer")])
+@pytest.mark.parametrize(("version", "said"), [("1.6.0", "stackd node upgrade"), ("99.0.0", "on this computer")])
 def test_no_release_is_installed_that_the_managers_do_not_run(stackd, host, version, said):
     stackd.control.node_list = (replace(EAST, version=version),)
     host.has_stackd = False
