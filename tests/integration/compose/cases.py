@@ -43,7 +43,9 @@ def pair(script: str, top=None, client=None, **keys):
 
 
 def after(condition: str, first, script="say $(has /out/.ready$V); end"):
-    return {"services": {"db": first, "app": service(script, depends_on={"db": {"condition": f"service_{condition}"}})}}
+    # By default, `app` would also wait for the update of `db`, as that writes to a folder and so counts as its database.
+    keys = {"depends_on": {"db": {"condition": f"service_{condition}"}}, "x-stackd": {"stops_before": []}}
+    return {"services": {"db": first, "app": service(script, **keys)}}
 
 
 def crashing(observed: str) -> str:

@@ -44,7 +44,7 @@ def is_reachable_by_name(node, task):
 
 
 def test_unproven_task_serves_after_an_early_check_but_is_not_running_yet(node):
-    deploy(node, "new")
+    deploy(node, "new", start_period="0s")  # otherwise the defaults would let the real check run at once
     (task,) = node.eventually(lambda: [one for one in node.tasks("new_web") if "serving" in one.message], "it serves")
     assert task.state == "starting"
     node.eventually(lambda: is_reachable_by_name(node, task), "its name leads to it")

@@ -12,6 +12,7 @@ from docker import DockerClient
 from docker.api import APIClient
 from docker.errors import NotFound
 from docker.types import ConfigReference, EndpointSpec, Resources, SecretReference, ServiceMode, UpdateConfig
+from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from tests.support.builders.live_manager import a_log_line
@@ -71,7 +72,7 @@ def test_docker_stack_deploy_is_idempotent_and_stack_rm_removes_everything(tmp_p
         before = host.manager.service()
         assert [(one["Name"], one["Services"]) for one in await host.docker_json("stack", "ls")] == [("shop", "1")]
         await done(host, deploy)
-        assert host.manager.service() == before
+        assert replace(host.manager.service(), version=before.version) == before  # like Swarm, any update takes a version
         await host.manager.until(lambda: host.manager.running_tasks() == 2, seconds=20)
         can_wait = "--detach" in (await host.docker("stack", "rm", "--help")).out  # since Docker 26
         await done(host, "stack rm --detach=false shop" if can_wait else "stack rm shop")
@@ -81,19 +82,21 @@ def test_docker_stack_deploy_is_idempotent_and_stack_rm_removes_everything(tmp_p
     with_docker(scenario)
 
 
-def test_docker_py_update_with_an_unchanged_spec_changes_nothing() -> None:
+def test_docker_py_update_with_an_unchanged_spec_changes_only_the_version() -> None:
     def scripted(address: str) -> dict[str, Any]:
         client = APIClient(base_url=address, version="1.41")
         try:
             made = client.create_service({"ContainerSpec": {"Image": "alpine"}}, name="api", labels={"a": "b"})
             shown = client.inspect_service(made["ID"])
             spec, version = shown["Spec"], shown["Version"]["Index"]
+            (task,) = client.tasks({"service": "api"})
             client.update_service(
                 made["ID"], version, spec["TaskTemplate"], spec["Name"], spec["Labels"], spec["Mode"], fetch_current_spec=True
             )
             again: dict[str, Any] = client.inspect_service(made["ID"])
-            assert again["Version"]["Index"] == version
-            assert [task["ServiceID"] for task in client.tasks({"service": "api"})] == [made["ID"]]
+            assert again["Version"]["Index"] > version
+            assert "PreviousSpec" not in again
+            assert [(kept["ID"], kept["ServiceID"]) for kept in client.tasks({"service": "api"})] == [(task["ID"], made["ID"])]
             assert client.remove_service("api")
             return shown
         finally:
@@ -141,9 +144,9 @@ def test_docker_py_manages_services_with_networks_configs_and_secrets() -> None:
                 endpoint_spec=service.attrs["Spec"]["EndpointSpec"],
                 update_config=service.attrs["Spec"]["UpdateConfig"],
             )
-            before, tasks = service.version, {task["ID"] for task in service.tasks()}
+            before, tasks = service.attrs["Spec"]["TaskTemplate"], {task["ID"] for task in service.tasks()}
             service.reload()
-            assert (service.version, len(tasks)) == (before, 3)
+            assert (service.attrs["Spec"]["TaskTemplate"], len(tasks)) == (before, 3)
             assert service.update(name="web", image="alpine:3", mode=ServiceMode("replicated", 3))["Warnings"] is None
             assert b"".join(service.logs(stdout=True)) == b""
             assert [node.attrs["Description"]["Hostname"] for node in client.nodes.list()] == ["host1"]

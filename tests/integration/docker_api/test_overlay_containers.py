@@ -25,6 +25,8 @@ def cluster():
     """Provide a manager and a worker, both with Docker, and a service `web` on the manager and the network `shared`."""
     with ExitStack() as stack:
         network = stack.enter_context(network_of_hosts(2))
+        for host in network.hosts:  # as Docker would. Otherwise it warns, depending on the machine that runs the test
+            host.run("sysctl", "-qw", "net.ipv4.ip_forward=1")
         engines = [
             stack.enter_context(private_dockerd(namespace=host.namespace, hostname=f"node{host.number + 1}"))
             for host in network.hosts
