@@ -14,11 +14,10 @@ from msgspec.structs import replace
 
 from stackd.api.node import Invitation, InviteRequest
 from stackd.base.errors import NotFound, Refused
-from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.clock import SystemClock
 from stackd.daemon.listeners.dashboard import DashboardDeps, DashboardListener
 from stackd.daemon.listeners.no_dashboard import NoDashboard
-from stackd.engine.admit.inputs import CreateAuthority, PutUser, RaiseLevel, RemoveUser
+from stackd.engine.admit.inputs import CreateAuthority, PutUser, RemoveUser
 from stackd.engine.state.values import SYSTEM, Role, UserRole
 from stackd.manager.auth.issuer import Issuer, new_authority
 from stackd.security.keys import Purpose
@@ -128,13 +127,14 @@ def test_dashboard_invitation_signs_in_one_browser_with_the_role_of_its_user() -
         assert await other.sign_in(await invited(page, "ben")) == 200
         _, event = await other.request("GET", f"{other.home}watch")
         scale["X-Stackd-Csrf"] = json.loads(event.splitlines()[1].removeprefix("data: "))["me"]["csrf"]
+        _, plan = await other.request("POST", f"{other.home}plan/scale", **scale)
+        scale["body"] = json.dumps({"service": "shop_web", "value": 3, "plan": json.loads(plan)["digest"]})
         assert (await other.request("POST", f"{other.home}do/scale", **scale))[0] == 200
         assert manager.service().settings.replicas == 3
         assert {str(one.principal) for one in manager.view.events_after(0)} >= {"certificate:ben"}
 
         await manager.submit(RemoveUser(name="ben", principal=SYSTEM))
-        status, text = await other.request("GET", f"{other.home}why?name=shop_web")
-        assert (status, "user ben does not exist" in text) == (409, True)
+        assert (await other.request("GET", f"{other.home}why?name=shop_web"))[0] == 403  # his sign-in has ended with him
 
     run_scenario(f"0.0.0.0:{free_port()}", scenario)
 
@@ -150,15 +150,12 @@ def test_dashboard_behind_a_proxy_accepts_only_its_public_host_name() -> None:
     run_scenario(f"{HERE}:{free_port()}", scenario, url="https://stackd.example.com/")
 
 
-def test_invitation_is_stored_once_all_managers_are_upgraded_and_earlier_sessions_go_on() -> None:
+def test_invitation_is_stored_in_the_cluster() -> None:
     async def scenario(manager: LiveManager, page: DashboardListener, port: int, issuer: Issuer) -> None:
-        early, late = BrowserClient(port, issuer.roots), BrowserClient(port, issuer.roots)
-        await early.sign_in(in_memory := await invited(page, "ann"))
-        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-        await late.sign_in(stored := await invited(page, "ann"))
-        assert "not every manager" in in_memory.not_stored
+        browser = BrowserClient(port, issuer.roots)
+        await browser.sign_in(stored := await invited(page, "ann"))
         assert [one.id for one in manager.view.sign_ins.values()] == [stored.id]
-        assert [(await one.request("GET", "/page/"))[0] for one in (early, late)] == [200, 200]
+        assert (stored.not_stored, (await browser.request("GET", "/page/"))[0]) == ("", 200)
 
     run_scenario(f"0.0.0.0:{free_port()}", scenario)
 

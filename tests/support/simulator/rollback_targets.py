@@ -57,8 +57,10 @@ def _release_findings(view: View, release: Release) -> Iterator[str]:
 
 
 def _revision_findings(view: View, revision: Revision) -> Iterator[str]:
+    """A commit that changes no stack answers only for those that are reverted together, and the others have their releases."""
+    judged = revision.changed or set(revision.stacks).difference(revision.independent)
     for row in filter(None, map(view.manifests.get, revision.manifests)):
-        if row.stack.name in (revision.changed or revision.stacks):
+        if row.stack.name in judged:
             yield from _missing_replicas(view, row.stack, is_rollback=bool(revision.back_from))
 
 
