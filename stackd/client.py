@@ -76,9 +76,14 @@ class Client:
         """Return the health, sources and problems of the cluster, or of one stack."""
         return self._call(StatusView, "status", "--", *filter(None, [stack]))
 
-    def plan(self, *paths: str | os.PathLike[str], name: str = "", environment: str = "") -> PlanView:
-        """Return what deploying the files or directories would change. Raises ClientError if it would be refused."""
-        return self._call(PlanView, "plan", *_files(paths, name, environment))
+    def plan(
+        self, *paths: str | os.PathLike[str], name: str = "", environment: str = "", show_values: bool = False
+    ) -> PlanView:
+        """Return what deploying the files or directories would change. Raises ClientError if it would be refused.
+
+        Values that may be secret are hidden, unless `show_values` is set.
+        """
+        return self._call(PlanView, "plan", *_files(paths, name, environment), *_options(show_values=show_values))
 
     def apply(
         self,

@@ -55,8 +55,6 @@ class _PasswordMask:
 
 def hide_passwords(plan: PlanView, variables: Iterable[tuple[str, str]]) -> PlanView:
     """Hide the passwords in a plan's entries and in the lines of its files. `variables` are those that its stack files used."""
-    if plan.values_hidden:
-        return plan
     named = list(variables)
     for service in plan.services:
         for entry in service.entries:

@@ -35,7 +35,7 @@ def test_a_pull_request_gets_a_plan_whose_digest_approves_its_merge(tmp_path):
         gitea.api(f"repos/{REPOSITORY}/pulls", {"title": "search", "head": "new-search", "base": "main"})
         plan = user.type(PAGE.quoted("stackd plan --source shop --ref"))
         assert PAGE["If the release crashes"].shown_in(plan)
-        assert "fuzzy" in user.type(PAGE.quoted("stackd plan -f ."))
+        assert "fuzzy" in user.type(PAGE.quoted("stackd plan -f .") + " --show-values")
         (comment,) = user.until(lambda: gitea.api(f"repos/{REPOSITORY}/issues/1/comments"), "the plan is posted")
         assert ("SEARCH" in comment["body"], "fuzzy" in comment["body"]) == (True, False)
         user.until(lambda: gitea.statuses(commit, "stackd/shop/plan")[-1]["status"] == "success", "the status is posted")

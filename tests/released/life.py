@@ -91,7 +91,7 @@ PAGES: Mapping[str, Sequence[str]] = {
     "audit": ("events", "--audit", "--limit", "1000"),
     "version": ("version", "--daemon"),
     "applied": ("apply", "--detach", "--yes", "-f", "shop.yaml"),
-    "plan": ("plan", "--exit-code", "-f", "changed.yaml"),
+    "plan": ("plan", "--exit-code", "--show-values", "-f", "changed.yaml"),
     "validation": ("validate", "-f", "shop.yaml"),
     "rendered": ("config", "-f", "shop.yaml"),
     "error": ("service", "inspect", "nobody"),

@@ -207,11 +207,12 @@ class RevisionView(View, frozen=True, kw_only=True):
 class DiffRequest(Message, frozen=True, kw_only=True):
     """Request to compare two past deployments, each given by a commit, a commit prefix or a source's name. An empty `before`
     means the last successful deployment before the current one. An empty `after` means the latest deployment from the same
-    repository or directory as `before`.
+    repository or directory as `before`. With `hide_values`, two sources are compared as for a viewer.
     """
 
     before: str
     after: str = ""
+    hide_values: bool = False
 
 
 class DiffView(View, frozen=True, kw_only=True):

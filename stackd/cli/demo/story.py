@@ -62,7 +62,7 @@ def deploy_stacks(node: DemoNode, port: int) -> None:
 def push_good_commit(node: DemoNode, port: int) -> None:
     _heading("\n2. A good commit changes the greeting. A client sends requests all the time.")
     node.repository.edit_shop(FIRST_PAGE, SECOND_PAGE)
-    _show(node, "plan", ".")
+    _show(node, "plan", ".", "--show-values")
     _release(node, port, "Change the greeting", expect=0)
 
 

@@ -47,7 +47,8 @@ def annotate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
 def public_plan(plan: PlanView, files: Sequence[StackFile]) -> PlanView:
     """Annotate a plan, and hide the values in it that are not written in `files`."""
     plan = annotate_plan(hide_values(plan, (file.spec for file in files)), files)
-    return mask_variables(plan, [pair for file in files for pair in file.loaded.variables])
+    plan = mask_variables(plan, [pair for file in files for pair in file.loaded.variables])
+    return msgspec.structs.replace(plan, values_hidden=True)
 
 
 def locate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:

@@ -50,7 +50,8 @@ def test_only_tested_commits_reach_production_and_a_preview_expires_across_a_lea
         run(cluster, "source", "update", "production", "--environment", "production")
         run(cluster, "approve", "production", "--now")
         assert production(cluster).label == first
-        assert run(cluster, "diff", "staging", "production").endswith(
+        assert "debug" not in run(cluster, "diff", "staging", "production")
+        assert run(cluster, "diff", "staging", "production", "--show-values").endswith(
             "1 change\n ~ shop_job  environment.LOG: debug -> (unset)\n"
         )
 

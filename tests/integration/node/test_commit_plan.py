@@ -24,7 +24,7 @@ def test_plan_is_the_same_for_a_git_branch_a_local_checkout_and_a_commit_awaitin
     repository.git("checkout", "-qb", "change")
     commit = repository.commit({"old.yaml": None, "etc/a.conf": "port 81\n", ".stackd.yaml": "approval: manual"})
 
-    branch = node.cli("plan", "--source", "main", "--ref", "change", "--exit-code")
+    branch = node.cli("plan", "--source", "main", "--ref", "change", "--exit-code", "--show-values")
     assert branch.code == 2, branch.err
     assert "- remove stack old" in branch.out
     assert "+port 81" in branch.out

@@ -22,6 +22,7 @@ from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option, wait_options
+from stackd.cli.core.shown_values import choose_hiding, show_values_option
 from stackd.cli.render.formats import document, format_details
 from stackd.cli.render.image_labels import with_image_labels
 from stackd.cli.render.plan import plan_text
@@ -54,6 +55,7 @@ _HOTFIX_BUILD_ROUNDS = 4
     "--stack", "stacks", multiple=True, metavar="STACK", help="Approve only this stack and those that are linked to it."
 )
 @click.option("--ref", metavar="REF", help="With --stack, deploy it from this branch, tag or commit as a hotfix.")
+@show_values_option
 @yes_option
 @wait_options
 @output_option("table", "json")
@@ -67,6 +69,7 @@ def approve(
     digest: str | None,
     stacks: tuple[str, ...],
     ref: str | None,
+    show_values: bool,
     yes: bool,
     detach: bool,
     timeout: Duration,
@@ -100,8 +103,16 @@ def approve(
         ):
             with contextlib.suppress(RolloutFailed, RolledBack, Superseded):  # the manager decides whether that matters
                 wait_for_sources(daemon, invocation, promotion.after, (), timeout)
+        hiding = choose_hiding(invocation, show_values=show_values, err=True)
         request = PlanSourceRequest(
-            source=one.name, commit=waiting, stacks=stacks, hotfix=ref or "", hide_passwords=True, approves=True, at_once=now
+            source=one.name,
+            commit=waiting,
+            stacks=stacks,
+            hotfix=ref or "",
+            hide_values=hiding.values,
+            hide_passwords=hiding.passwords,
+            approves=True,
+            at_once=now,
         )
         plan = daemon.call(PLAN_SOURCE, request) if stacks or digest is not None else waiting_plan(daemon, request)
         if stacks and plan is not None and plan.commit is not None:

@@ -38,6 +38,7 @@ from stackd.cli.core.options import (
     resolve_option,
     wait_options,
 )
+from stackd.cli.core.shown_values import show_values_option
 from stackd.cli.render.formats import document, warning_lines
 from stackd.cli.render.humanize import count
 from stackd.cli.render.problems import problem_lines, sentence
@@ -92,6 +93,7 @@ from stackd.cli.wait.verdict import RolloutExpectation
 @preview_option
 @resolve_option
 @click.option("--dry-run", is_flag=True, help="Only show the changes, as `stackd plan` does.")
+@show_values_option
 @click.option("--yes", "-y", is_flag=True, help="Don't ask for confirmation of removals and takeovers (required in scripts).")
 @wait_options
 @output_option("table", "json")
@@ -111,6 +113,7 @@ def apply(
     preview: Duration,
     resolve_image: str | None,
     dry_run: bool,
+    show_values: bool,
     yes: bool,
     detach: bool,
     timeout: Duration,
@@ -122,6 +125,8 @@ def apply(
     """
     if preview and (adopt or in_place):
         raise click.UsageError("--preview cannot be combined with --adopt or --in-place")
+    if show_values and not dry_run:
+        raise click.UsageError("--show-values needs --dry-run")
     if fail_fast and detach:
         raise click.UsageError("--fail-fast cannot be combined with --detach, which doesn't wait")
     if (refreshes_images := resolve_image == "always") and in_place:
@@ -134,7 +139,7 @@ def apply(
             raise click.UsageError("--dry-run cannot be combined with --build or --resolve-image never")
         shared = {"adopt": adopt, "in_place": in_place, "preview": preview, "accepted_variables": variables}
         images = {"refreshes_images": refreshes_images, "follows_tags": follows_tags}
-        click.get_current_context().invoke(plan_command, **asdict(selection), **shared, **images)
+        click.get_current_context().invoke(plan_command, **asdict(selection), **shared, **images, show_values=show_values)
         return
     is_chosen = click.get_current_context().get_parameter_source("on_failure") is ParameterSource.COMMANDLINE
     job = ci_job(invocation.environment)

@@ -179,7 +179,9 @@ class SourcePlanner:
         plan = (
             with_positions(plan, snapshot) if values and not request.hide_values else await self._public(source, plan, snapshot)
         )
-        printed = hide_passwords(plan, (pair for stack in snapshot.stacks for pair in stack.variables))
+        printed = plan
+        if request.hide_passwords or not plan.values_hidden:
+            printed = hide_passwords(plan, (pair for stack in snapshot.stacks for pair in stack.variables))
         return replace(printed if request.hide_passwords else plan, outline=tuple(outline(printed))), command
 
     async def _review(self, source: Source, snapshot: SourceSnapshot) -> tuple[WarningView, ...]:

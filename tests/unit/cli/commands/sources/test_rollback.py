@@ -87,7 +87,7 @@ def test_diff_prints_one_line_per_change(stackd: CliRunner) -> None:
         " ~ shop_web  image: nginx:1.25 -> nginx:1.26  (shop/stack.yaml:6)\n"
         " - shop_old\n"
     )
-    assert stackd.control.requests == [DiffRequest(before="8c0d", after="3f2a")]
+    assert stackd.control.requests == [DiffRequest(before="8c0d", after="3f2a", hide_values=True)]
     assert len(json.loads(stackd("diff", "8c0d", "-o", "json").out)["changes"]) == 2
 
 

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
+from stackd.api.control.revisions import DIFF
 from stackd.api.control.service import PlanRequest
-from stackd.api.control.sources import SOURCES, SourcesView
+from stackd.api.control.sources import APPROVE_SOURCE, SOURCES, SourcesView
 from stackd.api.views import ChangeView, PlanStepView, PlanView, WarningView
+from stackd.base.errors import NotFound
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_plan, a_service_plan, a_source
 
@@ -134,7 +138,6 @@ def test_plan_markdown_has_environment_values_only_with_show_values(stackd: CliR
     assert "environment.PW  (hidden) -> (hidden, new)" in stackd("plan", "-f", shop, "-o", "markdown").out
     assert "environment.PW  (hidden) -> (hidden, new)" in stackd("plan", "-f", shop).out
     assert "environment.PW  one -> two" in stackd("plan", "-f", shop, "--show-values").out
-    assert "PW=two" in stackd("plan", "-f", shop, "-o", "json").out
     assert "environment.PW  one -> two" in stackd("plan", "-f", shop, "-o", "markdown", "--show-values").out
 
 
@@ -176,3 +179,65 @@ def test_plan_treats_read_only_mounts_in_a_git_stack_as_repository_files_not_hos
     stackd.control.handlers[SOURCES] = lambda _: SourcesView(items=())
     stackd("plan", "-f", shop)
     assert not any(mount.content for mount in stackd.control.requests[-1].stacks[0].services[0].task.container.mounts)
+
+
+@pytest.fixture
+def rotated(stackd: CliRunner, shop: str) -> str:
+    """A stack whose variables change, under names that don't suggest a password."""
+    Path(shop).write_text(f"{SHOP}    command: [serve, '${{AUTH}}']\n")
+    Path(".env").write_text("AUTH=new-Wm39xk\n")
+    changes = (
+        ChangeView(field="container.env", before='["DSN=old-Qp20zz"]', after='["DSN=new-Qp20zz"]'),
+        ChangeView(field="container.command", before='["serve","old-Wm39xk"]', after='["serve","new-Wm39xk"]'),
+    )
+    stackd.control.planned = a_plan(a_service_plan(changes=changes))
+    return shop
+
+
+def test_plan_on_a_terminal_shows_values(stackd: CliRunner, rotated: str) -> None:
+    stackd.interactive = True
+    assert "old-Qp20zz -> new-Qp20zz" in stackd("plan", "-f", rotated).out
+
+
+@pytest.mark.parametrize("command", [("plan",), ("apply", "--dry-run")])
+@pytest.mark.parametrize(
+    ("output", "is_terminal", "variables"), [("table", False, {}), ("table", True, {"CI": "true"}), ("json", True, {})]
+)
+def test_plan_for_a_log_has_values_only_on_request(stackd: CliRunner, rotated, command, output, is_terminal, variables) -> None:
+    stackd.interactive = is_terminal
+    stackd.environment |= variables
+    hidden = stackd(*command, "-f", rotated, "-o", output)
+    assert "environment.DSN" in hidden.out
+    assert "${AUTH}" in hidden.out
+    assert not re.search("Wm39xk|Qp20zz", hidden.out + hidden.err)
+    shown = stackd(*command, "-f", rotated, "-o", output, "--show-values").out
+    assert len(set(re.findall(r"(?:old|new)-\w+", shown))) == 4
+
+
+def test_plan_for_a_log_also_hides_a_password_that_the_file_contains(stackd: CliRunner, shop: str) -> None:
+    change = ChangeView(field="container.command", before='["serve"]', after='["serve","redis://ann:Wm39xk@cache"]')
+    stackd.control.planned = a_plan(a_service_plan(changes=(change,)))
+    assert "redis://ann:(hidden)@cache" in stackd("plan", "-f", shop).out
+
+
+@pytest.mark.parametrize("command", ["plan --source main", "approve main --yes --detach", "diff 3f2a"])
+@pytest.mark.parametrize(
+    ("is_terminal", "option", "hidden"),
+    [(True, "", (False, True)), (False, "", (True, True)), (False, "--show-values", (False, False))],
+)
+def test_every_plan_of_a_commit_hides_values_outside_a_terminal(
+    stackd: CliRunner, command, is_terminal, option, hidden
+) -> None:
+    def unknown(_request):
+        raise NotFound("revision.not_found", "there is no such revision")
+
+    stackd.interactive = is_terminal
+    stackd.control.handlers |= {
+        SOURCES: lambda _: SourcesView(items=(a_source(name="main", seen="3f2a91c0", awaits="3f2a91c0"),)),
+        PLAN_SOURCE: lambda _: a_plan(),
+        APPROVE_SOURCE: unknown,
+        DIFF: unknown,
+    }
+    stackd(*f"{command} {option}".split())
+    (request,) = (request for request in stackd.control.requests if isinstance(request, PlanSourceRequest))
+    assert (request.hide_values, request.hide_passwords) == hidden
