@@ -24,6 +24,8 @@ from stackd.spec.stack.redact import HIDDEN, HIDDEN_NEW
 OBJECT_KEYS = ("image", "depends_on", "secrets", "configs")
 """Keys that name objects. Masking the password `postgres` there would hide the change, and reveal the password."""
 
+_COMMAND_KEYS = ("command", "entrypoint", "healthcheck", "x-stackd.backup")
+
 _OPTIONS = frozenset({"options", "driver_options"})
 """Spec fields whose values are always hidden, because drivers take passwords there."""
 
@@ -65,18 +67,25 @@ def has_unexplained_values(plan: PlanView) -> bool:
     return bool(hidden)
 
 
-def mask_variables(plan: PlanView, variables: Iterable[tuple[str, str]]) -> PlanView:
-    """Replace the values of `variables` with their names, in a plan whose changes are formatted for display."""
+def mask_variables(
+    plan: PlanView, variables: Iterable[tuple[str, str]], in_commands: Iterable[tuple[str, str]] = ()
+) -> PlanView:
+    """Replace the values of `variables` with their names, in a plan whose changes are formatted for display. The variables
+    `in_commands` are replaced only there.
+    """
     named = set(variables)
     weak_passwords = {(name, value) for name, value in named if is_password_name(name) and is_ordinary_word(value)}
     text_mask = Mask.of_variables(named)
     object_mask = Mask.of_variables(named - weak_passwords)
+    command_mask = Mask.of_variables(named.union(in_commands))
 
     def change_of(change: ChangeView) -> ChangeView:
         section = change.field.partition(".")[0]
         if section == "environment":
             return change  # has only names
         mask = object_mask if section in OBJECT_KEYS else text_mask
+        if change.field.startswith(_COMMAND_KEYS):
+            mask = command_mask
         before, after = mask(change.before), mask(change.after)
         may_be_earlier_value = after != change.after and before == change.before and not before.startswith("(")
         return replace(change, field=mask(change.field), before=HIDDEN if may_be_earlier_value else before, after=after)

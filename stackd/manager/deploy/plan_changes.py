@@ -15,7 +15,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.spec.diff.changes import changed_fields
 from stackd.spec.stack import TaskSpec
-from stackd.spec.stack.redact import HIDDEN, HIDDEN_NEW, redact_values
+from stackd.spec.stack.redact import HIDDEN, HIDDEN_NEW, redact_settings
 
 MAX_FILES_SHOWN = 20
 MAX_LINES_SHOWN = 40
@@ -41,8 +41,10 @@ def spec_changes(old: TaskSpec | None, new: TaskSpec | None) -> list[Change]:
 
 
 def redacted_changes(old: TaskSpec, new: TaskSpec) -> list[Change]:
-    """Return the same fields as `spec_changes`, without the values of either spec that a viewer may not see."""
-    shown = {field: (was, will) for field, was, will in changed_fields(redact_values(old), redact_values(new))}
+    """Return the same fields as `spec_changes`, without the values of either spec that a viewer may not see. The planner of
+    a commit masks its commands afterwards.
+    """
+    shown = {field: (was, will) for field, was, will in changed_fields(redact_settings(old), redact_settings(new))}
     shown["container.env"] = _differing_variables(old, new, HIDDEN), _differing_variables(new, old, HIDDEN_NEW)
     return [(field, *shown.get(field, (HIDDEN, HIDDEN))) for field, _, _ in spec_changes(old, new)]
 

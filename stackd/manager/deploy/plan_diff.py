@@ -26,9 +26,9 @@ from stackd.manager.deploy.plan_changes import (
     without_file_contents,
 )
 from stackd.spec.diff.changes import changed_fields
-from stackd.spec.stack import ExternalKind, TaskSpec
+from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
 from stackd.spec.stack.digest import without_placement
-from stackd.spec.stack.redact import redact_values
+from stackd.spec.stack.redact import HIDDEN, redact_values
 
 _KEPT = "the deployment leaves it as it is, because it was rolled back or changed by hand"
 _BEHIND = "an earlier change has not reached all its tasks"
@@ -155,8 +155,16 @@ def field_changes(
         fields = spec_changes(was, will)
     else:
         fields = redacted_changes(was, will) if from_source else spec_changes(redact_values(was, known=will), will)
-    changes = (*changed_fields(old.settings, new.settings), *fields)
+    settings = old.settings if values or from_source else _without_backup_command(old.settings, known=new.settings)
+    changes = (*changed_fields(settings, new.settings), *fields)
     return [ChangeView(field=field, before=old_text, after=new_text) for field, old_text, new_text in changes]
+
+
+def _without_backup_command(settings: ServiceSettings, *, known: ServiceSettings) -> ServiceSettings:
+    backup = settings.backup
+    if backup is None or not backup.before or (known.backup is not None and known.backup.before == backup.before):
+        return settings
+    return replace(settings, backup=replace(backup, before=HIDDEN))
 
 
 def listed_changes(

@@ -92,9 +92,10 @@ def _format_summary_item(field: str, before: str, after: str) -> str:
 
 def summarize_change(field: str, before: str, after: str) -> tuple[str, str, str]:
     """Describe one changed field of a service spec as (stack file key, old value, new value). Both values are "" if they are
-    long, or are lists or logging options, which may contain secrets.
+    long, or are lists, commands or logging options, which may contain secrets.
     """
-    if field.startswith("log.options.") or any(isinstance(_value(text), list | dict) for text in (before, after)):
+    is_private = field.startswith("log.options.") or field == "backup.before"
+    if is_private or any(isinstance(_value(text), list | dict) for text in (before, after)):
         return file_key(field), "", ""
     old_text, new_text = format_change(field, before, after)
     return (

@@ -170,7 +170,10 @@ class _Builder:
     def _alias(self, event: Event) -> None:
         if event.anchor not in self._anchors:
             self._fail(
-                event, "spec.yaml.alias", f'undefined anchor "{event.anchor}"', "define the anchor with &NAME before using it"
+                event,
+                "spec.yaml.alias",
+                f'undefined anchor "{event.anchor}"',
+                "define the anchor with &NAME before using it, or quote a value that starts with *",
             )
         anchored = self._anchors[event.anchor]
         if anchored is None:
@@ -318,7 +321,9 @@ class _Builder:
     def _unknown_tag(self, event: Event) -> None:
         tag = event.tag.replace(_TAG_PREFIX, "!!")
         message = f'unsupported YAML tag "{shortened(tag)}"'
-        self._problems.error("spec.yaml.tag", message, self._position(event), "remove the tag")
+        self._problems.error(
+            "spec.yaml.tag", message, self._position(event), "remove the tag, or quote a value that starts with !"
+        )
 
     def _count(self, values: int, event: Event) -> None:
         self._values += values

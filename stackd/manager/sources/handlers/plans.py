@@ -45,7 +45,7 @@ class PlanHandlers:
         if request.checkout is not None and request.checkout.cluster_files and caller.role is not UserRole.ADMIN:
             hint = f"push the branch, and run `stackd plan --source {request.source} --ref BRANCH`"
             raise Refused("api.access.denied", "only an admin may plan an uncommitted cluster file", hint=hint)
-        return await self._planner.plan(request, values=caller.sees_values)
+        return await self._planner.plan(request, values=caller.sees_values, for_viewer=not caller.sees_values)
 
     @handles(PLAN_NODE_LOSS)
     async def plan_node_loss(self, request: PlanNodeLossRequest, caller: Caller) -> NodeLossView:

@@ -131,15 +131,24 @@ class SourcePlanner:
             raise Refused("source.unreadable", "cannot read the commit: this manager doesn't read sources")
         return self._previews
 
-    async def plan(self, request: PlanSourceRequest, *, values: bool, preview: Preview | None = None) -> PlanView:
-        """Return the plan of a commit. Without `values`, it has only what may be posted. `preview` saves reading it.
+    async def plan(
+        self, request: PlanSourceRequest, *, values: bool, preview: Preview | None = None, for_viewer: bool = False
+    ) -> PlanView:
+        """Return the plan of a commit. Without `values`, it has only what may be posted. `preview` saves reading it. A viewer
+        may have no access to the repository, so `for_viewer` also hides its variables in commands.
 
         Raises StackdError if the commit can't be read or has errors, and Refused("source.stale") if it isn't `request.commit`.
         """
-        return (await self.plan_deployment(request, values=values, preview=preview))[0]
+        return (await self.plan_deployment(request, values=values, preview=preview, for_viewer=for_viewer))[0]
 
     async def plan_deployment(
-        self, request: PlanSourceRequest, *, values: bool, preview: Preview | None = None, is_sync: bool = False
+        self,
+        request: PlanSourceRequest,
+        *,
+        values: bool,
+        preview: Preview | None = None,
+        is_sync: bool = False,
+        for_viewer: bool = False,
     ) -> tuple[PlanView, DeployCommit | None]:
         """Return the `plan` of a commit and the command that it describes, or None if nothing would be deployed. A new commit
         is planned as a poll deploys it, unless it `is_sync`, which also undoes all manual changes.
@@ -176,9 +185,10 @@ class SourcePlanner:
             warnings += await self._review(source, snapshot)
         skipped = tuple(one.name for one in snapshot.broken)
         plan = replace(plan, commit=commit, held_prune=removals.held, warnings=warnings, skipped=skipped)
-        plan = (
-            with_positions(plan, snapshot) if values and not request.hide_values else await self._public(source, plan, snapshot)
-        )
+        if values and not request.hide_values:
+            plan = with_positions(plan, snapshot)
+        else:
+            plan = await self._public(source, plan, snapshot, for_viewer=for_viewer)
         printed = plan
         if request.hide_passwords or not plan.values_hidden:
             printed = hide_passwords(plan, (pair for stack in snapshot.stacks for pair in stack.variables))
@@ -226,7 +236,7 @@ class SourcePlanner:
             commit = apply_baseline(view, commit, advance_baseline(view, commit, baseline, options, self._sealer), self._sealer)
         return await self._deployer.decide(commit, options, view.now)
 
-    async def _public(self, source: Source, plan: PlanView, snapshot: SourceSnapshot) -> PlanView:
+    async def _public(self, source: Source, plan: PlanView, snapshot: SourceSnapshot, *, for_viewer: bool) -> PlanView:
         """Format the plan of `snapshot` without the values that aren't known to be in the repository."""
         deployed, latest = SourceSnapshot(""), latest_revision(self._writer.view, source.name)
         variables = list(snapshot.variables.items())
@@ -237,7 +247,9 @@ class SourcePlanner:
                 deployed = (await self._previews.read(source, "", latest.label)).snapshot
         plan = with_positions(hide_values(plan, (stack.spec for stack in deployed.stacks)), snapshot)
         plan = replace(plan, cluster=tuple(map(_without_old_values, plan.cluster)))
-        return replace(mask_variables(plan, (*deployed.variables.items(), *variables)), values_hidden=True)
+        committed = [pair for stack in (*deployed.stacks, *snapshot.stacks) for pair in stack.variables]
+        plan = mask_variables(plan, (*deployed.variables.items(), *variables), committed if for_viewer else ())
+        return replace(plan, values_hidden=True)
 
     async def approve_as_planned(self, approval: ApproveSource, digest: str) -> None:
         """Store an approval, provided that the commit's plan has this digest at that moment."""
