@@ -15,6 +15,9 @@ MAX_BYTES = 64 * 1024
 
 _HOST = re.compile(r"(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?|\[[0-9A-Fa-f:]+\])(?::[0-9]{1,5})?")
 
+_API_PATHS = ("", "v1", "v2")
+"""The paths in a registry's own address, as in Docker's `https://index.docker.io/v1/`."""
+
 
 class RegistryLogin(Record):
     """A registry login: a user and password, or an identity `token`. `authority` is the PEM CA certificate of a private
@@ -73,6 +76,18 @@ def normalize_registry(text: str) -> str:
     host = text.partition("://")[2] or text
     host = host.partition("/")[0]
     return DEFAULT_REGISTRY if host.endswith(f".{DEFAULT_REGISTRY}") else host
+
+
+def check_no_path(text: str) -> None:
+    """Raise StackdError if an address names a part of a registry, because its login would apply to all of it."""
+    path = (text.partition("://")[2] or text).partition("/")[2]
+    if path.strip("/") not in _API_PATHS:
+        registry = normalize_registry(text)
+        raise StackdError(
+            "registry.name.bad",
+            f'invalid registry name "{text}": the cluster has one login for all of {registry}',
+            hint=f"write {registry} without a path, and use an account that can pull all your images from it",
+        )
 
 
 def check_login(login: RegistryLogin) -> None:

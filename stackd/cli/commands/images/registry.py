@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 
 import click
 
 from stackd.api.control.registries import LOG_IN, LOG_OUT, REGISTRIES, LoginRequest, LogoutRequest
 from stackd.api.rpc.method import Empty
+from stackd.base.errors import Refused
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
 from stackd.cli.core.groups import Group
-from stackd.cli.core.invocation import Invocation, pass_invocation
+from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.render.formats import document, table
 from stackd.cli.render.humanize import ago
 from stackd.cli.render.lists import print_list
 from stackd.cli.render.results import report, result_option
-from stackd.images.logins import RegistryLogin
+from stackd.images.logins import RegistryLogin, check_no_path, normalize_registry
 
 
 @click.group(
@@ -44,16 +46,26 @@ def registry() -> None:
 @click.option("--token", is_flag=True, help="Read an identity token from stdin instead of a password; no username is needed.")
 @click.option("--ca", metavar="FILE", help="CA certificate (PEM) of a registry that uses a private CA.")
 @click.option("--no-check", is_flag=True, help="Store the login without verifying it, if managers can't reach the registry.")
+@click.option("--replace", is_flag=True, help="Replace the login of another user.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
 def login(
-    invocation: Invocation, name: str, username: str, password_stdin: bool, token: bool, ca: str | None, no_check: bool
+    invocation: Invocation,
+    name: str,
+    username: str,
+    password_stdin: bool,
+    token: bool,
+    ca: str | None,
+    no_check: bool,
+    replace: bool,
 ) -> None:
     """Log all nodes in to a registry.
 
-    A manager verifies the login first. It replaces any previous login for the registry, is stored encrypted and is never shown.
+    A manager verifies the login first. It is stored encrypted and is never shown. The cluster has one login for each registry:
+    a new password of the same user replaces it, and another user's needs --replace.
     """
+    check_no_path(name)
     if token and username:
         raise click.UsageError("--token cannot be combined with --username")
     prompt = invocation.interactive and not password_stdin
@@ -61,6 +73,9 @@ def login(
         username = click.prompt("Username", err=True)
     if not (username or token or ca):
         raise click.UsageError("specify --username NAME or --token")
+    if not replace:
+        with invocation.daemon() as daemon:
+            _check_same_user(daemon, normalize_registry(name), username, is_token=token)
     secret = _read_password(prompt=prompt) if username or token else ""
     credentials = RegistryLogin(
         registry=name,
@@ -72,6 +87,24 @@ def login(
     with invocation.daemon() as daemon:
         one = daemon.call(LOG_IN, LoginRequest(login=credentials, check=not no_check))
     click.echo(document("Registry", one) if invocation.as_json else f"{one.name}: {', '.join(one.credentials)}")
+
+
+def _check_same_user(daemon: Daemon, name: str, username: str, *, is_token: bool) -> None:
+    """Raise Refused if the cluster has another user's login for a registry. A token names no user, so any may follow it."""
+    present = next((login for login in daemon.call(REGISTRIES, Empty()).items if login.name == name), None)
+    if present is None:
+        return
+    if present.user and present.user.casefold() != username.casefold():
+        owner, option = f"as {present.user}", f"--username {shlex.quote(present.user)}"
+    elif "token" in present.credentials and not is_token:
+        owner, option = "with a token", "--token"
+    else:
+        return
+    raise Refused(
+        "registry.login.exists",
+        f"cannot store the login: the cluster is logged in to {name} {owner}, and has one login for each registry",
+        hint=f"use {option} to renew that login, or add --replace if no service needs it",
+    )
 
 
 def _read_password(*, prompt: bool) -> str:
@@ -93,6 +126,8 @@ def logout(invocation: Invocation, names: tuple[str, ...]) -> None:
 
     Images that were already pulled are kept.
     """
+    for name in names:
+        check_no_path(name)
     with invocation.daemon() as daemon:
         for name in names:
             daemon.call(LOG_OUT, LogoutRequest(registry=name))
