@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import stat
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -275,3 +276,53 @@ def test_dollar_that_would_shorten_a_password_is_reported_without_the_password(k
     said = keeper("secret", "encrypt", str(tmp_path / ".env")).err
     assert "single quotes" in said
     assert "hunter2" not in said
+
+
+def warnings_after_edit(keeper: CliRunner, tmp_path: Path, stack: str, file: str, *options: str) -> list[str]:
+    """Set MODE in an encrypted file. Return what `secret edit` and `validate` say."""
+    folder = tmp_path / "shop"
+    folder.mkdir(exist_ok=True)
+    (folder / "compose.yaml").write_text(stack)
+    keeper.environment["EDITOR"] = an_editor(tmp_path, 'echo MODE=live-Wm39xk > "$1"')
+    edited = keeper("secret", "edit", str(folder / file))
+    validated = keeper("validate", "-f", str(folder), *options)
+    assert (edited.code, validated.code) == (0, 0), edited.err + validated.err
+    return [edited.err, validated.out + validated.err]
+
+
+@pytest.mark.parametrize("dialect", ["swarm", "compose"])
+@pytest.mark.parametrize(
+    "services",
+    [
+        "web: {image: a, env_file: .env}",
+        "web: {image: a, environment: {MODE: '${MODE}'}}",
+        "web: {image: a, environment: [MODE]}",
+        "web: {image: a, environment: {OTHER: laptop}}",
+        "web: {image: a, env_file: .env}, job: {image: a, env_file: .env, environment: {MODE: batch}}",
+        "web: {image: a, command: [run, '${MODE}'], environment: {MODE: laptop}}",
+    ],
+)
+def test_a_value_that_is_used_or_not_overridden_gets_no_warning(keeper: CliRunner, tmp_path: Path, services, dialect) -> None:
+    stack = f"x-stackd: {{dialect: {dialect}}}\nservices: {{{services}}}"
+    assert "has no effect" not in str(warnings_after_edit(keeper, tmp_path, stack, ".env.enc"))
+
+
+@pytest.mark.parametrize("in_git", [False, True])
+@pytest.mark.parametrize(
+    ("extension", "keys", "file", "options"),
+    [
+        ("{}", "environment: {MODE: laptop}", ".env.enc", ()),
+        ("{}", "env_file: app.env, environment: [MODE=laptop]", "app.env.enc", ()),
+        ("{dialect: compose}", "env_file: app.env, environment: {MODE: laptop}", "app.env.enc", ()),
+        ("{}", "environment: {MODE: laptop}", ".env.production.enc", ("--environment", "production")),
+    ],
+)
+def test_secret_edit_and_validate_name_the_literal_that_hides_a_value(
+    keeper: CliRunner, tmp_path: Path, extension, keys, file, options, in_git
+) -> None:
+    if in_git:
+        subprocess.run(["git", "init", "-q", tmp_path / "shop"], check=True)
+    stack = f"x-stackd: {extension}\nservices: {{web: {{image: a, {keys}}}}}"
+    for said in warnings_after_edit(keeper, tmp_path, stack, file, *options):
+        assert said.count(f"{file} has no effect, because web sets it") == 1, said
+        assert ("compose.yaml:2:" in said, "${MODE}" in said, "Wm39xk" in said) == (True, True, False)
