@@ -90,6 +90,7 @@ def settings_text(existing: str, file: StackFile, environment: str, *, is_deploy
             wanted["environments", environment] = {}
     if not is_deployed and exclude:
         listed = present.get("exclude") or []
+        listed = [listed] if isinstance(listed, str) else listed
         wanted["exclude",] = [*listed, *(pattern for pattern in dict.fromkeys(exclude) if pattern not in listed)]
     wanted["stacks", file.name, "files"] = [*file.paths, overlay_path(file)]
     for path, value in wanted.items():

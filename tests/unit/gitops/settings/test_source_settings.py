@@ -10,10 +10,12 @@ import pytest
 from jsonschema import Draft7Validator
 
 from stackd.base.errors import SpecErrors
+from stackd.base.time import DAY, HOUR, MINUTE
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings.file import NO_SETTINGS, StackRules, read_settings
 from stackd.gitops.snapshot import ReadResult
 from stackd.gitops.trees.directory import DirectoryTree
+from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.schema import schema_text
 from tests.support.builders.sources import a_stack_file, write
 
@@ -136,3 +138,56 @@ def test_value_of_a_deploy_window_may_be_a_block_scalar_that_ends_with_a_newline
     window = {"days": "mon-fri", "from": "09:00", "to": "17:00"}
     plain, block = (json.dumps({"windows": [one]}).encode() for one in (window, window | {key: f"{window[key]}\n"}))
     assert read_settings(block) == read_settings(plain)
+
+
+@pytest.mark.parametrize(
+    "key", ["stacks", "folders", "environments", "include", "exclude", "names", "notify", "windows", "pull_requests"]
+)
+def test_emptied_section_counts_as_omitted(key: str) -> None:
+    assert read_settings(f"approval: manual\n{key}:\n  # gone\n".encode()) == read_settings(b"approval: manual")
+
+
+@pytest.mark.parametrize("rules", ["", "{windows: , notify: }"])
+@pytest.mark.parametrize("scope", ["stacks: {shop: %s}", "folders: {prod: %s}", "environments: {live: %s}"])
+def test_emptied_section_keeps_the_protections_of_the_outer_scope(scope: str, rules: str) -> None:
+    outer = "approval: manual\nnotify: [chat]\nwindows: [{from: '22:00', to: '06:00'}]\n"
+    settings = read_settings((outer + scope % rules).encode()).for_environment(NamedEnvironment("live"))
+    assert settings.rules_for("shop", "prod/shop.yaml") == read_settings(outer.encode()).rules_for("shop", "prod/shop.yaml")
+
+
+def test_emptied_environment_and_commit_status_still_exist() -> None:
+    settings = read_settings(b"commit_status:\nenvironments:\n  live:\nstacks:\n  blog:\n  shop: {only: [live]}")
+    assert (settings.known_environments, settings.forge) == (("live",), "")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "approval:",
+        "self_heal:",
+        "self_heal: true",
+        "self_heal: 0d",
+        "self_heal: 1h1d",
+        "notify: a b",
+        "exclude: '!a'",
+        "stacks: {shop: {only: }}",
+        "stacks: {shop: {files: }}",
+        "environments:\nstacks: {shop: {only: [live]}}",
+    ],
+)
+def test_value_without_one_clear_meaning_is_refused(text: str) -> None:
+    with pytest.raises(SpecErrors):
+        read_settings(text.encode())
+
+
+@pytest.mark.parametrize(
+    ("written", "delay"), [("false", 0), ("off", 0), ("10m", 10 * MINUTE), ("1d", DAY), ("2d12h", 2 * DAY + 12 * HOUR)]
+)
+def test_self_heal_takes_false_and_days(written: str, delay: int) -> None:
+    settings = read_settings(f"self_heal: 5s\nstacks: {{shop: {{self_heal: {written}}}}}".encode())
+    assert settings.rules_for("shop", "shop.yaml").self_heal_ns == delay
+
+
+@pytest.mark.parametrize("key", ["notify", "include", "exclude"])
+def test_list_of_one_item_needs_no_brackets(key: str) -> None:
+    assert read_settings(f"{key}: chat".encode()) == read_settings(f"{key}: [chat]".encode())

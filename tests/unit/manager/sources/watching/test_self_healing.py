@@ -96,7 +96,7 @@ def test_the_key_is_off_by_default_and_the_most_specific_place_wins():
     assert not read_settings(b"{}").may_heal
 
 
-@pytest.mark.parametrize("value", ["10", "0s", "true", "''", "1d", "-5m", "99999999999h"])
+@pytest.mark.parametrize("value", ["10", "0s", "true", "''", "1w", "-5m", "99999999999h"])
 def test_a_value_that_is_no_positive_duration_is_an_error(value):
     with pytest.raises(SpecErrors, match="self_heal"):
         read_settings(f"self_heal: {value}".encode())
