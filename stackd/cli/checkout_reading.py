@@ -14,6 +14,7 @@ from stackd.cli.stack_loading import StackFile
 from stackd.cli.stack_search import display_path, relative_to_root
 from stackd.gitops.reader import StackReader
 from stackd.gitops.snapshot import ReadResult
+from stackd.gitops.sources.end_to_end_stacks import without_end_to_end_stacks
 from stackd.gitops.trees.git_tree import GitTree
 from stackd.spec.load import LoadedDocument
 from stackd.spec.named_environment import NamedEnvironment
@@ -64,15 +65,19 @@ class CheckoutReading:
 
 
 def read_checkout(
-    folder: Path, environment: NamedEnvironment, variables: Mapping[str, str], *, name: str = ""
+    folder: Path, environment: NamedEnvironment, variables: Mapping[str, str], *, name: str = "", with_tests: bool = False
 ) -> CheckoutReading:
     """Read `folder` for one environment. Raises StackdError if git has no such directory.
 
     `variables` stand for those of the daemon. `name` is that of the repository, if it differs from the folder's.
+    `with_tests` keeps the stacks of end-to-end tests, for a cluster that knows which of them run.
     """
     tree = checkout_tree(folder)
     reader = StackReader(variables, named_environment=environment)
     found = reader.read(tree, name or folder.resolve().name)
+    if not with_tests:
+        found = without_end_to_end_stacks(found, {})
+        found = replace(found, files=tuple(file for file in found.files if file.path not in found.skipped))
     if found.settings.environments and not environment.name:
         hint = f"add --environment with one of {', '.join(found.settings.environments)}"
         warnings = (

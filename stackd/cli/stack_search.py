@@ -20,6 +20,7 @@ from stackd.gitops.layout.candidates import derived_name, exclusion_reason, find
 from stackd.gitops.layout.discovery import (
     is_conventional,
 )
+from stackd.gitops.layout.end_to_end import FOR_END_TO_END_TESTS, is_end_to_end_test
 from stackd.gitops.layout.environments import OTHER_ENVIRONMENT, environment_problems
 from stackd.gitops.layout.file_lists import declared_stacks, stacks_at
 from stackd.gitops.layout.load_options import excluded_stack
@@ -167,6 +168,10 @@ def _in_directory(root: Path, selection: StackSelection, environment: Mapping[st
         if not outcomes[file].is_stack:
             ignored[file.path] = problems
     skipped = {**found.skipped, **files_to_skip(outcomes, lambda file: _text(candidates[file]))}
+    for file, candidate in candidates.items():
+        is_test = is_end_to_end_test(file.path, settings) and is_end_to_end_test(candidate.in_source.path, candidate.settings)
+        if is_test and file.path not in ignored:
+            skipped.setdefault(file.path, FOR_END_TO_END_TESTS)
     if is_inside:
         stacks = {file.path: one for file, one in candidates.items() if file.path not in skipped and file.path not in ignored}
         skipped |= _excluded_from_above(stacks)

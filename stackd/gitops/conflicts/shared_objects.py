@@ -4,7 +4,7 @@ I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import msgspec
@@ -17,20 +17,21 @@ from stackd.spec.names import PREDEFINED_NETWORKS
 from stackd.spec.stack import External, ExternalKind, NetworkSpec, PublishMode, StackSpec
 
 
-def share_networks(stacks: Sequence[LoadedStack]) -> tuple[LoadedStack, ...]:
+def share_networks(stacks: Sequence[LoadedStack], optional: Container[str] = ()) -> tuple[LoadedStack, ...]:
     """Return `stacks` with one owner for each network that several of them define, if they are loaded with Compose semantics.
 
     Compose lets a project use the network that another one has created. Here, the others use it as an external network. The
-    owner is the first stack by name that gives the network any options, or else the first of all.
+    owner is the first stack by name that gives the network any options, or else the first of all. The stacks of the `optional`
+    files may not be deployed, so they come last.
     """
     claims = [
-        (network != NetworkSpec(name=network.name), stack.spec.name, network.name)
+        (stack.file in optional, network == NetworkSpec(name=network.name), stack.spec.name, network.name)
         for stack in stacks
         if stack.env_file_format == COMPOSE_FORMAT
         for network in stack.spec.networks
     ]
     owners: dict[str, str] = {}
-    for _, stack_name, network_name in sorted(claims, key=lambda claim: (not claim[0], claim[1])):
+    for _, _, stack_name, network_name in sorted(claims):
         owners.setdefault(network_name, stack_name)
     return tuple(_using(stack, owners) if stack.env_file_format == COMPOSE_FORMAT else stack for stack in stacks)
 

@@ -13,13 +13,14 @@ import msgspec
 from stackd.base.errors import Problem, SpecErrors
 from stackd.gitops.layout.candidates import NEEDS_INCLUDE, is_variant
 from stackd.gitops.layout.discovery import StackFile, is_conventional
+from stackd.gitops.layout.end_to_end import in_end_to_end_folder
 from stackd.spec import nodes
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.load import parse
 
 _BASE_NAME = re.compile(r"_.*|(?:.*[._-])?(?:base|common|shared|defaults?|templates?)(?:[._-].*)?")
-_EXAMPLE_FOLDERS = frozenset({"test", "e2e", "example", "examples"})
+_EXAMPLE_FOLDERS = frozenset({"test", "example", "examples"})
 _STACK_KEY = re.compile(rb"\b(?:services|include|image)\b['\"]?[ \t]*:")
 _TOP_LEVEL_KEY = re.compile(rb"^[\w-]+:", re.MULTILINE)
 _MANIFEST = re.compile(rb"^apiVersion:", re.MULTILINE)
@@ -97,7 +98,7 @@ def _names_yaml(node: nodes.Node) -> bool:
 
 def _reason_of_its_own(file: StackFile, text_of: Callable[[StackFile], bytes]) -> str:
     """Return the reason to treat a file that failed to load as not being a stack file, or "" if it may be one."""
-    if _EXAMPLE_FOLDERS & set(file.path.split("/")[:-1]):
+    if _EXAMPLE_FOLDERS & set(file.path.split("/")[:-1]) or in_end_to_end_folder(file.path):
         return "has errors, and is in a directory for tests or examples"
     if is_conventional(file.path):
         return ""

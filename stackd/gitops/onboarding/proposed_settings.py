@@ -12,6 +12,7 @@ from typing import Any
 from stackd.base.errors import StackdError
 from stackd.gitops.layout.candidates import NEEDS_INCLUDE, derived_name, find_candidates, is_variant
 from stackd.gitops.layout.discovery import SUFFIXES, StackFile, is_conventional, project_name
+from stackd.gitops.layout.end_to_end import in_end_to_end_folder
 from stackd.gitops.layout.not_stacks import belongs_to_another_tool, declared_name, is_compose_file, services_in, yaml_root
 from stackd.gitops.onboarding.dialects import DialectChoice, choose_dialects
 from stackd.gitops.onboarding.doubtful_files import doubtful_files
@@ -30,7 +31,7 @@ from stackd.spec.syntax.shorthand import MAX_NAME, parse_or_default, stack_name
 _PREFERRED = ("stack.yaml", "stack.yml", "compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
 """The order in which to choose among several stack files in one directory. After stackd's own names, it is Compose's order."""
 
-_NOT_DEPLOYED = frozenset({"test", "tests", "testdata", "fixtures", "e2e", "example", "examples", "docs", "node_modules"})
+_NOT_DEPLOYED = frozenset({"test", "tests", "testdata", "fixtures", "example", "examples", "docs", "node_modules"})
 
 _RULES = {
     SWARM_DIALECT: DeployRules(dialect=SWARM_DIALECT, env_file_format=DOCKER_FORMAT),
@@ -252,7 +253,7 @@ def _may_be_deployed(path: str) -> bool:
 
 
 def _is_example(path: str) -> bool:
-    return not _NOT_DEPLOYED.isdisjoint(path.split("/")[:-1])
+    return not _NOT_DEPLOYED.isdisjoint(path.split("/")[:-1]) or in_end_to_end_folder(path)
 
 
 def _names(

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from stackd.base.errors import Position, Problem
 from stackd.engine.state.values.pending_changes import RefusedStack, explain_held_removals
 from stackd.gitops.layout.candidates import NEEDS_INCLUDE, derived_name
+from stackd.gitops.layout.end_to_end import FOR_END_TO_END_TESTS
 from stackd.gitops.layout.environments import OTHER_ENVIRONMENT
 from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.gitops.snapshot import SourceSnapshot
@@ -72,7 +73,7 @@ def _unrecognized_file(name: str, file: str, snapshot: SourceSnapshot) -> str:
         return ""
     if file in snapshot.paths or file in snapshot.skipped:
         return file
-    unlisted = (path for path, reason in snapshot.skipped.items() if reason == NEEDS_INCLUDE)
+    unlisted = (path for path, reason in snapshot.skipped.items() if reason in (NEEDS_INCLUDE, FOR_END_TO_END_TESTS))
     folder = posixpath.dirname(file)
     return next(
         (path for path in unlisted if derived_name(path, "") == name or (folder and posixpath.dirname(path) == folder)), ""

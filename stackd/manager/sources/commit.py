@@ -10,7 +10,9 @@ from stackd.base.errors import Problem
 from stackd.engine.admit.inputs import Rejected
 from stackd.engine.state.model.builds import Build
 from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.end_to_end_stacks import without_end_to_end_stacks
 from stackd.spec.load import LoadedStack
 from stackd.spec.stack import StackSpec
 
@@ -40,3 +42,9 @@ class SourceCommit:
     def stacks_as_read(self) -> Mapping[str, StackSpec]:
         """Return each stack without its built images, whose arrival is no change of the files."""
         return {stack.spec.name: self.unbuilt.get(stack.spec.name, stack).spec for stack in self.snapshot.stacks}
+
+
+def deployable_part(view: View, source: str, snapshot: SourceSnapshot) -> SourceSnapshot:
+    """Return a snapshot without the stacks of end-to-end tests, except those that the source already runs."""
+    running = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
+    return without_end_to_end_stacks(snapshot, running)

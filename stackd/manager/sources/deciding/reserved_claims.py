@@ -12,6 +12,7 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.view import View
 from stackd.gitops.conflicts.environment_claims import HINTS, PREVIEW, SHARED, ClaimKind, claims_in, claims_of
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.sources.end_to_end_stacks import without_skipped
 from stackd.manager.core.interfaces import OffLoop
 from stackd.spec.named_environment import NamedEnvironment
 
@@ -37,7 +38,7 @@ async def reserved_claims(
     ]
     violations = []
     for environment, kinds in later if new else ():
-        theirs = claims_in(await off_loop(snapshot.stacks_of, environment))
+        theirs = claims_in(await off_loop(without_skipped(snapshot.stacks_of, snapshot), environment))
         reserved = {
             (one.what, one.part) for stack, one in theirs if one.kind in kinds and one.name not in stack.spec.external_volumes
         }

@@ -35,6 +35,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.retries import failed_services, retry_stacks
 from stackd.manager.sources.builds.bypassed_bases import bypass_warnings
 from stackd.manager.sources.builds.unbuilt_code import unbuilt_code_warnings
+from stackd.manager.sources.commit import deployable_part
 from stackd.manager.sources.handlers.retries import check_windows_open, stacks_to_retry
 from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.views.releases.ending import ending_of
@@ -250,7 +251,8 @@ class CommitHandlers:
         return self._searches.setdefault((source, prefix, current), _Search(commit, changed, descendants))
 
     async def _read(self, source: Source, commit: str) -> SourceSnapshot:
-        return (await self._planner.previews.read(source, "", commit)).snapshot
+        snapshot = (await self._planner.previews.read(source, "", commit)).snapshot
+        return deployable_part(self._writer.view, source.name, snapshot)
 
     def _result(self, source: Source, commit: str, focus: Focus) -> CommitResultView:
         return commit_result(self._writer.view, source, commit, self._writer.deadline_time(), focus)

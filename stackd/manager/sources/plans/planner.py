@@ -45,6 +45,7 @@ from stackd.gitops.git.remote import validate_ref
 from stackd.gitops.settings.file import NO_SETTINGS, read_settings
 from stackd.gitops.snapshot import BrokenStack, OpenCommit, Preview, SourceSnapshot
 from stackd.gitops.sources.ancestry import CommitGraph
+from stackd.gitops.sources.end_to_end_stacks import without_skipped
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
 from stackd.manager.core.reply import accepted
@@ -173,7 +174,8 @@ class SourcePlanner:
             removals = decision.selection.removals
             plan, command = await self._plan(source, decision, request, values=values)
             if snapshot.stacks_of is not None and source.environment:
-                shared = overlaps(snapshot.settings.environments, snapshot.stacks_of, source.environment)
+                stacks_of = without_skipped(snapshot.stacks_of, snapshot)
+                shared = overlaps(snapshot.settings.environments, stacks_of, source.environment)
                 snapshot = replace_fields(snapshot, warnings=(*snapshot.warnings, *await self._off_loop(list, shared)))
         commit = PlannedCommitView(
             source=source.name, id=snapshot.label, author=snapshot.author, subject=snapshot.subject, merged_into=preview.base
