@@ -9,7 +9,7 @@ import msgspec
 
 from stackd.base.errors import StackdError
 from stackd.base.ids import BlobDigest
-from stackd.base.records import pairs
+from stackd.base.records import Pairs, pairs
 from stackd.spec.deploy import enum_or_default
 from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import (
@@ -30,7 +30,17 @@ from stackd.spec.names import PREDEFINED_NETWORKS, file_object_name, name_of, ne
 from stackd.spec.nodes import nearest
 from stackd.spec.resolve.git_mounts import GitMounts
 from stackd.spec.resolve.git_mounts import with_packed_content as with_packed_content
-from stackd.spec.stack import SECRETS_FOLDER, CredentialSpec, FileRef, Mount, MountType, NetworkAttachment, Route
+from stackd.spec.stack import (
+    SECRETS_FOLDER,
+    TLS_AUTO,
+    TLS_OFF,
+    CredentialSpec,
+    FileRef,
+    Mount,
+    MountType,
+    NetworkAttachment,
+    Route,
+)
 from stackd.spec.syntax import mounts
 from stackd.spec.volumes.host_paths import host_path, is_relative
 
@@ -170,13 +180,27 @@ class ReferenceResolver:
         return self._references("secret", SECRETS_FOLDER, service.secrets, self._document.secrets, {})
 
     def route_secrets(self, routes: tuple[Route, ...]) -> tuple[Route, ...]:
-        """Resolve the secret named in each HTTP route's `users` (basic authentication) to its cluster-wide name, and return the
-        routes. A name that the stack file doesn't declare refers to an existing secret in the cluster.
+        """Resolve the secret named in each HTTP route's `users` and `tls` to its cluster-wide name, and return the routes.
+
+        A name that the stack file doesn't declare refers to an existing secret in the cluster.
         """
         known = self._document.secrets
         names = {one.users: file_object_name(self._stack, one.users, known[one.users]) for one in routes if one.users in known}
         self.used.update(("secret", key) for key in names)
-        return tuple(msgspec.structs.replace(one, users=names.get(one.users, one.users)) for one in routes)
+        certificates = dict(self.certificate_names(routes))
+        self.used.update(("secret", key) for key in certificates)
+        return tuple(
+            msgspec.structs.replace(
+                route, users=names.get(route.users, route.users), tls=certificates.get(route.tls, route.tls)
+            )
+            for route in routes
+        )
+
+    def certificate_names(self, routes: tuple[Route, ...]) -> Pairs:
+        """Return each key of the stack's secrets that a route's `tls` names, with the secret's cluster-wide name."""
+        known = self._document.secrets
+        keys = ({route.tls for route in routes} - {TLS_AUTO, TLS_OFF}) & known.keys()
+        return pairs({key: file_object_name(self._stack, key, known[key]) for key in keys})
 
     def _references(
         self,
