@@ -105,6 +105,8 @@ class IngressRoute(Record):
     """Without `servers`, requests wait for the next task."""
     is_stopped: bool = False
     """A user has stopped the service. Without `servers`, visitors read that the site is under maintenance."""
+    is_https_only: bool = False
+    """Plain HTTP is refused while the host has no certificate. A node with stackd 1.6 ignores this, and serves it."""
 
     @property
     def name(self) -> str:

@@ -35,11 +35,14 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes
 
+from msgspec.structs import replace
+
 from stackd.engine.state.values.sources import WEBHOOK_PATH
 from stackd.ingress import haproxy_config as config
 from stackd.ingress.desired_state import EXACT_END, AuthService, IngressRoute, Listener, NodeIngress, RouteBackend, map_paths
-from stackd.ingress.rule_encoding import encode_detour, encode_rules, encode_status
+from stackd.ingress.rule_encoding import HTTPS_ONLY, encode_detour, encode_rules, encode_status
 from stackd.ingress.versions import first_choices, second_choices, spare_choices, unproven_tasks
+from stackd.spec.routing.rules import NO_RULES
 
 MAX_WORD_BYTES = 2_000
 """Maximum length of a key in one of HAProxy's maps."""
@@ -102,6 +105,7 @@ def plan_tables(
     `certified` are the host names whose certificate HAProxy has.
     """
     tables = Tables()
+    wanted = _with_https_rules(wanted, certified, has_lua=has_lua)
     _assign_backends(tables, wanted.sites, backends, busy)
     for site in wanted.sites:
         for target in _targets(site):
@@ -130,6 +134,18 @@ def plan_tables(
     tables.maps[config.WEBHOOK_MAP] = {f"{webhook.host}{WEBHOOK_PATH}{webhook.source}": "1" for webhook in wanted.webhooks}
     tables.maps[config.TRUSTED_MAP] = dict.fromkeys(wanted.settings.trusted_proxies, "1")
     return tables
+
+
+def _with_https_rules(wanted: NodeIngress, certified: Collection[str], *, has_lua: bool) -> NodeIngress:
+    """Leave `is_https_only` set only on the routes that need a rule for it. With a certificate, the whole host redirects."""
+    can_tell_scheme = has_lua or not wanted.settings.trusted_proxies
+
+    def settled(site: IngressRoute) -> IngressRoute:
+        if site.host in certified or not can_tell_scheme:
+            return replace(site, is_https_only=False)
+        return replace(site, rules=site.rules or NO_RULES)
+
+    return replace(wanted, sites=tuple(settled(site) if site.is_https_only else site for site in wanted.sites))
 
 
 def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Mapping[str, str], busy: Collection[str]) -> None:
@@ -234,6 +250,8 @@ def _rule_set(tables: Tables, site: IngressRoute, *, has_lua: bool) -> str:
         tables.failures[failure].append(site)
     if failure or site.status:
         text = encode_status(site.status or 503)
+    elif site.is_https_only:  # without Lua, any rule answers 503
+        text = ",".join(filter(None, (HTTPS_ONLY, text)))
     return _add_rules(tables, text)
 
 

@@ -12,6 +12,9 @@ from stackd.base.records import Pairs
 from stackd.spec.routing.rules import Rules
 from stackd.spec.routing.values import url
 
+HTTPS_ONLY = "https"
+"""The rule that refuses a request unless it has reached the proxy, or a trusted one in front of it, over HTTPS."""
+
 _Rule = tuple[str | int | float, ...]
 
 

@@ -377,6 +377,12 @@ local function check_status(txn, rules)
   return status and unavailable(txn, "This route is not available. `stackd status` says why.")
 end
 
+-- A redirect would lead to a failed handshake, and a 5xx status would count against the release.
+local function check_scheme(txn, rules)
+  if not rules.https or txn:get_var("txn.scheme") == "https" then return end
+  return reply(403, "This site needs HTTPS, and has no certificate yet. `stackd status` says why.")
+end
+
 -- Other rules
 
 local function redirect(txn, rules)
@@ -478,6 +484,7 @@ end
 -- The steps for each request, in order. Those with `true` also run for the other routes that the path might belong to.
 local STEPS = {
   { check_status, true },
+  { check_scheme, true },
   { check_address, true },
   { check_rate, false },
   { redirect, false },

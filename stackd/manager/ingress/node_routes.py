@@ -9,6 +9,7 @@ import msgspec
 from stackd.base.errors import StackdError
 from stackd.base.records import Pairs
 from stackd.engine.state.model import Secret
+from stackd.engine.state.routes.clear_routes import may_stay_in_clear
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import AuthService, IngressRoute
 from stackd.ingress.passwords import hash_for_proxy
@@ -38,6 +39,7 @@ def ingress_route(view: View, resolved: ResolvedRoute, open_blob: OpenBlob) -> I
         rules=rules if rules != NO_RULES else None,
         auth=AuthService(service=auth.service.name, port=auth.port, https=auth.https) if auth is not None else None,
         is_stopped=resolved.service.stop is not None,
+        is_https_only=resolved.is_https_only and not may_stay_in_clear(view, resolved.router.route),
     )
 
 

@@ -8,7 +8,7 @@ import sys
 from typing import NamedTuple
 
 from stackd.spec.routing.rules import NO_RULES, Rules, rules_of
-from stackd.spec.stack import Route
+from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
 _PUBLIC_ENTRY_POINT = re.compile(r"(web|https?)([-_]?(secured?|https?|ssl|tls))?|.*(public|external).*")
 
@@ -104,6 +104,18 @@ class Router(NamedTuple):
     has_host_pattern: bool = False
     of_service: Middleware = Middleware()
     has_backend: bool = True
+    has_plain_entry_point: bool = False
+    """It terminates TLS on some of its entry points, and serves plain HTTP on others."""
+
+    @property
+    def asks_for_https(self) -> bool:
+        """Return True if the router isn't meant for plain HTTP: its labels say so, or its route has a login, HSTS or its own
+        certificate.
+        """
+        route = self.route
+        if route.tls == TLS_OFF or self.has_plain_entry_point:
+            return False
+        return self.terminates_tls or route.tls != TLS_AUTO or bool(route.users or route.forward_auth or route.hsts)
 
     @property
     def rank(self) -> int:

@@ -158,6 +158,8 @@ def _routers(
     entry_points = frozenset(filter(None, re.split(r"[\s,]+", options.get("entrypoints", "").lower())))
     priority = options.get("priority", "")
     has_tls = options.get("tls", "").lower() != "false" and any(key.startswith("tls") for key in options)
+    secure = {name for name in entry_points if is_secure_entry_point(name)}
+    plain = {name for name in entry_points if name not in secure or re.search("[iu]nsecure", name)}
     for one in alternatives:
         is_text = bool(chain) and not one.path.endswith("/")  # as in Traefik, a rule for /admin also covers /admin.php
         yield Router(
@@ -169,7 +171,8 @@ def _routers(
             priority=(whole_number(priority.removeprefix("-"), most=INT64_MAX) or 0) * (-1 if priority[:1] == "-" else 1),
             rule_length=len(rule),
             entry_points=entry_points,
-            terminates_tls=has_tls or any(map(is_secure_entry_point, entry_points)),
+            terminates_tls=has_tls or bool(secure),
+            has_plain_entry_point=not has_tls and bool(secure and plain),
             unusable=unusable or _rule_problem(label, one),
             label=label,
             paths=one.paths,

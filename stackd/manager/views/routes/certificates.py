@@ -95,7 +95,7 @@ def _host_name_problem(
 ) -> ProblemView:
     is_urgent = certificate is not None and is_near_expiry(certificate, now)
     if certificate is None:
-        what, effect = f"{host} has no certificate", "it is served over HTTP only"
+        what, effect = f"{host} has no certificate", "it can't be reached over HTTPS"
     elif is_urgent:
         what = f"the certificate of {host} {describe_expiry(certificate.until, now)}"
         effect = "HTTPS still works" if certificate.until > now else "clients refuse to connect over HTTPS"

@@ -7,6 +7,7 @@ import msgspec
 from stackd.engine.admit.inputs import Applied, PutCertificates
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Certificate, CertificateOrder
+from stackd.engine.state.routes.clear_routes import still_in_clear
 
 
 def put_certificates(draft: Draft, given: PutCertificates) -> Applied:
@@ -25,4 +26,6 @@ def put_certificates(draft: Draft, given: PutCertificates) -> Applied:
         draft.delete(Certificate, host)
     if given.expiries is not None and draft.cluster is not None:
         draft.put(msgspec.structs.replace(draft.cluster, certificate_expiries=given.expiries))
+    if given.certificates and (cluster := draft.cluster) is not None and cluster.clear_routes:
+        draft.put(msgspec.structs.replace(cluster, clear_routes=still_in_clear(draft, cluster.clear_routes)))
     return Applied(changed=True, version=draft.next_version)
