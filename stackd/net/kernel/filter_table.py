@@ -50,9 +50,19 @@ class FilterTable:
         if before is None and wanted == NO_FILTER and not self._list():
             self._loaded = wanted
             return
-        is_current = before is not None and before.definitions == wanted.definitions and not self._has_drifted()
-        self.run(render_changes(self._table, before, wanted) if before and is_current else render_table(self._table, wanted))
+        if before is None or not self._change_elements(before, wanted):
+            self.run(render_table(self._table, wanted))
         self._loaded, self._listing, self._generation = wanted, self._list(), self._read_generation()
+
+    def _change_elements(self, before: Filter, wanted: Filter) -> bool:
+        """Change the loaded table in place. Return False if it has to be replaced instead."""
+        if before.definitions != wanted.definitions or self._has_drifted():
+            return False
+        try:
+            self.run(render_changes(self._table, before, wanted))
+        except NftFailed:  # another program has changed the table since the check; any other cause fails the replacement too
+            return False
+        return True
 
     def repair(self) -> bool:
         """Reload the nftables table if another program has changed it, and return True in that case. Raises OSError or

@@ -118,6 +118,20 @@ def test_vxlan_firewall_accepts_only_current_cluster_nodes_and_is_restored_after
         assert node.run("nft", "list", "tables") == ""
 
 
+def test_table_that_is_deleted_between_the_check_and_the_change_is_loaded_again(hosts: list[Host], monkeypatch) -> None:
+    node, neighbour, _ = hosts
+
+    def deleted_after_the_check() -> bool:
+        node.run("nft", "flush", "ruleset")
+        return False
+
+    with closing(FilterTable(members.TABLE)) as table:
+        on(node, lambda: table.load(members.build_filter([node.address, neighbour.address])))
+        monkeypatch.setattr(table, "_has_drifted", deleted_after_the_check)
+        on(node, lambda: table.load(members.build_filter([node.address])))
+        assert is_dropped(neighbour, node, node.address, 2377)
+
+
 def test_traffic_from_the_routing_mesh_tunnel_reaches_only_published_ports(hosts: list[Host]) -> None:
     node, neighbour, peer = hosts
     node.run("sh", "-ec", f"ip link set inner down; ip link set inner name {mesh.DEVICE} up")
