@@ -231,7 +231,7 @@ def _render_run(run: str | RunDocument) -> dict[str, Any] | str:
 def _read_version(value: Value) -> str:
     """Read any string or number. A number counts as written, so that 1.30 isn't 1.3."""
     node = value.node
-    if not isinstance(node, Scalar) or isinstance(node.value, bool):
+    if not isinstance(node, Scalar) or node.value is None or isinstance(node.value, bool):
         value.expected("a version", "remove the key, which has no effect")
         return ""
     return node.value if isinstance(node.value, str) else node.written
