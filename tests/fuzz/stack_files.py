@@ -136,8 +136,7 @@ def _check_canonical_form(loaded: LoadedDocument, expected: StackSpec) -> None:
         if {problem.code for problem in error.problems} == {"spec.list.duplicate"}:
             return  # as in the Docker CLI, merging two files can duplicate a list item
         raise FuzzFailure(f"the canonical form is rejected: {error}") from error
-    expected = structs.replace(expected, services=tuple(map(_as_written_out, expected.services)))
-    again = structs.replace(again, services=tuple(map(_as_written_out, again.services)))
+    expected, again = as_written_out(expected), as_written_out(again)
     if again != expected:
         raise FuzzFailure(f"the canonical form is not equivalent: {_first_difference(expected, again)}")
     if [spec_digest(each.task) for each in again.services] != [spec_digest(each.task) for each in expected.services]:
@@ -146,8 +145,12 @@ def _check_canonical_form(loaded: LoadedDocument, expected: StackSpec) -> None:
         raise FuzzFailure("the canonical form does not render to itself")
 
 
-def _as_written_out(service: ServiceSpec) -> ServiceSpec:
+def as_written_out(stack: StackSpec) -> StackSpec:
     """Drop the notes of which keys the defaults filled in. Only that of `pin_image` must survive the canonical form."""
+    return structs.replace(stack, services=tuple(map(_without_notes, stack.services)))
+
+
+def _without_notes(service: ServiceSpec) -> ServiceSpec:
     loose_pins = tuple(key for key in service.loose_pins if key == DEFAULT_IMAGE_PIN)
     return structs.replace(service, filled_fields=(), loose_pins=loose_pins)
 

@@ -17,6 +17,7 @@ from stackd.spec.load_context import LoadContext
 from stackd.spec.render import render
 from stackd.spec.stack.digest import spec_digest
 from stackd.spec.yaml.writer import yaml_text
+from tests.fuzz.stack_files import as_written_out
 from tests.support.builders.spec import (
     ENVIRONMENT,
     EVERY_KEY,
@@ -181,6 +182,6 @@ def test_stack_printed_in_canonical_form_loads_back_to_the_same_spec(document: A
     if "$" in text:
         return  # the canonical form does not escape dollar signs, so it would be interpolated again
     again = load_stack(text.encode(), around)
-    assert again.spec == meant
+    assert as_written_out(again.spec) == as_written_out(meant)
     repeated = load_document(text.encode(), around)
     assert in_long_form(repeated.document) == text
