@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from stackd.base.errors import Position, Problem
-from stackd.gitops.layout.end_to_end import FOR_END_TO_END_TESTS, in_end_to_end_folder, is_end_to_end_test
+from stackd.gitops.layout.end_to_end import FOR_END_TO_END_TESTS, end_to_end_tests, in_end_to_end_folder
 from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.gitops.snapshot import ReadResult, SourceSnapshot, StacksOf
 from stackd.spec.load import LoadedStack
@@ -20,11 +20,12 @@ def without_end_to_end_stacks(found: Found, running: Mapping[str, str]) -> Found
 
     One that runs from such a folder keeps following its file, with a warning.
     """
-    tests = [stack for stack in found.stacks if is_end_to_end_test(stack.file, found.settings)]
-    if not tests:
+    files = end_to_end_tests((stack.file for stack in found.stacks), found.settings)
+    if not files:
         return found
+    tests = [stack for stack in found.stacks if stack.file in files]
     kept = [stack for stack in tests if _runs(stack, running)]
-    skipped = {stack.file for stack in tests} - {stack.file for stack in kept}
+    skipped = files - {stack.file for stack in kept}
     stacks = tuple(stack for stack in found.stacks if stack.file not in skipped)
     warnings = [warning for warning in found.warnings if warning.position is None or warning.position.file not in skipped]
     warnings += map(_running_warning, kept)
