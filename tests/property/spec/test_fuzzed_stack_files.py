@@ -12,6 +12,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.timeout(400)  # twenty seconds on an idle machine
 def test_mutated_stack_files_raise_only_errors_with_positions() -> None:
+    # About one case in ten is valid. A malformed encrypted env file is enough to refuse one.
     accepted, failures = fuzz(seed=1, count=5500, processes=2)
     assert not failures, "\n".join(failures)
     assert accepted > 500  # otherwise the mutations are too heavy to test anything beyond the YAML syntax
