@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from stackd.engine.state.volumes.service_data import ServiceData
 from tests.explore.run import Step
 from tests.explore.search import replay, simulation
 from tests.explore.shapes import shape_named
@@ -214,11 +215,16 @@ SCENARIOS = (
 )
 
 
+class NoData(ServiceData):
+    @classmethod
+    def of(cls, *_):
+        return cls()
+
+
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_the_search_finds_old_code_on_newer_data_only_without_the_guard(scenario, monkeypatch):
     assert replay(scenario) == {}
-    monkeypatch.setattr("stackd.engine.slots.volumes.data_guard.data_names", lambda *_: set())
-    monkeypatch.setattr("stackd.engine.slots.volumes.data_guard._writes_of_others", lambda *_: ())
+    monkeypatch.setattr("stackd.engine.slots.volumes.data_guard.ServiceData", NoData)
     assert any(rule.startswith("7: ") for rule in replay(scenario))
 
 

@@ -32,8 +32,7 @@ UNREACHABLE = {
         "no simulated client attaches to a one-off command"
     ),
     "branch: rollout.describe_failure: status.state is TaskState.RUNNING": "no simulated task runs on while it is unhealthy",
-    "branch: rollout.failure_action_yields: UnlessData.FAILURE_ACTION in service.settings.unless_data and "
-    "keeps_exclusive_volume(view, service, spec)": (
+    "branch: rollout.failure_action_yields: UnlessData.FAILURE_ACTION in service.settings.unless_data and data.anonymous": (
         "these images have no volumes; tests/unit/engine/volumes/test_unless_data.py has those that do"
     ),
     "branch: rollout.roll_back: previous is None": "the caller has already checked this",

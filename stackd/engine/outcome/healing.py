@@ -23,10 +23,7 @@ from stackd.engine.state.releases.holds import hold_of, pauses_as_a_whole
 from stackd.engine.state.values import PAUSED, RevisionState
 from stackd.engine.state.values.healing import HealingPlan
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.persistent_volumes import writable_folders
-from stackd.engine.state.volumes.slot_volumes import kept_copies
-from stackd.spec.stack import Mount, TaskSpec
-from stackd.spec.volumes.mount_kinds import VOLUMES, MountKind, mount_kind
+from stackd.engine.state.volumes.service_data import ServiceData
 
 
 class Difference(NamedTuple):
@@ -124,8 +121,10 @@ def _risk(view: View, stack: str, difference: Difference) -> str:
     if wanted is None:
         return ""
     spec = spec_of(view, wanted.spec)
-    if present is not None and _data_mounts(spec_of(view, present.spec)) != _data_mounts(spec):
-        return f"a data mount of {name} would change"
+    if present is not None:
+        now, then = (ServiceData.of(view, present, version).stored for version in (spec_of(view, present.spec), spec))
+        if {data.mount for data in now} != {data.mount for data in then}:
+            return f"a data mount of {name} would change"
     service = returning_service(view, stack, wanted)
     if later_writes(view, service, spec) or find_new_owners(view, service, spec):
         return f"{name} would start on data that a later version has opened"
@@ -134,14 +133,8 @@ def _risk(view: View, stack: str, difference: Difference) -> str:
 
 def _loses_replica_with_data(view: View, present: Service, wanted: ServiceManifest | None) -> bool:
     spec = spec_of(view, present.spec)
-    if not (_data_mounts(spec) or kept_copies(view, present, spec)):
+    if not ServiceData.of(view, present, spec).stored:
         return False
     if wanted is None or wanted.settings.mode is not present.settings.mode:
         return True
     return wanted.settings.replicas < present.settings.replicas or spec_of(view, wanted.spec).placement != spec.placement
-
-
-def _data_mounts(spec: TaskSpec) -> set[Mount]:
-    """Return the volumes, and the host folders that a task can write to."""
-    volumes = {mount for mount in spec.container.mounts if mount_kind(mount) in VOLUMES | {MountKind.CLUSTER_VOLUME}}
-    return volumes.union(writable_folders(spec).values())

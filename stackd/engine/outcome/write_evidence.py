@@ -5,16 +5,15 @@ A baseline shows every write on one node after the old task's exit. The rules he
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from stackd.base.time import Instant
 from stackd.engine.slots.readiness import was_stable
 from stackd.engine.slots.slots import Slot, slots_of, spec_of
 from stackd.engine.slots.started_tasks import last_started, may_have_run
-from stackd.engine.slots.volumes.watched_data import protected_names
+from stackd.engine.slots.volumes.data_guard import returning_service
 from stackd.engine.state.dirty import JOB_MODES
-from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model.releases import Release
@@ -24,10 +23,9 @@ from stackd.engine.state.releases.records import content_of
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.values.write_checks import WriteVerdict
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.exclusive_data import exclusive_sources
-from stackd.engine.state.volumes.persistent_volumes import is_folder, normalize_name, writable_folders, writable_mounts
-from stackd.engine.state.volumes.slot_volumes import is_slot_of
-from stackd.spec.stack import Mount, UpdateOrder
+from stackd.engine.state.volumes.service_data import ServiceData
+from stackd.spec.stack import UpdateOrder
+from stackd.spec.volumes.mount_kinds import MountKind
 
 
 class Return(NamedTuple):
@@ -140,7 +138,8 @@ def _judge_replica(view: View, back: Return, old: Task, asked_at: Instant) -> Wr
             continue
         if task.node_id not in ("", old.node_id):
             return WriteVerdict.OTHER_DATA
-    if status.baseline is None or not protected_names(view, back.service, old).issubset(status.baseline.names):
+    protected = ServiceData.of_task(view, back.service, old).exclusive
+    if status.baseline is None or not protected.names_on_node.issubset(status.baseline.names):
         return WriteVerdict.OTHER_DATA
     if status.baseline.doubt is not None:
         return status.baseline.doubt
@@ -153,7 +152,7 @@ def doubt_in_releases(view: View, back: Return) -> WriteVerdict | None:
     """Return the reason why later code may have written where or when no baseline shows it, or None."""
     if _has_migrated(view, back):
         return WriteVerdict.MIGRATION
-    data = exclusive_sources(view, back.service, spec_of(view, back.old.spec))
+    data = ServiceData.of(view, back.service, spec_of(view, back.old.spec)).exclusive
     earlier = {(old.name, old.spec) for old in back.target.services}
     for release in back.since:
         content = content_of(view, release.manifest)
@@ -167,22 +166,27 @@ def doubt_in_releases(view: View, back: Return) -> WriteVerdict | None:
     return None
 
 
-def _doubt_in_change(view: View, back: Return, wanted: ServiceManifest, data: Set[str]) -> WriteVerdict | None:
+def _doubt_in_change(view: View, back: Return, wanted: ServiceManifest, data: ServiceData) -> WriteVerdict | None:
     """Judge one service's definition in a release after the target. Its tasks may have been deleted since."""
-    spec = spec_of(view, wanted.spec)
     settings = wanted.settings
     if wanted.name != back.old.name:
         if settings.mode in JOB_MODES and view.service_named(f"{back.target.name}_{wanted.name}") is None:
             return WriteVerdict.MIGRATION
-        return WriteVerdict.OTHER_WRITER if _reaches(back, writable_mounts(spec), data) else None
+        return WriteVerdict.OTHER_WRITER if data.overlaps(_defined_data(view, back, wanted).written) else None
     if settings.canary is not None:
         return WriteVerdict.OVERLAP
-    if settings.update.order is UpdateOrder.START_FIRST and not data.isdisjoint(writable_folders(spec)):
+    opened = ServiceData.of(view, back.service, spec_of(view, wanted.spec))
+    folders = opened.written.where(lambda folder: folder.kind is MountKind.DATA_FOLDER)
+    if settings.update.order is UpdateOrder.START_FIRST and data.overlaps(folders):
         return WriteVerdict.OVERLAP
-    unwatched = exclusive_sources(view, back.service, spec) - data
-    if any(_reaches(back, spec_of(view, old.spec).container.mounts, unwatched) for old in back.target.services):
+    unwatched = opened.exclusive.where(lambda new: not any(map(new.is_same, data)))
+    if any(unwatched.overlaps(_defined_data(view, back, old)) for old in back.target.services):
         return WriteVerdict.OTHER_DATA
     return None
+
+
+def _defined_data(view: View, back: Return, defined: ServiceManifest) -> ServiceData:
+    return ServiceData.of(view, returning_service(view, back.target.name, defined), spec_of(view, defined.spec))
 
 
 def _has_migrated(view: View, back: Return) -> bool:
@@ -197,7 +201,7 @@ def _has_migrated(view: View, back: Return) -> bool:
     return any(task.created_at >= back.began_at and may_have_run(view, task) for task in attempts)
 
 
-def _has_changed_neighbour(view: View, back: Return, data: Set[str]) -> bool:
+def _has_changed_neighbour(view: View, back: Return, data: ServiceData) -> bool:
     """Return True if a writer of the data has changed outside of these releases: in another stack, by hand, or as a command."""
     earlier = {f"{back.target.name}_{old.name}": old for old in back.target.services}
     for other in view.services.values():
@@ -205,17 +209,6 @@ def _has_changed_neighbour(view: View, back: Return, data: Set[str]) -> bool:
             continue
         if other.name in earlier and has_program(view, other, other.spec, earlier[other.name]):
             continue
-        if _reaches(back, writable_mounts(spec_of(view, other.spec)), data):
+        if data.overlaps(ServiceData.of(view, other, spec_of(view, other.spec)).written):
             return True
-    return False
-
-
-def _reaches(back: Return, mounts: Iterable[Mount], data: Set[str]) -> bool:
-    """Return True if any of the mounts has some of the service's `data`, or a part of it."""
-    for source in (normalize_name(mount.source) for mount in mounts):
-        for name in data:
-            if source == name or is_slot_of(source, name, back.service.name):
-                return True
-            if is_folder(source) and is_folder(name) and (is_within(source, name) or is_within(name, source)):
-                return True
     return False

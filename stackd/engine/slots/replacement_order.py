@@ -16,7 +16,7 @@ from stackd.engine.state.routes.inner_ports import inner_ports
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.exclusive_data import exclusive_volume_targets, keeps_exclusive_volume
+from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.spec.stack import TaskSpec, UpdateOrder
 from stackd.spec.stack.service import UnlessData
 
@@ -63,11 +63,11 @@ def replacement_order(
     Without `outgoing`, nodes' reports are left out, so start-first means that two tasks may overlap.
     """
     settings = service.settings
-    if exclusive_volume_targets(settings, spec):
+    if ServiceData.of(view, service, spec, slot=1).unshared_volumes:
         return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.NAMED_VOLUME)
     if outgoing is not None:
         key = _order_key(service, rollout)
-        if key in settings.unless_data and keeps_exclusive_volume(view, service, spec, outgoing.slot):
+        if key in settings.unless_data and ServiceData.of(view, service, spec, outgoing.slot).exclusive.anonymous:
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.KEPT_VOLUME)
         if key in settings.unless_silent and not any(_listens(view, service, task) for task in outgoing.tasks):
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.SILENT)

@@ -26,7 +26,7 @@ from stackd.engine.slots.releases.failed_preparation import has_failed_before_st
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of, spec_of
-from stackd.engine.slots.volumes.data_guard import data_names, later_writes
+from stackd.engine.slots.volumes.data_guard import later_writes
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.images.local_builds import before_rollback
@@ -37,7 +37,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ACTIVE, PAUSED, RolloutState
 from stackd.engine.state.values.canary import Canary
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.exclusive_data import keeps_exclusive_volume
+from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.engine.update.versions import present_version, with_history
 from stackd.spec.stack import FailureAction, Port, PublishMode, ServiceSettings
 from stackd.spec.stack.service import UnlessData
@@ -192,15 +192,15 @@ def failure_action_yields(view: View, service: Service) -> bool:
     A service without data rolls back by default. But its image may have a volume (`unless_data`), and the version that it
     would return to may have one.
     """
-    spec = spec_of(view, service.spec)
-    if UnlessData.FAILURE_ACTION in service.settings.unless_data and keeps_exclusive_volume(view, service, spec):
+    data = ServiceData.of(view, service, spec_of(view, service.spec)).exclusive
+    if UnlessData.FAILURE_ACTION in service.settings.unless_data and data.anonymous:
         return True
     if service.previous is None or service.settings.update.failure_action is not FailureAction.ROLLBACK:
         return False
     previous = spec_of(view, service.previous.spec)
     # A rollback on data that the failed version mounts too is no default, so the file has asked for it.
-    dropped = data_names(view, service, previous) - data_names(view, service, spec)
-    return bool(dropped) and any(write.copy.name in dropped for write in later_writes(view, service, previous))
+    dropped = ServiceData.of(view, service, previous).exclusive.apart_from(data)
+    return bool(dropped) and dropped.overlaps(write.data for write in later_writes(view, service, previous))
 
 
 def act_on_failure(draft: Draft, service: Service, rollout: Rollout, action: FailureAction, cause: str) -> None:

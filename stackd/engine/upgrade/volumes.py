@@ -19,8 +19,8 @@ from stackd.engine.state.model.data_writers import OpenedCopy, Writer
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.task_state import is_terminal
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.exclusive_data import exclusive_copies
 from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.engine.state.volumes.slot_volumes import has_slot_template, task_volumes, with_slot
 from stackd.engine.state.volumes.task_data import holder_of
 from stackd.engine.upgrade.conversion import Conversion, is_below
@@ -107,7 +107,8 @@ def _copies_of_replica(view: View, service: Service, key: SlotKey) -> Iterator[O
     """Yield the copies that a replica opens. One whose node is unknown counts as being on every node."""
     slot, global_node = key
     holder = Holder(service=service.name, slot=slot)
-    for name, is_on_node in sorted(exclusive_copies(view, service, spec_of(view, service.spec), slot).items()):
+    exclusive = ServiceData.of(view, service, spec_of(view, service.spec), slot).exclusive
+    for name, is_on_node in sorted({(data.name, data.is_on_node) for data in exclusive}):
         node_id = NodeId("")
         if is_on_node:
             node_id = global_node or next((copy.node_id for copy in view.copies_of(name) if holder in copy.holders), node_id)

@@ -9,7 +9,7 @@ from itertools import combinations
 from typing import NamedTuple
 
 from stackd.base.errors import Position, Problem
-from stackd.engine.state.volumes.mounted_data import data_of
+from stackd.engine.state.volumes.service_data import Data
 from stackd.gitops.snapshot import StacksOf
 from stackd.spec.compose.keys import effective_task
 from stackd.spec.load import LoadedStack
@@ -65,9 +65,11 @@ def claims_of(service: str, task: TaskSpec, settings: ServiceSettings) -> Iterat
         nodes = task.placement.constraints if port.mode is PublishMode.HOST else ()
         yield Claim(ClaimKind.PORT, f"{port.published}/{port.protocol}", "ports", (port.host_ip, nodes))
     for mount in task.container.mounts:
-        for data in data_of(mount, service):
-            if data.is_volume or data.is_written:
-                yield Claim(ClaimKind.VOLUME if data.is_volume else ClaimKind.DIRECTORY, data.name, f"volumes.{mount.target}")
+        data = Data.behind(mount, service)
+        if data.volume:
+            yield Claim(ClaimKind.VOLUME, data.volume, f"volumes.{mount.target}")
+        if data.path and data.is_written:
+            yield Claim(ClaimKind.DIRECTORY, data.path, f"volumes.{mount.target}")
 
 
 def claims_in(stacks: Iterable[LoadedStack]) -> Iterator[tuple[LoadedStack, Claim]]:

@@ -27,8 +27,8 @@ from stackd.engine.state.store import Store
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.disposable import is_disposable
-from stackd.engine.state.volumes.exclusive_data import exclusive_data
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes, writable_folders
+from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.engine.state.volumes.task_data import is_pinned, kept_volumes
 from stackd.engine.update.rollout import failure_action_yields
 from stackd.manager.core.lookup import node_name
@@ -76,7 +76,7 @@ def crash_outcomes(before: Store, inputs: Sequence[Input], after: View, abandone
 
 def _unless_untouched(crashed: View, service: Service, spec: TaskSpec) -> str:
     """Return the condition on which a write check would end the outage, or "". A forecast assumes that programs write."""
-    if not may_check_writes(crashed, service) or not exclusive_data(crashed, service, spec):
+    if not may_check_writes(crashed, service) or not ServiceData.of(crashed, service, spec).exclusive:
         return ""
     back = find_return(crashed, service)
     if back is None or release_with_limited_revert(crashed, service.stack) is None or doubt_in_releases(crashed, back):

@@ -14,9 +14,12 @@ from stackd.engine.state.model import SpecRow
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.sources.stack_groups import split_by_group
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.service_data import Data
 from stackd.gitops.conflicts.environment_claims import ClaimKind, claims_of
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
+
+_DIRECTORY = f"the {ClaimKind.DIRECTORY} "
 
 
 def find_moves(
@@ -36,6 +39,11 @@ def find_moves(
             givers[claim].add(stack)
         for claim in after - before:
             takers[claim].add(stack)
+    given = [(claim, Data.named(view, claim.removeprefix(_DIRECTORY))) for claim in givers if claim.startswith(_DIRECTORY)]
+    for claim in [claim for claim in takers if claim.startswith(_DIRECTORY)]:
+        taken = Data.named(view, claim.removeprefix(_DIRECTORY))
+        for overlapping in (name for name, data in given if data.overlaps(taken)):
+            takers[overlapping] |= takers[claim]
     for manifest in prepared.manifests:
         if manifest.name not in changed:
             continue

@@ -12,11 +12,10 @@ from typing import NamedTuple
 
 from stackd.engine.admit.inputs import DeployRevision, Violation
 from stackd.engine.admit.refusal import Refusal, hint_against_adopting
-from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import Stack
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.mounted_data import MountedData, data_of
+from stackd.engine.state.volumes.service_data import Data
 from stackd.spec.stack import Mount
 
 
@@ -48,15 +47,17 @@ def check_environment(view: View, given: DeployRevision) -> None:
     used = defaultdict(list)
     for row in others:
         for data in _data_in_use(view, row.name):
-            used[data.group].append((row, data))
+            used[data.volume].append((row, data))
     violations = []
     for stack in given.stacks:
-        known = set(_data_in_use(view, stack.name))
+        known = {(data.name, data.is_written) for data in _data_in_use(view, stack.name)}
         for one in mounts_of(view, stack):
             if one.mount.source in environment.external_volumes:
                 continue
-            for data in set(data_of(one.mount, f"{stack.name}_{one.service}")) - known:
-                rivals = (row for row, other in used[data.group] if _is_shared(data, other, stack, any(own), row))
+            for data in _ways_to(one.mount, f"{stack.name}_{one.service}"):
+                if (data.name, data.is_written) in known:
+                    continue
+                rivals = (row for row, other in used[data.volume] if _is_shared(data, other, stack, any(own), row))
                 if (rival := next(rivals, None)) is not None:
                     violations.append(_violation(one, data, rival))
     refuse(violations)
@@ -96,13 +97,22 @@ def _check_not_taken(view: View, given: DeployRevision, stack: StackManifest, en
         raise Refusal("environment.conflict", message, f"{fix}, or take it over with {how}")
 
 
-def _data_in_use(view: View, stack: str) -> Iterator[MountedData]:
+def _data_in_use(view: View, stack: str) -> Iterator[Data]:
     for service in view.services_of_stack(stack):
         rows = filter(None, map(view.specs.get, () if service.removing else {service.spec, service.submitted.spec}))
-        yield from (data for row in rows for mount in row.spec.container.mounts for data in data_of(mount, service.name))
+        yield from (data for row in rows for mount in row.spec.container.mounts for data in _ways_to(mount, service.name))
 
 
-def _is_shared(data: MountedData, other: MountedData, stack: StackManifest, has_environment: bool, rival: Stack) -> bool:
+def _ways_to(mount: Mount, service: str) -> Iterator[Data]:
+    """Yield a mount's volume and its directory separately, because different rules apply to them."""
+    data = Data.behind(mount, service)
+    if data.volume:
+        yield data._replace(path="")
+    if data.path:
+        yield data._replace(volume="")
+
+
+def _is_shared(data: Data, other: Data, stack: StackManifest, has_environment: bool, rival: Stack) -> bool:
     """Return True if `stack` would share the volume or host directory `data` with a stack of another environment, which mounts
     `other`.
 
@@ -111,20 +121,19 @@ def _is_shared(data: MountedData, other: MountedData, stack: StackManifest, has_
     """
     if not (has_environment or stack.owner.file == rival.owner.file):
         return False
-    if data.is_volume:
+    if data.volume:
         return True
     if not (has_environment and (rival.environment or rival.suffix)):
-        return data.name == other.name and data.is_written and other.is_written
-    is_nested = is_within(data.name, other.name) or is_within(other.name, data.name)
-    return (is_nested and data.is_written and other.is_written) or (
-        data.name == other.name and (data.is_written or other.is_written)
-    )
+        return data.is_same(other) and data.is_written and other.is_written
+    if data.is_written and other.is_written:
+        return data.overlaps(other)
+    return data.is_same(other) and (data.is_written or other.is_written)
 
 
-def _violation(one: ServiceMount, data: MountedData, rival: Stack) -> Violation:
+def _violation(one: ServiceMount, data: Data, rival: Stack) -> Violation:
     owner = f"stack {rival.name}" + (f" of the environment {rival.environment}" if rival.environment else "")
-    if data.is_volume:
+    if data.volume:
         hint = "remove the volume's `name:` or put ${STACKD_ENVIRONMENT} in it; to share the volume, mark it `external`"
         return one.violation("environment.shared", f'would share the volume "{data.name}" with {owner}', hint)
     hint = "put ${STACKD_ENVIRONMENT} in the path, use a volume, or mount the directory read-only in both stacks"
-    return one.violation("environment.shared", f"would share the directory {data.name} with {owner}", hint)
+    return one.violation("environment.shared", f"would share the directory {data.path} with {owner}", hint)

@@ -6,8 +6,8 @@ from stackd.base.ids import NodeId
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import unclaimed_copies
-from stackd.engine.state.volumes.exclusive_data import exclusive_data
 from stackd.engine.state.volumes.persistent_volumes import is_folder, persistent_volumes, writable_folders
+from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.spec.stack import ServiceMode, ServiceSettings, TaskSpec
 from stackd.spec.stack.service import HostFolders
 from stackd.spec.volumes.mount_kinds import MountKind, writes_to
@@ -63,7 +63,8 @@ def _needs_separate_nodes(view: View, service: Service, spec: TaskSpec) -> bool:
 
     Being members says nothing here, because the defaults make members of all replicas with a volume.
     """
-    unlisted = [target for target in exclusive_data(view, service, spec) if not is_made_by_each_replica(target)]
+    exclusive = ServiceData.of(view, service, spec).exclusive
+    unlisted = [target for target in exclusive.targets if not is_made_by_each_replica(target)]
     if any(holds_database(spec.container, target) for target in unlisted):
         return True
     return any(mount.target in unlisted for mount in spec.container.mounts if writes_to(mount, _ONE_PER_NODE))

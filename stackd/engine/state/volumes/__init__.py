@@ -13,8 +13,8 @@ Read the modules in this order:
 1. `persistent_volumes` finds the data in a task spec, and `slot_volumes` names the volumes of each replica.
 2. `task_data` decides which data pins a replica. `disposable` and `scratch_folders` have the exceptions.
 3. `copies` compares the record of a copy with the node's disk.
-4. `exclusive_data`, `written_directories` and `mounted_data` find the data that two versions, two tasks or two environments
-   would share.
+4. `service_data` says which data two versions, services or environments have in common, and `written_directories` which
+   directories two running tasks write to.
 5. `backup_folders` and `backup_pauses` decide which data is backed up. `restore_history` and `missing_volumes` decide when
    a new volume waits for a restore.
 6. `stack_data` serves rehearsals and rollbacks with data, and `layers` covers files outside any volume.

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import SECOND
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.state.volumes.exclusive_data import exclusive_data
+from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.engine.state.volumes.task_data import is_pinned
 from stackd.manager.views.volumes.shared_writers import shared_directory_problems
 from stackd.spec.stack.service import LogsAndCaches, UnlessData
@@ -26,7 +26,7 @@ def deploy(cluster, mounts, image="v1", **wanted):
 
 def data_of(cluster):
     service = cluster.view.service_named("shop_web")
-    return exclusive_data(cluster.view, service, spec_of(cluster.view, service.spec))
+    return ServiceData.of(cluster.view, service, spec_of(cluster.view, service.spec)).exclusive.targets
 
 
 def survives_broken_release(cluster, mounts, **wanted):

@@ -16,9 +16,8 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.images.image_pins import describe_data
 from stackd.engine.state.services.restart_rules import has_movable_data
 from stackd.engine.state.volumes.disposable import disposable_targets, writes_only_disposable
-from stackd.engine.state.volumes.exclusive_data import exclusive_data, exclusive_volume_targets
-from stackd.engine.state.volumes.mounted_data import data_of
 from stackd.engine.state.volumes.persistent_volumes import host_folders, writable_mounts
+from stackd.engine.state.volumes.service_data import Data, ServiceData
 from stackd.engine.state.volumes.task_data import pinning_data
 from stackd.engine.state.volumes.written_directories import written_directories
 from stackd.engine.update.standby import lockable_sources
@@ -85,14 +84,14 @@ def deployed(mount, **dialect):
 
 
 def meanings(mount):
-    _, service, spec = swarm = deployed(mount)
+    _, _, spec = swarm = deployed(mount)
     compose = deployed(mount, **COMPOSE)
     return {
         "pins": pinning_data(*swarm, 1),
         "compose-pins": pinning_data(*compose, 1),
-        "exclusive": exclusive_data(*swarm),
-        "compose-exclusive": exclusive_data(*compose),
-        "stops-first": exclusive_volume_targets(service.settings, spec),
+        "exclusive": ServiceData.of(*swarm).exclusive,
+        "compose-exclusive": ServiceData.of(*compose).exclusive,
+        "stops-first": ServiceData.of(*swarm).unshared_volumes,
         "disposable": disposable_targets(*compose),
         "needed": not writes_only_disposable(*compose),
         "written": writable_mounts(spec),
@@ -113,7 +112,7 @@ def decisions(mount):
         "run-beside": _node_constraint(view, service, spec),
         "run-warns": _shared_volume_warning(view, service),
         "gap": list(_service_gaps(view, SimpleNamespace(view=view))),
-        "claimed": list(data_of(mount, service.name)),
+        "claimed": Data.behind(mount, service.name).name,
     }
 
 
@@ -141,8 +140,8 @@ tmpfs                .    .            .         .                 .           .
 image                .    .            .         .                 .           .          w      w       .
 pipe                 .    .            .         .                 .           .          w      w       .
 cluster-volume       .    .            .         .                 .           .          w      w       .
-anonymous            .    x            .         x                 .           .          x      w       .
-anonymous-cache      .    .            .         x                 .           x          .      w       .
+anonymous            .    x            .         w                 .           .          x      w       .
+anonymous-cache      .    .            .         w                 .           x          .      w       .
 named                x    x            w         w                 x           .          w      w       .
 named-cache          x    x            w         w                 x           .          w      w       .
 named-like-socket    x    x            w         w                 x           .          w      w       .

@@ -45,7 +45,7 @@ from stackd.engine.state.releases.records import content_of, record_revert, sett
 from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.exclusive_data import exclusive_data
+from stackd.engine.state.volumes.service_data import ServiceData
 
 
 class _Correction(NamedTuple):
@@ -231,7 +231,7 @@ def _may_change_dependency(view: View, service: Service, dependency: Service) ->
 
     Reinstating a background worker must not change a dependency on which visitors rely.
     """
-    if has_lost_comparison(service) and exclusive_data(view, dependency, spec_of(view, dependency.spec)):
+    if has_lost_comparison(service) and ServiceData.of(view, dependency, spec_of(view, dependency.spec)).exclusive:
         return False  # its old version has been running on that data
     return serves_visitors(view, service) or not serves_visitors(view, dependency)
 
