@@ -25,6 +25,7 @@ from stackd.gitops.layout.environments import OTHER_ENVIRONMENT, as_overlay
 from stackd.gitops.settings.file import load_settings, warn_unknown_names
 from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.diagnostics.report import format_summarized, select_for_deployment
+from stackd.spec.hazards import without_warnings_of
 from stackd.spec.load import LoadedDocument, load_document
 
 
@@ -50,7 +51,8 @@ class StackLoadResult:
 
     def notes(self) -> list[str]:
         """Format the warnings and the skipped files, for a command that goes on."""
-        warnings = select_for_deployment(self.warnings)
+        hazards = (hazard for stack in self.stacks for hazard in stack.loaded.hazards)  # the cluster reports these
+        warnings = select_for_deployment(without_warnings_of(hazards, self.warnings))
         if not warnings:
             return self.skipped_lines()
         return [format_summarized(warnings), *self.skipped_lines()]

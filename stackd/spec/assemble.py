@@ -124,6 +124,7 @@ class _Assembler:
         for root in roots:
             self.env_file_format = compose_dialect.written_text(root, "x-stackd", "env_file") or self.env_file_format
             self.env_files.overrides.add_from(root, place.environment, self._problems)
+        self.env_files.has_chosen_syntax |= bool(self.env_file_format or self._load_context.dialect)
         if self._as_compose:
             name = self._project_name(roots, place) + self._load_context.named_environment.suffix
             place = replace(place, environment=place.environment.with_default(compose_dialect.PROJECT_NAME, name))

@@ -14,6 +14,7 @@ from functools import cached_property
 from typing import Any
 
 from stackd.base.errors import Position
+from stackd.spec.hazards import Hazard
 
 ScalarValue = str | int | float | bool | None
 
@@ -76,7 +77,8 @@ class Node:
 class Scalar(Node):
     """A YAML scalar. `written` is its source text, and `plain` is True if it was unquoted.
 
-    Interpolation replaces `value` once, in place, and sets `broken` if it fails.
+    Interpolation replaces `value` once, in place, and sets `broken` if it fails. `hazards` are those of the
+    variables that it has used.
     """
 
     value: ScalarValue
@@ -85,6 +87,7 @@ class Scalar(Node):
     end_line: int
     interpolated: bool = False
     broken: bool = False
+    hazards: tuple[Hazard, ...] = ()
 
 
 @dataclass(slots=True, eq=False)

@@ -31,6 +31,7 @@ from stackd.api.views import (
 from stackd.engine.state.values import UserRole, VolumeLocation
 from stackd.engine.state.values.notices import AppliedCommit
 from stackd.spec.diff.key_positions import KeyPosition
+from stackd.spec.hazards import Hazard
 from stackd.spec.stack import StackSpec
 
 
@@ -55,6 +56,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `as_written`: don't resolve image tags to digests. `refreshes_images`: resolve all, even pinned ones.
     - `follows_tags`: resolve the tags of unchanged services too, unless they are pinned.
     - `accepted_variables`: those that services with data may take from an encrypted file that an earlier release ignored.
+    - `file_hazards`: the hazards that the loader has found, by stack.
     - `homes`: the nodes that already have the volumes' data.
     - `environment`, `suffix`: the environment that the stacks were loaded for, and the suffix that was appended to their names.
     - `preview_ns`: deploy the stacks as previews, which are removed after this time.
@@ -91,6 +93,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     """Each stack whose `revert_group` isn't `all`, with that value."""
     follows_tags: bool = False
     accepted_variables: tuple[str, ...] = ()
+    file_hazards: dict[str, tuple[Hazard, ...]] = msgspec.field(default_factory=dict)
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -127,6 +130,7 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     origins: tuple[StackOrigin, ...] = ()
     follows_tags: bool = False
     accepted_variables: tuple[str, ...] = ()
+    file_hazards: dict[str, tuple[Hazard, ...]] = msgspec.field(default_factory=dict)
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):

@@ -50,6 +50,7 @@ from stackd.manager.deploy.plan_failures import crash_outcomes, describe_revert,
 from stackd.manager.deploy.plan_ports import proxy_port_warnings
 from stackd.manager.deploy.plan_requests import describe_readiness, describe_requests, describe_stops
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.manager.views.hazards.finders import hazard_warnings
 from stackd.manager.views.images.image_lookups import lookup_warnings
 from stackd.manager.views.nodes.members import member_warnings
 from stackd.manager.views.releases.canaries import describe_planned_canary
@@ -149,6 +150,7 @@ def make_plan(
         prune=command.prune,
         warnings=(
             *orphan_warnings(orphans),
+            *hazard_warnings(after, (stack.name for stack in (touched if command.source else command.stacks))),
             *rejected_value_warnings(after, (stack.name for stack in touched), command.label),
             *_rename_warnings(services),
             *kept_object_warnings(before, states.submitted, stacks),

@@ -19,6 +19,7 @@ from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import is_rehearsal_copy
 from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.hazards.finders import hazard_problems
 from stackd.manager.views.images.image_lookups import lookup_problems
 from stackd.manager.views.images.pushed_images import pushed_image_problems
 from stackd.manager.views.nodes.disks import disk_problems
@@ -105,6 +106,7 @@ FINDERS = (
     Finder("members", lambda view, _now: member_problems(view)),
     Finder("volumes", lambda view, _now: volume_option_problems(view)),
     Finder("files outside volumes", lambda view, _now: layer_problems(view)),
+    Finder("hazards", lambda view, _now: hazard_problems(view)),
     Finder("backups", backup_problems),
     Finder("rollbacks", lambda view, _now: hold_problems(view)),
     Finder("changes by hand", lambda view, _now: healing_problems(view)),

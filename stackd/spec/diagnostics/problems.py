@@ -10,6 +10,7 @@ from collections.abc import Container, Iterable
 from dataclasses import replace
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.spec.hazards import Hazard
 
 MAX_SHOWN = 50
 """Maximum number of errors shown. A final line says how many were omitted."""
@@ -28,6 +29,8 @@ class Problems:
     """A collector for the errors and warnings found while loading a stack."""
 
     def __init__(self) -> None:
+        self.assigned_hazards: dict[tuple[str, str], tuple[Hazard, ...]] = {}
+        """The hazards of the lines of env files, by name and value. They count only where such a value reaches the stack."""
         self._kept: dict[object, Problem] = {}
         self._semantic: set[object] = set()
         self._left_out = 0

@@ -88,6 +88,10 @@ class SourceMap:
         """Return the text of each file that the stack was made from, including those that it includes or extends."""
         return list(dict.fromkeys(node.source for _, node in self._layers))
 
+    def layers(self) -> list[tuple[str, Node]]:
+        """Return each YAML tree after the key path at which it applies. A later one overrides an earlier one."""
+        return list(self._layers)
+
     def roots(self) -> list[Node]:
         return [node for prefix, node in self._layers if not prefix]
 

@@ -18,7 +18,8 @@ from stackd.base.errors import Position, StackdError
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.env.encrypted import is_encrypted
 from stackd.spec.env.env_file import warn_of_lookalike
-from stackd.spec.env.interpolate import Interpolation
+from stackd.spec.env.interpolate import UNSET, Interpolation
+from stackd.spec.hazards import Hazard
 from stackd.spec.load_context import FileText, layered
 from stackd.spec.nodes import Scalar, SourceText, shortened
 from stackd.spec.yaml.decoding import decoded, lines_of
@@ -157,6 +158,19 @@ class _Reader:
         scalar = Scalar(self._source, self._line, column, max(len(value), 1), value, value, plain=True, end_line=last)
         self._interpolation.visit(scalar)
         self._found[name] = str(scalar.value)
+        if scalar.hazards:
+            hazards = tuple(self._of_assignment(hazard, name, value) for hazard in scalar.hazards)
+            self._problems.assigned_hazards[name, self._found[name]] = hazards
+
+    def _of_assignment(self, hazard: Hazard, name: str, value: str) -> Hazard:
+        """Return the hazard of a value. An unset variable without braces isn't named, as it may be the end of a password."""
+        if hazard.choices or f"${{{hazard.subject}}}" in value:
+            return hazard
+        message = (
+            f"{self._source.file}:{self._line + 1}: a $ in the value of {shortened(name)} starts a variable that is not set"
+        )
+        choices = ("put the value in single quotes, if the $ is part of it", "set that variable")
+        return Hazard(code=UNSET, subject=shortened(name), message=message, choices=choices)
 
     def _report_error(self, what: str, hint: str, end: int) -> int:
         line = self._text[self._line_start : end]

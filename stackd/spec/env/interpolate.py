@@ -1,6 +1,6 @@
 """Interpolates variables in the values of a stack file, before the values are parsed.
 
-    $VAR ${VAR}        the variable, or "" with a warning if it is unset
+    $VAR ${VAR}        the variable; if it is unset, "" with a warning and a hazard
     ${VAR:-word}       word if the variable is unset or empty      ${VAR-word}    only if it is unset
     ${VAR:?message}    an error if it is unset or empty            ${VAR?message}
     ${VAR:+word}       word if it is set and not empty             ${VAR+word}
@@ -21,7 +21,10 @@ import msgspec
 
 from stackd.base.errors import Position
 from stackd.spec.diagnostics.problems import Problems
+from stackd.spec.hazards import Hazard
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence, shortened
+
+UNSET = "spec.variable.unset"
 
 SECTIONS = ("name", "include", "services", "networks", "volumes", "configs", "secrets", "x-stackd")
 """The top-level keys whose values are interpolated."""
@@ -162,17 +165,19 @@ class Interpolation:
         if operator == "?" and not given:
             self._required(reference, scalar)
         if operator == "" and value is None:
-            self._warn_of_unset(reference, scalar)
+            self._report_unset(reference, scalar)
+        _add_hazards(scalar, self._problems.assigned_hazards.get((reference.name, value or ""), ()))
         return self._inserted(value or "", reference)
 
-    def _warn_of_unset(self, reference: _Reference, scalar: Scalar) -> None:
+    def _report_unset(self, reference: _Reference, scalar: Scalar) -> None:
+        name = shortened(reference.name)
+        message = f'the variable "{name}" is not set, so it would be empty'
+        _add_hazards(scalar, (Hazard(code=UNSET, subject=name, message=message, choices=()),))
         if reference.name in self._unset or len(self._unset) >= MAX_UNSET_WARNINGS:
             return
         self._unset.add(reference.name)
-        message = f'the variable "{shortened(reference.name)}" is not set; defaulting to an empty string'
-        name = shortened(reference.name)
-        hint = f"add a default with ${{{name}:-value}}, or write $${name} to pass it to the container unexpanded"
-        self._problems.warning("spec.variable.unset", message, _expression_position(scalar, reference.text), hint, subject=name)
+        hint = f"set it; write ${{{name}:-}} if empty is meant; write $${name} to pass it to the container unexpanded"
+        self._problems.warning(UNSET, message, _expression_position(scalar, reference.text), hint, subject=name)
 
     def _required(self, reference: _Reference, scalar: Scalar) -> None:
         detail = self._expand(reference.word, scalar).strip()
@@ -191,6 +196,11 @@ class Interpolation:
             message = f"interpolation adds more than {MAX_GROWTH_CHARACTERS} characters to this file"
             raise _InterpolationError("spec.limit.size", message, reference.text)
         return value
+
+
+def _add_hazards(scalar: Scalar, hazards: tuple[Hazard, ...]) -> None:
+    if hazards and len(scalar.hazards) < MAX_UNSET_WARNINGS:
+        scalar.hazards = tuple(dict.fromkeys((*scalar.hazards, *hazards)))
 
 
 def _parse(text: str, start: int, depth: int) -> tuple[_Template, int]:

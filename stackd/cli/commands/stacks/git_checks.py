@@ -27,12 +27,14 @@ from stackd.gitops.trees.git_tree import GitTree
 from stackd.manager.sources.plans.empty_cluster import EmptyCluster
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
+from stackd.spec.env.interpolate import UNSET
 from stackd.spec.env.variables import UNAVAILABLE
+from stackd.spec.hazards import Hazard, without_warnings_of
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.schema_check import stack_editor_warnings
 
-_GIT_WARNINGS = ("build.base.bad", "spec.variable.commit", "spec.variable.unset", "spec.mount.read_only", UNAVAILABLE)
+_GIT_WARNINGS = ("build.base.bad", "spec.variable.commit", UNSET, "spec.mount.read_only", UNAVAILABLE)
 
 
 def check_as_source(root: Path, environment: NamedEnvironment, now: Instant, exported: Container[str]) -> StackLoadResult:
@@ -48,10 +50,11 @@ def check_as_source(root: Path, environment: NamedEnvironment, now: Instant, exp
     of_git = list(_deployment_problems(reading, now))
     problems = []
     for problem in of_git:
-        is_exported = problem.code == UNAVAILABLE and problem.subject in exported
+        is_exported = problem.code in (UNAVAILABLE, UNSET) and problem.subject in exported
         problems.append(_from_git(replace(problem, severity="warning") if is_exported else problem))
     editor_warnings = (relative_to_root(root, warning) for warning in stack_editor_warnings(reading.found.stacks))
-    problems += [warning for warning in (*result.warnings, *editor_warnings) if warning not in of_git]
+    warnings = without_warnings_of(_hazards(reading), result.warnings)
+    problems += [warning for warning in (*warnings, *editor_warnings) if warning not in of_git]
     problems += map(reading.located, review_checkout(reading))
     return replace(result, problems=tuple(problems))
 
@@ -73,6 +76,10 @@ def git_source_warnings(root: Path, known: Sequence[Problem], environment: Named
             yield _from_git(replace(problem, severity="warning"))
 
 
+def _hazards(reading: CheckoutReading) -> list[Hazard]:
+    return [hazard for stack in reading.found.stacks for hazard in stack.hazards]
+
+
 def _from_git(problem: Problem) -> Problem:
     return replace(problem, message=f"from git: {problem.message}")
 
@@ -83,10 +90,12 @@ def _deployment_problems(reading: CheckoutReading, now: Instant) -> Iterator[Pro
     errors = reading.found.all_errors
     if enclosing_source(reading.folder)[0] != Path(os.path.abspath(reading.folder)):
         errors = tuple(error for error in errors if not error.code.startswith("environment."))  # those settings list them
+    warnings = (warning for stack in stacks for warning in stack.warnings if warning.code in _GIT_WARNINGS)
     problems = (
         *(with_ignored_copy(reading, error) for error in errors),
         *_refusals(reading.tree, stacks, reading.environment, now),
-        *(warning for stack in stacks for warning in stack.warnings if warning.code in _GIT_WARNINGS),
+        *(error for stack in stacks for error in stack.hazard_errors()),
+        *without_warnings_of(_hazards(reading), warnings),
         *(warning for stack in stacks for warning in missing_secret_warnings(stack)),
         *(warning for stack in stacks for warning in _host_access(stack)),
     )

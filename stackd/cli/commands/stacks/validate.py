@@ -23,6 +23,7 @@ from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.diagnostics.report import format_problems, format_summarized, problem_record
+from stackd.spec.hazards import without_warnings_of
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.schema_check import editor_warnings, stack_editor_warnings
@@ -112,6 +113,7 @@ def _stack_problems(stacks: Sequence[LoadedStack], environment: NamedEnvironment
     cluster = EmptyCluster(now)
     for stack in stacks:
         yield from stack.unsupported_keys()
+        yield from stack.hazard_errors()
         yield from cluster.refusals([stack], environment).values()
     yield from stack_editor_warnings(stacks)
 
@@ -137,7 +139,8 @@ def _check(
         findings = StackLoadResult(0, (), (), {})
     environment = named_environment(selection)
     own = _stack_problems([stack.loaded for stack in findings.stacks], environment, invocation.now())
-    problems = [*findings.problems, *own, *settings_problems(selection, findings)]
+    hazards = (hazard for stack in findings.stacks for hazard in stack.loaded.hazards)
+    problems = [*without_warnings_of(hazards, findings.problems), *own, *settings_problems(selection, findings)]
     if from_git:  # no source has the other options, so the files are checked both with and without them
         problems += _unknown(_check_as_source(invocation, selection, roots, ()).problems, [*problems, *(known or ())])
         return replace(findings, problems=tuple(problems))

@@ -44,4 +44,4 @@ def test_one_warning_names_all_variables_that_get_the_same_advice():
       web: {image: web, environment: {DB_PASSWORD: hunter22, URL: 'sql://a:hunter22@db', A: $FIRST, B: $SECOND}}
     """)
     assert secrets.endswith("DB_PASSWORD looks like a secret stored in plain text (also ROOT_PASSWORD, URL)")
-    assert unset == 'the variable "FIRST" is not set; defaulting to an empty string (also SECOND)'
+    assert unset == 'the variable "FIRST" is not set, so it would be empty (also SECOND)'

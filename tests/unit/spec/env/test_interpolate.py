@@ -77,7 +77,7 @@ def test_unset_variable_expands_to_empty_with_a_warning() -> None:
     loaded = load(service_file("user: 'a${NONE}'"), environment=ENVIRONMENT)
     assert loaded.spec.services[0].task.container.user == "a"
     (warning,) = loaded.warnings
-    hint = "add a default with ${NONE:-value}, or write $$NONE to pass it to the container unexpanded"
+    hint = "set it; write ${NONE:-} if empty is meant; write $$NONE to pass it to the container unexpanded"
     hint += "; to keep a secret value in git, run `stackd secret edit shop/.env.enc`"
     assert (warning.code, warning.hint) == ("spec.variable.unset", hint)
 

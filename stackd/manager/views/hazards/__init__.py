@@ -1,0 +1,5 @@
+"""Finds the hazards of a stack's definition, whether it runs or is about to be deployed. Read-only.
+
+- `definitions`: the one form of a stack that finders read.
+- `finders`: the list of finders, and the hazards of what runs.
+"""

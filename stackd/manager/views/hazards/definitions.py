@@ -1,0 +1,50 @@
+"""The one form of a stack that the finders of hazards read, made from a manifest or from the services that run."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from stackd.base.ids import SpecDigest
+from stackd.engine.state.model import SpecRow
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.view import View
+from stackd.spec.names import scoped
+from stackd.spec.stack import ServiceSettings, TaskSpec
+
+
+class DefinedService(NamedTuple):
+    """One service of a definition. `name` has no stack prefix, as in the stack file."""
+
+    name: str
+    task: TaskSpec
+    settings: ServiceSettings
+
+
+class Definition(NamedTuple):
+    """One version of a stack. `source` is "" for a stack that is applied by hand."""
+
+    stack: str
+    source: str
+    services: tuple[DefinedService, ...]
+
+
+def definition_of(view: View, manifest: StackManifest, new_specs: Mapping[SpecDigest, SpecRow]) -> Definition:
+    """Return the definition in a manifest. `new_specs` has the task specs that the cluster may not have stored yet."""
+    services = []
+    for service in manifest.services:
+        row = new_specs.get(service.spec) or view.specs.get(service.spec)
+        if row is not None:
+            services.append(DefinedService(service.name, row.spec, service.settings))
+    return Definition(manifest.name, manifest.owner.source, tuple(services))
+
+
+def running_definition(view: View, name: str) -> Definition:
+    """Return a stack as it runs, with its changes by hand. One that isn't deployed has no services."""
+    services = []
+    for service in view.services_of_stack(name):
+        row = view.specs.get(service.submitted.spec)
+        if row is not None and not service.removing:
+            services.append(DefinedService(service.name.removeprefix(scoped(name, "")), row.spec, service.submitted.settings))
+    stack = view.stacks.get(name)
+    return Definition(name, stack.owner.source if stack is not None else "", tuple(services))

@@ -1,0 +1,50 @@
+"""The finders of hazards, and the hazards of what runs.
+
+To stop a new kind of hazard, write a function that finds it in a definition, and add it to `FINDERS`. The gate, `plan` and
+`status` then all know it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from stackd.api.views import KNOW, ProblemView, WarningView
+from stackd.engine.state.view import View
+from stackd.manager.views.hazards.definitions import Definition, running_definition
+from stackd.spec.hazards import Hazard, distinct
+
+Finder = Callable[[View, Definition], Iterable[Hazard]]
+"""A pure function of the present state and one version of a stack."""
+
+FINDERS: tuple[Finder, ...] = ()
+
+
+def hazards_of(view: View, definition: Definition) -> list[Hazard]:
+    return [hazard for find in FINDERS for hazard in find(view, definition)]
+
+
+def running_hazards(view: View, name: str) -> tuple[Hazard, ...]:
+    """Return the hazards that a stack runs with. A source reports those of its stacks' files itself."""
+    stack = view.stacks.get(name)
+    if stack is None or stack.preview is not None:
+        return ()
+    hazards = hazards_of(view, running_definition(view, name))
+    if not stack.owner.source:
+        hazards += stack.file_hazards or ()
+    return tuple(distinct(hazards))
+
+
+def hazard_warnings(view: View, stacks: Iterable[str]) -> Iterator[WarningView]:
+    for stack in stacks:
+        for hazard in running_hazards(view, stack):
+            yield WarningView(message=f"{stack}: {hazard.message}", hint=hazard.hint)
+
+
+def hazard_problems(view: View) -> Iterator[ProblemView]:
+    calls = {stack.name: (stack.name,) for stack in view.stacks.values()}
+    for stack, hazards in view.memoized(running_hazards, calls).items():
+        for hazard in hazards:
+            what = f"{stack}: {hazard.message}"
+            yield ProblemView(
+                level=KNOW, kind="hazard", code=hazard.code, subject=stack, stack=stack, what=what, next=hazard.hint
+            )

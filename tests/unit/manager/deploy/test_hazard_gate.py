@@ -1,0 +1,161 @@
+"""A change that introduces a hazard is stopped, in the same way from every origin. One that runs blocks nothing."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from unittest.mock import patch
+
+import pytest
+
+from stackd.base.errors import StackdError
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.manager.views.hazards import finders
+from stackd.spec.hazards import Hazard
+from tests.explore import virtual_cli
+from tests.explore.world import Command
+from tests.support.builders.live_manager import ANN, play
+from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.spec import load
+
+NOT_SET = 'the variable "PASSWORD" is not set'
+
+
+def shop(image: str = "web:1", keys: str = "command: [run, '${PASSWORD}']", rest: str = "") -> str:
+    return f"name: shop\nservices:\n  web: {{image: '{image}', {keys}}}\n{rest}"
+
+
+def running(manager):
+    return manager.view.specs[manager.view.service_named("shop_web").submitted.spec].spec.container
+
+
+def status(source):
+    (row,) = source.manager.view.source_statuses.values()
+    return row
+
+
+@pytest.fixture
+def run(tmp_path):
+    async def run(manager, *words, text=None, dotenv=None):
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        if text is not None:
+            (tmp_path / "stack.yaml").write_text(text)
+            (tmp_path / ".env").write_text(dotenv or "")
+            words += ("-f", str(tmp_path / "stack.yaml"))
+        command = Command(list(words))
+        await virtual_cli.run_command(command, SimpleNamespace(call=lambda *given: manager.calls.call(*given, ANN)))
+        await manager.settle()
+        return command
+
+    return run
+
+
+@pytest.mark.parametrize("words", [("apply", "--detach", "--yes"), ("plan",), ("validate",)])
+def test_every_command_reports_all_hazards_of_a_new_stack_once(run, words):
+    async def story(manager):
+        command = await run(manager, *words, text=shop(keys="command: [run, '${PASSWORD}'], user: '${OWNER}'"))
+        assert command.exit_code in (1, 3), command.output
+        assert command.output.count("[spec.variable.unset]") == 2, command.output
+        assert f"error[spec.variable.unset]: {NOT_SET}" in command.output
+        assert command.output.count('"OWNER" is not set') == 1
+        assert "write ${PASSWORD:-} if empty is meant" in command.output
+        assert not manager.view.stacks
+
+    play(story)
+
+
+def test_apply_stops_when_a_variable_is_lost_and_keeps_the_tasks(run):
+    async def story(manager):
+        await run(manager, "apply", "--detach", text=shop(), dotenv="PASSWORD=one")
+        tasks = set(manager.view.tasks.keys())
+        assert NOT_SET in (await run(manager, "apply", "--detach", text=shop("web:2"))).output
+        assert set(manager.view.tasks.keys()) == tasks
+        assert running(manager).command == ("run", "one")
+
+    play(story)
+
+
+def test_value_that_equals_the_deployed_one_passes_and_is_then_a_problem(run):
+    async def story(manager):
+        await run(manager, "apply", "--detach", text=shop(), dotenv="PASSWORD=")
+        command = await run(manager, "apply", "--detach", text=shop("web:2"))
+        assert (command.exit_code, running(manager).image) == (0, "web:2"), command.output
+        assert NOT_SET in (await run(manager, "status")).output
+        longer = shop("web:2", "command: [run, '${PASSWORD}', -v]")
+        assert (await run(manager, "apply", "--detach", text=longer)).exit_code == 0
+        await run(manager, "apply", "--detach", text=longer, dotenv="PASSWORD=one")
+        assert "PASSWORD" not in (await run(manager, "status")).output
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("keys", "changed", "stops"),
+    [
+        ("environment: {A: '${PASSWORD}'}", "environment: {A: '${PASSWORD}', B: two}", False),
+        ("environment: {A: '${PASSWORD}'}", "environment: {A: '${PASSWORD}', B: '${PASSWORD}'}", True),
+        ("command: [run, '${PASSWORD}']", "command: [run, '${PASSWORD}'], user: app", False),
+        ("labels: {a: 'x${PASSWORD}'}", "labels: {a: 'x${PASSWORD}', b: two}", False),
+        ("labels: {a: one}", "labels: {a: 'x${PASSWORD}'}", True),
+        ("deploy: {labels: ['a.b=one']}", "deploy: {labels: ['a.b=x${PASSWORD}']}", True),
+        ("healthcheck: {test: 'ping one'}", "healthcheck: {test: 'ping ${PASSWORD}'}", True),
+        ("x-stackd: {route: 'a.example.com:80'}", "x-stackd: {route: 'a${PASSWORD}.example.org:80'}", True),
+        ("ports: ['8080:80']", "ports: ['80${PASSWORD}:80']", True),
+    ],
+)
+def test_stack_that_was_deployed_without_the_gate_is_compared_by_value(run, keys, changed, stops):
+    async def story(manager):
+        await manager.apply(load(shop(keys=keys), files={}, environment={}).spec)
+        command = await run(manager, "apply", "--detach", text=shop("web:2", changed))
+        assert (command.exit_code != 0, running(manager).image) == (stops, "web:1" if stops else "web:2"), command.output
+
+    play(story)
+
+
+def test_rollback_to_a_release_with_a_hazard_is_not_stopped(run):
+    async def story(manager):
+        await manager.apply(load(shop(), files={}, environment={}).spec)
+        await manager.settle()
+        await run(manager, "apply", "--detach", text=shop(), dotenv="PASSWORD=one")
+        assert (await run(manager, "rollback", "shop", "--detach", "--yes")).exit_code == 0
+        assert running(manager).command == ("run", "")
+
+    play(story)
+
+
+def test_source_skips_only_the_stack_with_hazards_and_names_them_all():
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        await source.push({"shop.yaml": shop(), ".env": "PASSWORD=one", "blog.yaml": app("blog:1")})
+        changed = shop("web:2", "command: [run, '${PASSWORD}'], env_file: web.env")
+        source.commit({"shop.yaml": changed, ".env": None, "web.env": 'A="x"', "blog.yaml": app("blog:2")})
+        assert NOT_SET in repr(await source.plan())
+        with pytest.raises(StackdError, match="skipped stack shop"):
+            await source.push({})
+        assert source.images() == {"shop": "web:1", "blog": "blog:2"}
+        assert NOT_SET in status(source).error
+        assert "web.env:1: Swarm takes the value of A literally" in status(source).error
+
+        await source.push({".env": "PASSWORD=", ".stackd.yaml": "env_file: compose"})
+        assert (source.images()["shop"], running(manager).env, status(source).error) == ("web:2", ("A=x",), "")
+
+    play(story)
+
+
+def test_finder_stops_a_new_hazard_but_not_a_change_beside_one_that_runs(run):
+    def find_root(_view, definition):
+        for service in definition.services:
+            if service.task.container.user == "root":
+                yield Hazard(code="test.root", subject=service.name, message=f"{service.name} is root", choices=("no", "yes"))
+
+    async def story(manager):
+        await run(manager, "apply", "--detach", text=shop(keys="user: root"))
+        with patch.object(finders, "FINDERS", (find_root,)):
+            assert (await run(manager, "apply", "--detach", text=shop("web:2", "user: root"))).exit_code == 0
+            assert "web is root" in (await run(manager, "status")).output
+            second = shop("web:2", "user: root", "  job: {image: 'web:2', user: root}")
+            refused = await run(manager, "apply", "--detach", text=second)
+        assert ("job is root" in refused.output, "web is root" in refused.output) == (True, False)
+        assert manager.view.service_named("shop_job") is None
+
+    play(story)
