@@ -31,6 +31,7 @@ from stackd.engine.slots.jobs.attempts import next_review
 from stackd.engine.slots.nodes.silent_peers import release_wait, replaces_working_task
 from stackd.engine.slots.nodes.stranded import may_strand
 from stackd.engine.slots.nodes.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
+from stackd.engine.slots.ordering.recovery_order import is_failure_excused
 from stackd.engine.slots.ordering.stop_order import may_delay_eviction, stays_for_database, waits_for_dependents
 from stackd.engine.slots.readiness import is_running_and_healthy, takes_over_at
 from stackd.engine.slots.restart_attempts import (
@@ -271,6 +272,8 @@ def _may_replace(slots: SlotSet, slot: Slot, task: Task) -> bool:
 
     Replacing a task with an outdated spec counts as another attempt of the current spec.
     """
+    if is_failure_excused(slots.draft, slots.service, task):
+        task = msgspec.structs.replace(task, restarts=())
     last = None if slots.wanted.is_up_to_date(task) else last_attempt(slots.draft, slots.service, slot)
     return may_restart(slots.draft, task) and (last is None or may_restart(slots.draft, last))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.time import SECOND, Duration, Instant
+from stackd.engine.slots.ordering.recovery_order import is_failure_excused
 from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.slots import Slot
 from stackd.engine.state.model import Service, Task
@@ -12,6 +13,9 @@ from stackd.engine.state.view import View
 
 BOOT_TIME = Duration(5 * SECOND)
 """The part of a restart delay that counts as over once a host has booted (design/releases)."""
+
+DEPENDENCY_RETRY_TIME = Duration(10 * SECOND)
+"""The limit of a growing restart delay after an excused failure, so that a service follows its dependency soon."""
 
 
 def failure_count(view: View, service: Service, task: Task) -> int:
@@ -27,6 +31,8 @@ def short_runs_after(view: View, service: Service, task: Task) -> int:
 def delay_after(view: View, service: Service, task: Task) -> Duration:
     """Return how long the replacement of `task` waits before it starts."""
     limit = service.settings.max_restart_delay_ns
+    if is_failure_excused(view, service, task):
+        limit = min(limit, DEPENDENCY_RETRY_TIME)
     delay = restart_delay(restart_policy_of(view, task), limit, short_runs_after(view, service, task))
     if view.status_of(task.id).was_found_interrupted and not task.network_task:  # that one's end may not be reported yet
         return Duration(max(0, delay - BOOT_TIME))
@@ -35,11 +41,11 @@ def delay_after(view: View, service: Service, task: Task) -> Duration:
 
 def attempts_after(view: View, service: Service, task: Task) -> tuple[Instant, ...]:
     """Return the restart timestamps, including now, that count toward `max_attempts` for the replacement of `task`. A spec
-    change resets them, and neither planned work nor a host's shutdown adds one.
+    change resets them, and planned work, a host's shutdown or an unhealthy dependency adds none.
     """
     if task.spec != service.spec:
         return ()
-    if task.is_displaced or view.status_of(task.id).is_interrupted:
+    if task.is_displaced or view.status_of(task.id).is_interrupted or is_failure_excused(view, service, task):
         return task.restarts
     return counted_restarts(restart_policy_of(view, task), (*task.restarts, view.now), view.now)
 
