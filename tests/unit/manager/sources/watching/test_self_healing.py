@@ -15,6 +15,7 @@ from stackd.base.formatting import format_time
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit import inputs
 from stackd.engine.state.model import SpecRow
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.source_previews import PreviewOrigin, PreviewSettings
 from stackd.gitops.settings.file import read_settings
 from stackd.manager.sources.deciding.drift_correction import repair_command
@@ -253,6 +254,27 @@ async def repaired_release(source):
     await source.scale(replicas=0)
 
 
+async def fail(source):
+    for task in source.manager.tasks():
+        if task.desired is TaskState.RUNNING:
+            status = replace(source.manager.view.status_of(task.id), state=TaskState.FAILED, error="exit 1")
+            await source.manager.submit(inputs.ReportTasks(node_id=task.node_id, statuses=(status,)))
+
+
+async def repaired_after_scaling(source):
+    await source.scale()
+    await asyncio.sleep(20)
+    await fail(source)
+    await source.edit(image="v9")
+
+
+async def repaired_after_another_change(source):
+    await source.edit(image="v8")
+    await asyncio.sleep(20)
+    await fail(source)
+    await source.edit(image="v9")
+
+
 async def upgraded_database(source):
     await source.edit("db_web", image="v2")
 
@@ -281,6 +303,8 @@ async def removed_job(source):
         (paused, "shop", "the update of shop_web is paused"),
         (rolled_back_and_restarted, "shop", "shop_web was rolled back, or was failing before the change"),
         (rolled_back_to_another_change, "shop", "shop_web was rolled back"),
+        (repaired_after_scaling, "shop", "shop_web was rolled back, or was failing before the change"),
+        (repaired_after_another_change, "shop", "shop_web was rolled back, or was failing before the change"),
         (repaired_release, "shop", "the stack's release has not converged"),
         (upgraded_database, "db", "db_web would start on data that a later version has opened"),
         (other_volume, "shop", "a data mount of shop_web would change"),
