@@ -60,6 +60,8 @@ class HotfixBuilds(Message, frozen=True, kw_only=True):
 
 class SourceWaitsRequest(Message, frozen=True, kw_only=True):
     sources: tuple[str, ...]
+    in_grace: bool = False
+    """Instead of `sources`, ask for the directories that hold changes back until a grace period ends."""
 
 
 class SourceWaitsView(View, frozen=True, kw_only=True):

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence, Set
 from dataclasses import replace
 
 from stackd.base.errors import Position, Problem
 from stackd.gitops.settings.file import SETTINGS_FILE, SourceSettings
 from stackd.gitops.settings.patterns import matches, pattern_for
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.spec.load import LoadedStack
 
 _BACKUP_NAME = re.compile(
     r"""
@@ -24,6 +25,9 @@ _BACKUP_NAME = re.compile(
     """,
     re.IGNORECASE | re.VERBOSE,
 )
+
+_PLAIN_NAME = re.compile(r"[\w-]+")
+"""A name that a stack could have. `shop.bak` is a backup even after `shop` is gone."""
 
 _BACKUP_SUFFIX = re.compile(r"[_-]*(bak|bkp|old|orig|copy|backup|save)[\d_-]*")
 """The ending that such a path adds to a stack's name. A name has no dots, spaces or parentheses."""
@@ -38,12 +42,12 @@ def without_backup_copies(snapshot: SourceSnapshot, deployed: Collection[str]) -
     """Return a snapshot with a warning in place of each such stack, unless it is `deployed` or the settings ask for it."""
     copies = {}
     known = {*deployed, *snapshot.stack_names()}
+    paths = [*(stack.file for stack in snapshot.stacks), *(stack.file for stack in snapshot.broken)]
     for stack in snapshot.stacks:
-        name = _backup_name(stack.file)
-        if not name or stack.spec.name in deployed or _is_asked_for(stack.file, name, snapshot.settings):
+        if stack.spec.name in deployed:
             continue
-        may_be_meant = name == stack.spec.name  # such as `s3-copy`, while no stack could be called `shop.bak`
-        if not may_be_meant or any(is_backup_of(name, original) for original in known):
+        name = _backup_name(stack, known, paths)
+        if name and not _is_asked_for(stack.file, name, snapshot.settings):
             copies[stack.file] = name
     if not copies:
         return snapshot
@@ -54,10 +58,25 @@ def without_backup_copies(snapshot: SourceSnapshot, deployed: Collection[str]) -
     )
 
 
-def _backup_name(path: str) -> str:
-    """Return the folder, or the file's name without its suffix, that is named like a backup, or ""."""
-    names = posixpath.splitext(path)[0].split("/")
-    return next(filter(_BACKUP_NAME.fullmatch, names), "")
+def _backup_name(stack: LoadedStack, known: Set[str], paths: Sequence[str]) -> str:
+    """Return the folder of a stack, or its file's name without the suffix, that is a backup, or "".
+
+    A name that may be meant, such as `s3-copy`, needs its original: another stack's name, or a path beside it.
+    """
+    names = _names_in(stack.file)
+    for depth, name in enumerate(names):
+        if not _BACKUP_NAME.fullmatch(name):
+            continue
+        if not _PLAIN_NAME.fullmatch(name):
+            return name
+        beside = {other[depth] for other in map(_names_in, paths) if other[depth:] and other[:depth] == names[:depth]}
+        if any(is_backup_of(name.lower(), original.lower()) for original in beside | (known - {stack.spec.name})):
+            return name
+    return ""
+
+
+def _names_in(path: str) -> list[str]:
+    return posixpath.splitext(path)[0].split("/")
 
 
 def _is_asked_for(path: str, name: str, settings: SourceSettings) -> bool:

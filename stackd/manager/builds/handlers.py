@@ -33,10 +33,17 @@ CHECK_SECONDS = 8.0
 
 
 class BuilderHandlers:
-    def __init__(self, view: Callable[[], View], session_of: SessionLookup, progress: BuildProgress) -> None:
+    def __init__(
+        self,
+        view: Callable[[], View],
+        session_of: SessionLookup,
+        progress: BuildProgress,
+        sources_in_grace: Callable[[], list[str]] = list,
+    ) -> None:
         self._view = view
         self._session_of = session_of
         self._progress = progress
+        self._sources_in_grace = sources_in_grace
 
     @handles(api.BUILD_OUTPUT)
     async def output(self, request: api.BuildOutputRequest, caller: Caller) -> api.BuildOutput:
@@ -49,7 +56,8 @@ class BuilderHandlers:
     @handles(api.SOURCE_WAITS)
     async def source_waits(self, request: api.SourceWaitsRequest, caller: Caller) -> api.SourceWaits:
         view = self._view()
-        sources = filter(None, map(view.sources.get, dict.fromkeys(request.sources)))
+        names = self._sources_in_grace() if request.in_grace else request.sources
+        sources = filter(None, map(view.sources.get, dict.fromkeys(names)))
         return api.SourceWaits(items=tuple(self._progress.add_to_source(source_waits_view(view, source)) for source in sources))
 
     @handles(api.HOTFIX_BUILDS)

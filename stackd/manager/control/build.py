@@ -142,7 +142,7 @@ class Control(DaemonHandlers):
             CommitHandlers(writer, planner, last_snapshot),
             BuildHandlers(writer, record_image, last_snapshot),
             BuildLogHandlers(view, session_of),
-            BuilderHandlers(view, session_of, builds),
+            BuilderHandlers(view, session_of, builds, sources.sources_in_grace),
             RegistryHandlers(view, execute, sealer),
             NotificationHandlers(view, execute, sealer, off_loop),
             DockerApiHandlers(writer, identity.node_id, execute, objects, tags),

@@ -45,6 +45,10 @@ class SourceControl(Protocol):
         """Return the time of this manager's last poll of each git or directory source."""
         ...
 
+    def sources_in_grace(self) -> list[str]:
+        """Return the directory sources that hold changes back until a grace period ends."""
+        ...
+
     async def stop_sources(self) -> None:
         """Stop polling all git and directory sources, before the stacks are taken down."""
         ...

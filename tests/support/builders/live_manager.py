@@ -91,6 +91,9 @@ class MemorySources:
     def last_polls(self) -> dict[str, Instant]:
         return dict(self.polls)
 
+    def sources_in_grace(self) -> list[str]:
+        return []
+
     async def stop_sources(self) -> None:
         self.stopped = True
 

@@ -25,6 +25,7 @@ from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, timeout_option, wait_options
 from stackd.cli.render.results import report, result_option
 from stackd.cli.targets import Needs, Resolver, Target, complete_target, hint_with, names_for
+from stackd.cli.wait.directory_grace import outlast_grace
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.rollout import wait_for
@@ -160,6 +161,7 @@ def wait(invocation: Invocation, names: tuple[str, ...], timeout: Duration) -> N
     the latest change has failed or is paused, or the service is stopped, and 6 if it was rolled back.
     """
     with invocation.daemon() as daemon:
+        timeout = outlast_grace(invocation, daemon, names, timeout)
         resolver = Resolver(daemon)
         active = (one for one in resolver.services if not one.stopped and not (one.runs and one.runs.one_off_of))
         services = _services_of(resolver.require_all(names)) if names else list(active)

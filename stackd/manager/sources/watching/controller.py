@@ -135,6 +135,10 @@ class SyncController(ABC):
         """Return the time at which each source was last polled."""
         return {name: poller.watcher.polled_at for name, poller in self._pollers.items() if poller.watcher.polled_at}
 
+    def sources_in_grace(self) -> list[str]:
+        """Return the directory sources that hold changes back until a grace period ends."""
+        return [name for name, poller in self._pollers.items() if poller.watcher.is_in_grace]
+
     async def stop_sources(self) -> None:
         """Stop all sync loops for good, and wait until their polls have ended."""
         self._stopped.set()

@@ -30,6 +30,20 @@ def test_a_valid_stack_name_is_a_backup_only_beside_its_original(name):
     assert not is_deployed(f"{name}/compose.yaml", deployed=["shop"])
 
 
+@pytest.mark.parametrize(
+    ("files", "deployed"),
+    [
+        ({"customers-old/acme/compose.yaml": app()}, {"acme"}),
+        ({"offsite-copy/compose.yaml": "name: offsite\n" + app()}, {"offsite"}),
+        ({"customers-old/acme/compose.yaml": app(), "customers/beta/compose.yaml": app()}, {"beta"}),
+        ({"a/customers-old/acme/compose.yaml": app(), "b/customers/beta/compose.yaml": app()}, {"acme", "beta"}),
+    ],
+)
+def test_a_folder_is_a_backup_only_beside_its_original(files, deployed):
+    snapshot = StackReader({}).read(text_tree(files), "ops").snapshot("one")
+    assert {stack.spec.name for stack in without_backup_copies(snapshot, ()).stacks} == deployed
+
+
 @pytest.mark.parametrize("name", ["backup", "db-backup", "gold", "old", "copyparty", "shop-2", "old-shop", "kodbak"])
 def test_other_names_are_deployed(name):
     assert is_deployed(f"{name}/compose.yaml")
