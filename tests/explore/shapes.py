@@ -442,8 +442,8 @@ def _with_usual_site():
     """Yield routed services whose reverts compare the two versions, and one whose grace period grows."""
     usual = {"is_usual": True, "has_route": True, "has_check": False}
     expected = {"order": "start-first", "failure_action": "rollback", "reverts": True}
+    yield _small("compared", "worker-crash new-leader", has_worker=True, **usual, **expected)
     operations = "old-errors worker-crash new-leader"
-    yield _small("compared", operations, has_worker=True, **usual, **expected)
     yield _small("compared.ready", operations, has_worker=True, declares_request=True, **usual, **expected)
     yield _small("grace", "longer-grace new-leader", has_volume=True, ignores_signal=True, **usual)
 

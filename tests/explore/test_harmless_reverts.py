@@ -15,7 +15,7 @@ SCENARIOS = {
     "application new-password stack-rollback": "a rollback returns the services that have stayed",
     "application one-way": "web keeps the new version if the old one doesn't start",
     "application one-way kill-task": "the version that serves after a failed revert is restarted",
-    "compared old-errors": "web gets the new version if the old one answers only with errors",
+    "compared.ready old-errors": "web gets the new version if the old one answers only with errors",
     "compared.ready old-errors 30+new-leader": "a new leader continues the comparison",
     "compared worker-crash": "an old version that answers stays",
     "returning shared-crash 9+shared-crash": "a second bad push doesn't make the first one's worker a target",

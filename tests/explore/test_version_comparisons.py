@@ -50,7 +50,7 @@ class Shop(Site):
         loop = asyncio.get_running_loop()
         if container.image in self.crashing:
             loop.call_later(self.crash_seconds, lambda: container.running and host.end(container, 1))
-        elif container.image == "migrate:1":
+        elif container.image.startswith("migrate:"):
             loop.call_later(1, host.end, container, 0)
 
     def load_slowly(self, image, seconds=30):
@@ -301,7 +301,7 @@ def test_the_new_version_stays_if_another_old_version_crashes_until_its_deadline
     async def story(site, release):
         site.crash_seconds = 20
         site.crashing.add("exporter:1")
-        await release()
+        await release(code=5)
         assert site.images() == ["web:2"], "the command has ended before the comparison"
         await asyncio.sleep(900)
         assert site.images() == ["web:2"]
@@ -318,3 +318,43 @@ def test_a_command_does_not_wait_for_a_reinstatement_that_has_met_an_internal_er
         assert site.releases() == 3
 
     play(story, "/up", exporter=SLOW_TO_PROVE)
+
+
+def test_a_guessed_request_is_not_repeated_within_a_round():
+    async def story(site, release):
+        site.crash_seconds = 20
+        await release()
+        assert site.images() == ["web:2"]
+        assert site.requests.count(("web:2", "/")) == 2
+
+    play(story, None, exporter=SLOW_TO_PROVE)
+
+
+@pytest.mark.parametrize(("migrates", "image"), [(False, "web:1"), (True, "web:2")])
+def test_nothing_is_guessed_after_a_revert_that_leaves_nothing_new(migrates, image):
+    async def story(site, _release):
+        site.crash_seconds = 20
+        site.answers = {"web:1": always(500), "web:2": always(200)}
+        await site.apply(shop(2, None, **keys).replace("db:2", "db:1"), "--timeout", "20m", code=6)
+        assert (site.images(), bool(site.requests)) == ([image], migrates)
+
+    keys = {"exporter": SLOW_TO_PROVE}
+    if migrates:
+        keys |= {"web": MIGRATED, "migrate": JOB | {"depends_on": ["db"]}}
+    play(story, None, **keys)
+
+
+def test_a_revert_exits_with_5_while_another_stack_of_its_deployment_is_down(tmp_path):
+    async def main():
+        site = Shop()
+        site.crashing = {"db:2", "exporter:2"}
+        async with site.running():
+            for version, code in ((1, 0), (2, 5)):
+                (tmp_path / "blog.yaml").write_text(json.dumps({"services": {"api": {"image": f"exporter:{version}"}}}))
+                store = {"services": {"db": {"image": f"db:{version}", **DATA}}, "volumes": {"data": {}}}
+                (tmp_path / "store.yaml").write_text(json.dumps(store))
+                result = await site.expect(code, site.run("apply", "-f", str(tmp_path), "--timeout", "20m"))
+            assert "may be down: store_db" in " ".join(result.output.split())
+            assert "exporter:1" in {process.container.image for process in site.processes()}
+
+    run(main())

@@ -23,6 +23,7 @@ class ServiceResultView(View, frozen=True, kw_only=True):
     - `runs`: new | previous | both | nothing; unchanged if the release has left its program alone; job for a job.
     - `update`: proceeds or returns while it changes by itself, towards the failed release or away from it; waits if it may
       change later, and `obstacle` says what holds it up; otherwise "".
+    - `may_be_down`: the release has changed it, and it has no task that is known to work, although it should.
     """
 
     service: str
@@ -30,6 +31,7 @@ class ServiceResultView(View, frozen=True, kw_only=True):
     runs: str
     update: str = ""
     obstacle: str = ""
+    may_be_down: bool = False
 
     @property
     def is_changing(self) -> bool:

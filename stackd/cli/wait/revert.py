@@ -13,7 +13,7 @@ from stackd.base.remedies import Remedy, RemedyKind
 from stackd.cli.core.errors import RolledBack, RolloutError
 from stackd.cli.core.invocation import Daemon
 from stackd.cli.wait.results import verdicts
-from stackd.cli.wait.service_results import add_service_results
+from stackd.cli.wait.service_results import add_service_results, fail_if_down
 from stackd.cli.wait.verdict import RolloutExpectation, without_superseded
 from stackd.cli.wait.waiter import Report
 
@@ -53,7 +53,7 @@ class FailedDeployment:
         return Report.of_services(services, (*verdicts(services, returning), *without_superseded(others)))
 
     def final_error(self, error: RolloutError, ending: EndingView, results: Sequence[ServiceResultView]) -> RolloutError:
-        """Return RolledBack if the deployment is reverted, and otherwise `error`. Either says what is left of it."""
+        """Return the error that says what is left of a deployment: RolledBack if it is reverted, and no service is down."""
         if self._failed is not None and self._revert is not None:
             error = self._revert_error(self._failed, self._revert)
         elif ending.revert:
@@ -63,7 +63,7 @@ class FailedDeployment:
             error = reverted
         self.add_unfinished_revert(error)
         add_service_results(error, results, self._failed.remains if self._failed is not None else ())
-        return error
+        return fail_if_down(error)
 
     def add_unfinished_revert(self, error: RolloutError) -> None:
         """Say in an error that the previous version isn't back, if that is so."""

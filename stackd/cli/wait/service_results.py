@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from stackd.api.control.revisions import RemainsView, rollback_step
 from stackd.api.views import ServiceResultView, describe_services
-from stackd.cli.core.errors import RolloutError
+from stackd.cli.core.errors import RolledBack, RolloutError, RolloutFailed
 
 
 def add_service_results(error: RolloutError, results: Sequence[ServiceResultView], remains: Sequence[RemainsView] = ()) -> None:
@@ -20,3 +20,15 @@ def add_service_results(error: RolloutError, results: Sequence[ServiceResultView
             error.add_note(rollback_step(part.rollback, all_services=True, has_newer_data=part.has_newer_data))
         for advice in part.advice:
             error.add_note(advice)
+
+
+def fail_if_down(error: RolloutError) -> RolloutError:
+    """Turn the error of a rollback into that of a failure if one of its services may be down. Exit code 6 says that none is."""
+    down = [result.service for result in error.services if result.may_be_down]
+    if not down or not isinstance(error, RolledBack):
+        return error
+    failure = RolloutFailed("rollout.failed", "")
+    vars(failure).update(vars(error), code=failure.code)
+    failure.message = f"{error.message}; may be down: {', '.join(down)}"
+    failure.more_about = down[0]
+    return failure

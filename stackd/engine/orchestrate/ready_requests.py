@@ -23,7 +23,7 @@ from stackd.engine.state.routes.listening import IMAGE_PORT
 from stackd.engine.state.routes.lookups import routers_of
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
-from stackd.engine.state.values.ready_checks import ERROR_WAIT, CheckPhase, Comparison, ReadyRequest
+from stackd.engine.state.values.ready_checks import ERROR_WAIT, FIRST_SERVER_ERROR, CheckPhase, Comparison, ReadyRequest
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import version_of
 from stackd.spec.routing.router import Router
@@ -56,15 +56,23 @@ def ready_request(view: View, service: Service, task: Task) -> ReadyRequest | No
     return replace(request, is_required=is_required, withholds_traffic=withholds)
 
 
-def _in_comparison(view: View, service: Service, task: Task, comparison: Comparison, request: ReadyRequest) -> ReadyRequest:
-    """Return the request for a task of a service whose two versions are compared after a revert."""
+def _in_comparison(
+    view: View, service: Service, task: Task, comparison: Comparison, request: ReadyRequest
+) -> ReadyRequest | None:
+    """Return the request for a task of a service whose two versions are compared after a revert.
+
+    A guessed path may be a slow page, so a running task gets it once a round. Only a 5xx is asked again, since it may pass.
+    """
     status = view.status_of(task.id)
+    is_declared = bool(declared_path(service))
     request = replace(request, asked_at=comparison.asked_at or comparison.started_at)
     if status.state is TaskState.RUNNING:
-        return request
+        answer = answer_of(view, service, task, request.asked_at)
+        is_answered = answer is not None and answer.status < FIRST_SERVER_ERROR
+        return None if is_answered and not is_declared else request
     if _must_match_other_version(view, service, task, comparison):
         return replace(request, is_required=True, withholds_traffic=not status.serves_early)
-    is_declared = bool(declared_path(service))  # a guessed request must delay nothing by itself
+    # A guessed request must delay nothing by itself.
     withholds = is_declared and not status.serves_early and _has_better_peer(view, service, task, is_required=False)
     return replace(request, withholds_traffic=withholds)
 

@@ -54,6 +54,9 @@ class Results(Check):
         expected = EXIT_CODES.get("rolled_back" if is_reverted else ours.result)
         if ours.ending.state == "paused":
             expected = EXIT_CODES["failed"]
+        is_down = command.exit_code == 5 and "may be down:" in " ".join(command.output.split())
+        if self.exempt(is_down and expected == 6, "a service that it has changed may be down", "reference/commands.md"):
+            return
         if self.exempt(
             ours.rolled_back_by and command.exit_code == 6, "the commit's exit code is 6", "specification/releases.md"
         ):

@@ -13,8 +13,10 @@ from stackd.engine.outcome.pending_updates import PendingUpdates
 from stackd.engine.outcome.revision_results import release_result
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.outcome.service_outcomes import outcome_of
+from stackd.engine.slots.ordering.start_order import desired_task_count
 from stackd.engine.slots.readiness import is_running_and_healthy, was_stable
-from stackd.engine.slots.slots import is_live, is_lost
+from stackd.engine.slots.restart_policy import may_restart
+from stackd.engine.slots.slots import is_live, is_lost, slots_of
 from stackd.engine.state.model import Revision, Service, Task
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.model.outcomes import OutcomeState
@@ -123,7 +125,23 @@ def _service_result(
     else:
         update = "returns"
     obstacle = pending.obstacle if pending is not None else ""
-    return ServiceResultView(service=service.name, stack=service.stack, runs=runs, update=update, obstacle=obstacle)
+    may_be_down = runs not in ("job", "unchanged") and _may_be_down(view, service)
+    return ServiceResultView(
+        service=service.name, stack=service.stack, runs=runs, update=update, obstacle=obstacle, may_be_down=may_be_down
+    )
+
+
+def _may_be_down(view: View, service: Service) -> bool:
+    """Return True if a service has work left to do, but no ready task, or only one between two crashes."""
+    if service.removing or service.stop is not None or not desired_task_count(view, service):
+        return False
+    for task in view.each_task_of_service(service.id):
+        if not is_live(task) or is_lost(view, task):
+            continue
+        if is_running_and_healthy(view, task) and (not task.short_runs or was_stable(view, service, task)):
+            return False
+    latest = (slot.latest for slot in slots_of(view, service).values())
+    return not any(view.status_of(task.id).state is TaskState.COMPLETE and not may_restart(view, task) for task in latest)
 
 
 def _name_versions(is_new_by_task: Sequence[bool]) -> str:
