@@ -68,6 +68,7 @@ class NodeDescriber:
         self._health = NodeHealth()
         self.disks: tuple[DiskUsage, ...] = ()
         self.layers: tuple[LayerReport, ...] = ()
+        self.unmarked_volumes: tuple[str, ...] | None = ()
         self._largest: Mapping[str, DiskConsumer] = {}
 
     @property
@@ -112,6 +113,7 @@ class NodeDescriber:
             features=tuple(features),
             disks=tuple(msgspec.structs.replace(one, largest=self._largest.get(one.path)) for one in self.disks),
             layers=self.layers,
+            unmarked_volumes=self.unmarked_volumes,
             boot=self.description.boot,
             is_proxy_down=is_proxy_down,
             data_path_address=self._data_path_address(),

@@ -392,6 +392,10 @@ class VolumeBackend(Protocol):
         """
         ...
 
+    async def list_volumes(self) -> list[str] | None:
+        """Return the names of the volumes of all drivers, or None if a driver has failed. Raises TaskFault or OSError."""
+        ...
+
     async def find_folder(self, path: str) -> FoundFolder:
         """Say what the host has at a bind mount's source."""
         ...

@@ -89,6 +89,9 @@ class Heartbeats:
             self._due.clear()
             if self._ingress.is_down != self._describer.description.is_proxy_down:
                 self._describer.is_stale = True
+            if tasks.inventory.unmarked != self._describer.unmarked_volumes:
+                self._describer.unmarked_volumes = tasks.inventory.unmarked
+                self._describer.is_stale = True
             changed = None
             if _now() - described_at >= DESCRIBE_INTERVAL_SECONDS or self._describer.is_stale:
                 described_at = _now()

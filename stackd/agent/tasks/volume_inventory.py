@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Callable, Collection, Iterable
 
 from msgspec.structs import replace
@@ -28,11 +29,19 @@ SCAN_INTERVAL_SECONDS = 20.0
 SCAN_TIMEOUT_SECONDS = 5.0
 """Time limit of an inspection, so that a hung disk or Docker Engine doesn't keep the agent from connecting."""
 
+UNMARKED_MAX = 500
+"""Maximum number of unmarked volumes that a node's description lists. A node with more says that it can't tell."""
+
+_ANONYMOUS = re.compile("[0-9a-f]{64}")
+
 
 class VolumeInventory:
     """The volumes of one node. What the cluster expects is kept in `store`, so that it is also checked without a manager."""
 
     def __init__(self, volumes: VolumeBackend, store: TaskStateStore, is_in_use: Callable[[str], bool]) -> None:
+        self.unmarked: tuple[str, ...] | None = ()
+        """The names of the volumes without a mark, among which are the external ones. None if they can't be listed."""
+        self._marked: set[str] = set()
         self._is_in_use = is_in_use
         self._volumes = volumes
         self._store = store
@@ -102,11 +111,30 @@ class VolumeInventory:
     async def run(self, on_change: Callable[[], None]) -> None:
         """Inspect and mark the volumes during one session, until cancelled. `on_change` is called when there is a report."""
         while True:
+            before = self.unmarked
+            await self._list_unmarked()
+            if self.unmarked != before:
+                on_change()
             await wait_event(self._due, SCAN_INTERVAL_SECONDS)
             self._due.clear()
             await self._scan(marks=True)
             if self._unsent is not None:
                 on_change()
+
+    async def _list_unmarked(self) -> None:
+        try:
+            async with asyncio.timeout(SCAN_TIMEOUT_SECONDS):
+                names = await self._volumes.list_volumes()
+        except TimeoutError:
+            names = None  # a volume plugin hangs
+        except (StackdError, OSError) as error:
+            log.debug("failed to list the volumes: error=%r", error)
+            return
+        if names is None:
+            self.unmarked = None
+            return
+        unmarked = sorted(name for name in names if name not in self._marked and not _ANONYMOUS.fullmatch(name))
+        self.unmarked = tuple(unmarked) if len(unmarked) <= UNMARKED_MAX else None
 
     async def _scan(self, *, marks: bool) -> None:
         expected = self._expected
@@ -119,6 +147,7 @@ class VolumeInventory:
         if marks:
             copies = [await self._mark(expected[one.name], one) if one.name in expected else one for one in copies]
         copies = [replace(one, is_in_use=self._is_in_use(one.name)) for one in copies]
+        self._marked = {one.name for one in copies if one.mark is not None}
         timeless = [replace(one, written_at=0) for one in copies]  # a write alone is no reason for a report
         if expected is self._expected and timeless != self._reported:
             self._reported, self._unsent = timeless, tuple(copies)

@@ -33,7 +33,8 @@ class TaskGroup:
     there.
 
     `network_drivers` are the drivers of their networks, and `avoids` the nodes that store outdated data under the name of one
-    of their volumes. `beside` has the node of the old task for each start-first replacement in an update.
+    of their volumes, or lack an external one. `beside` has the node of the old task for each start-first replacement
+    in an update.
 
     `path_ranks` has the nodes that are behind blocked paths. Each is used only if those of a lower rank are full or, with
     `are_members`, have a member already.

@@ -15,6 +15,7 @@ import msgspec
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.engine.orchestrate.fill import UNPLACED_MAX
 from stackd.engine.schedule.awaited_nodes import with_awaited_nodes
+from stackd.engine.schedule.external_gate import explain_external, find_external_volumes, nodes_lacking
 from stackd.engine.schedule.group_order import TaskGroups, most_constrained_first
 from stackd.engine.schedule.home_nodes import pinned_to_home_nodes
 from stackd.engine.schedule.host_groups import HostGroups
@@ -128,6 +129,8 @@ def _assign_group(
         avoids = nodes_with_stale_copies(draft, tuple(name for name in volumes if name not in missing))
         if volumes and batch[0].spec != service.spec:  # replicas of an earlier version, during a failed update
             avoids |= nodes_with_later_data(draft, service, spec) - {task.node_id for task in pinned}
+        external = find_external_volumes(draft, service, volumes)
+        avoids |= nodes_lacking(draft, external)
         group = TaskGroup(
             service=service,
             spec=narrowed,
@@ -144,6 +147,9 @@ def _assign_group(
         )
         group = replace(group, tasks=pinned_to_home_nodes(draft, ties, nodes, group))
         placements = place(group, nodes, discounts)
+        for task in pinned:
+            if task.id in placements.unplaced:
+                placements.unplaced[task.id] = explain_external(draft, service, task, external, placements.unplaced[task.id])
         placements.unplaced |= blocked | shared.blocked
         if placements.unplaced:
             fall_back_to_stop_first(draft, group, nodes, placements)

@@ -17,11 +17,12 @@ from stackd.engine.slots.slots import DesiredSpec, Slot, is_live, slots_of
 from stackd.engine.slots.started_tasks import has_run
 from stackd.engine.state.dirty import Scope, SlotKey
 from stackd.engine.state.model import Service
+from stackd.engine.state.services.task_waits import VOLUME_MISSING
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.view import View
 
-PERSISTENT_FAILURE_CODES = frozenset(one.code for one in FILTERS if not one.about_usage) - {
+PERSISTENT_FAILURE_CODES = frozenset((VOLUME_MISSING, *(one.code for one in FILTERS if not one.about_usage))) - {
     "schedule.not_ready",
     "schedule.executor",
 }

@@ -376,6 +376,9 @@ class FakeVolumes:
         marked = [name for name, one in self.volumes.items() if with_marked and one.mark is not None]
         return [self._inspect(name) for name in sorted({*names, *marked})]
 
+    async def list_volumes(self) -> list[str]:
+        return [name for name in self.volumes if not name.startswith("/")]
+
     def _inspect(self, name: str) -> FoundCopy:
         if (volume := self.volumes.get(name)) is None:
             return FoundCopy(name=name, state=DiskState.ABSENT)

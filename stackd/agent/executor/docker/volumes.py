@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Collection
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +29,7 @@ class DockerVolumes:
 
     def __init__(self, engine: DockerEngine) -> None:
         self._engine = engine
+        self._listing: Future[dict[str, Any]] | None = None
 
     @property
     def directory(self) -> str:
@@ -59,6 +61,15 @@ class DockerVolumes:
             for name in [name for name in names if name not in listed]:
                 volumes += filter(None, [await asyncio.wrap_future(self._engine.volume(name, make=False))])
         return await asyncio.to_thread(_inspect_all, names, {one["Name"]: one for one in volumes})
+
+    async def list_volumes(self) -> list[str] | None:
+        with translate_errors("agent.docker.volume"):
+            if self._listing is None or self._listing.done():  # a plugin that hangs must occupy only one thread
+                self._listing = self._engine.all_volumes()
+            listing = await asyncio.wrap_future(self._listing)
+        if listing.get("Warnings"):
+            return None
+        return [volume["Name"] for volume in listing["Volumes"] or ()]
 
     async def find_folder(self, path: str) -> FoundFolder:
         return await find_folder(path)

@@ -133,6 +133,9 @@ class ProcessVolumes:
 
         return await asyncio.to_thread(inspect)
 
+    async def list_volumes(self) -> list[str]:
+        return await asyncio.to_thread(lambda: [folder.parent.name for folder in self._host.volumes.glob("[!.]*/_data")])
+
     async def find_folder(self, path: str) -> FoundFolder:
         return await find_folder(path)
 

@@ -18,6 +18,9 @@ VOLUME_UNDECIDED = "schedule.volume_undecided"
 VOLUME_UNCHECKED = "schedule.volume_unchecked"
 """Reason code of a task that waits until a backup target or a node has said which data it has, or until that is restored."""
 
+VOLUME_MISSING = "schedule.volume_missing"
+"""Reason code of a task whose external volume no node has. Unlike the waits for data, it fails the deployment."""
+
 NODE_AWAITED = "schedule.node_awaited"
 """Reason code of a task that may fit on a declared node which hasn't joined yet."""
 

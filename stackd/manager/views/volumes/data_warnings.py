@@ -33,7 +33,7 @@ def planned_data_warnings(before: View, after: View, stacks: Collection[str]) ->
     yield from planned_sharing_warnings(before, after, stacks)
     for stack in filter(None, map(after.stacks.get, sorted(stacks))):
         for name in stack.external_volumes:
-            if after.copies_of(name) and not before.copies_of(name):
+            if not before.copies_of(name) and any(_may_start_empty(after, copy) for copy in after.copies_of(name)):
                 message = f"no service has used the external volume {name} yet; a node that lacks it creates an empty one"
                 yield WarningView(message=message, hint="check its name, and constrain the service to the node that has it")
         for service in (one.submitted for one in after.services_of_stack(stack.name) if not one.removing):
@@ -42,6 +42,11 @@ def planned_data_warnings(before: View, after: View, stacks: Collection[str]) ->
                 risk = "a node that is only cut off goes on writing to its copy, and the restored one lacks those writes"
                 message = f"{service.name} has `when_lost: restore` without `fence`: {risk}"
                 yield WarningView(message=message, hint="set `x-stackd: {fence: true}`")
+
+
+def _may_start_empty(view: View, copy: Volume) -> bool:
+    status = view.node_statuses.get(copy.node_id)
+    return status is not None and copy.name not in (status.description.unmarked_volumes or ())
 
 
 def _abandoned(view: View, copy: Volume) -> Iterator[ProblemView]:

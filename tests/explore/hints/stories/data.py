@@ -149,7 +149,7 @@ async def rename_a_volume_for_new_options(server, _kind):
 
 @story("warning")
 async def keep_an_external_volume_that_started_empty(server, kind):
-    await server.deploy(volume={"external": True}, web=WEB | DATA)
+    await server.deploy(volume={"external": True}, web=WEB | DATA | {"deploy": {"mode": "global"}})
     await server.follow(await server.meet(kind), server.host.hostname)
 
 

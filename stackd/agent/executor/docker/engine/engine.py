@@ -234,6 +234,10 @@ class DockerEngine:
         """Return the inspect data of all volumes of the local driver."""
         return self.submit(Lane.CONTROL, lambda client: client.volumes({"driver": "local"})["Volumes"] or [])
 
+    def all_volumes(self) -> Future[Body]:
+        """Return the `Volumes` of all drivers, and `Warnings` about the plugins that have failed to list theirs."""
+        return self.submit(Lane.CONTROL, lambda client: client.volumes())
+
     def image(self, name: str) -> Future[tuple[Body, Platform]]:
         """Return the `Config` section and the platform of a local image."""
 
