@@ -167,15 +167,18 @@ def with_settings(file: StackFile, settings: SourceSettings, exists: Callable[[s
     environment overlay to merge into it, if any.
     """
     overlays = [settings.environment.overlay_of(file.path, suffix) for suffix in SUFFIXES if settings.environment.name]
-    overrides = [
-        override_path(file.path, suffix) for suffix in SUFFIXES if settings.merges_overrides and is_conventional(file.path)
-    ]
+    beside = [override_path(file.path, suffix) for suffix in SUFFIXES if is_conventional(file.path)]
+    override = next(filter(exists, beside), "")
+    is_undecided = _stem(file.path).endswith("compose") and not (
+        settings.merges_overrides or exclusion_reason(override, settings)
+    )
     return replace(
         file,
         name=settings.names.get(file.path, file.name),
         is_renamed=file.path in settings.names,
         is_listed=file.path in settings.include or pattern_for(file.path) in settings.include,
-        overrides=tuple(path for path in overrides if exists(path))[:1],
+        overrides=(override,) if override and settings.merges_overrides else (),
+        undecided_override=override if is_undecided else "",
         overlay=next(filter(exists, overlays), ""),
     )
 

@@ -6,7 +6,7 @@ The conventional names (`layout` adds others; see docs/guides/deploy-from-git.md
 - `stack.yaml`, `compose.yaml` and `docker-compose.yaml` (or `.yml`) are stacks at any depth, named after their directory.
 - Hidden files and directories are skipped. A top-level `name:` in the file overrides the derived name.
 - A SOPS-encrypted secrets file is not a stack.
-- Override files such as `compose.override.yaml`, which Compose merges automatically, are ignored with a warning.
+- Override files such as `compose.override.yaml`, which Compose merges automatically, are no stacks.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
 from stackd.base.errors import Position, Problem
+from stackd.spec.overlays.undecided import OVERRIDE_IGNORED, undecided_override
 
 SUFFIXES = (".yaml", ".yml")
 _NAMED_AFTER_FOLDER = ("stack", "compose", "docker-compose")
@@ -30,7 +31,8 @@ class StackFile:
 
     The source's settings decide the rest: `is_renamed` means that `name` wins over the file's, `is_listed` that `include` has
     exactly this path, and `overrides` are the paths of the files to merge into it. The environment's `overlay` is merged last.
-    `is_declared` means that the settings list all of the stack's files (`file_lists`).
+    `is_declared` means that the settings list all of the stack's files (`file_lists`). `undecided_override` is the path of
+    a file that Compose would merge, and that the settings neither merge nor exclude.
     """
 
     path: str
@@ -40,6 +42,7 @@ class StackFile:
     overrides: tuple[str, ...] = ()
     overlay: str = ""
     is_declared: bool = False
+    undecided_override: str = ""
 
     @property
     def paths(self) -> tuple[str, ...]:
@@ -125,25 +128,15 @@ def drop_used_override_warnings(problems: Iterable[Problem], read: Callable[[], 
     returns the paths of all referenced files.
     """
     found = tuple(problems)
-    if not any(each.code == _IGNORED for each in found):
+    if not any(each.code == OVERRIDE_IGNORED for each in found):
         return found
     paths = read()
-    return tuple(each for each in found if each.code != _IGNORED or (each.position and each.position.file not in paths))
-
-
-_IGNORED = "source.override.ignored"
+    return tuple(each for each in found if each.code != OVERRIDE_IGNORED or (each.position and each.position.file not in paths))
 
 
 def _override(path: str) -> Problem:
-    name = posixpath.basename(path)
-    base = name.replace(".override", "")
-    return Problem(
-        "source.override.ignored",
-        f"{path} is ignored: unlike Docker Compose, stackd does not merge it into {base}",
-        position=Position(path),
-        hint=f"set `overrides: merge` in .stackd.yaml, or merge them with `stackd config -f {base} -f {name}`",
-        severity="warning",
-    )
+    hazard = undecided_override(path)
+    return Problem(hazard.code, hazard.message, Position(path), hazard.hint, severity="warning", subject=hazard.subject)
 
 
 def _ambiguous(first: str, second: str) -> Problem:

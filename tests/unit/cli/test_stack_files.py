@@ -151,13 +151,13 @@ def test_name_option_warns_if_the_file_sets_another_name(stackd: CliRunner, file
         assert "cli.name.unused" not in stackd(*command, "-f", "shop.yaml", *same).err
 
 
-def test_compose_override_file_warns_if_found_in_a_directory_and_suggests_merging_if_named(
+def test_compose_override_file_is_an_error_if_found_in_a_directory_and_suggests_merging_if_named(
     stackd: CliRunner, files: Path
 ) -> None:
     write(files, {"compose.yaml": WEB, "compose.override.yaml": "services: {web: {user: u}}\n"})
     found = stackd("validate", "-f", ".")
-    assert found.code == 0
-    assert "warning[source.override.ignored]: compose.override.yaml is ignored" in found.out
+    assert (found.code, found.out.count("[source.override.ignored]")) == (1, 1)
+    assert "error[source.override.ignored]: compose.override.yaml is ignored" in found.out
     both = ("-f", "compose.yaml", "-f", "compose.override.yaml")
     assert "use -n NAME to merge the files" in stackd("validate", *both).out
     assert long_form(stackd("config", *both, "-o", "json"))["services"]["web"]["user"] == "u"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from types import SimpleNamespace
 from unittest.mock import patch
 
@@ -157,5 +158,58 @@ def test_finder_stops_a_new_hazard_but_not_a_change_beside_one_that_runs(run):
             refused = await run(manager, "apply", "--detach", text=second)
         assert ("job is root" in refused.output, "web is root" in refused.output) == (True, False)
         assert manager.view.service_named("shop_job") is None
+
+    play(story)
+
+
+OVERRIDDEN = {"shop/compose.yaml": app("web:1"), "shop/compose.override.yaml": app("web:dev")}
+
+
+@pytest.mark.parametrize(
+    ("choice", "image"),
+    [
+        ({".stackd.yaml": "overrides: merge"}, "web:dev"),
+        ({".stackd.yaml": "exclude: [shop/compose.override.yaml]"}, "web:1"),
+        ({".stackd.yaml": "stacks: {shop: {files: [shop/compose.yaml]}}"}, "web:1"),
+        ({"shop/compose.override.yaml": None}, "web:1"),
+    ],
+)
+def test_committed_override_file_stops_its_stack_until_someone_chooses(choice, image):
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        with pytest.raises(StackdError, match="does not merge it into compose"):
+            await source.push({**OVERRIDDEN, "blog.yaml": app("blog:1")})
+        assert source.images() == {"blog": "blog:1"}
+        await source.push(choice)
+        assert (source.images()["shop"], status(source).warnings) == (image, ())
+
+    play(story)
+
+
+def test_override_file_that_is_added_later_stops_too():
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        await source.push({"compose.yaml": app("web:1")})
+        with pytest.raises(StackdError, match="does not merge it"):
+            await source.push({"compose.override.yaml": app("web:dev")})
+
+    play(story)
+
+
+@pytest.mark.needs("git")
+@pytest.mark.parametrize(
+    ("path", "ignored", "stops"), [(".", "", True), (".", "*.override.*", False), ("compose.yaml", "", False)]
+)
+def test_local_override_file_is_no_hazard_if_git_ignores_it_or_the_user_names_the_files(run, tmp_path, path, ignored, stops):
+    subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
+    (tmp_path / ".gitignore").write_text(ignored)
+    (tmp_path / "compose.yaml").write_text("name: shop\n" + app("web:1"))
+    (tmp_path / "compose.override.yaml").write_text(app("web:dev"))
+
+    async def story(manager):
+        for words in (("validate",), ("apply", "--detach")):
+            command = await run(manager, *words, "-f", str(tmp_path / path))
+            assert (command.exit_code != 0) == stops, command.output
+        assert bool(manager.view.stacks) != stops
 
     play(story)
