@@ -16,13 +16,21 @@ from stackd.agent.usage.sampler import UsageSampler
 from stackd.agent.volumes.data_paths import ImageReader, find_files
 from stackd.api.agent.build_logs import BuildAttempts, BuildAttemptsRequest, BuildLines, BuildLinesRequest
 from stackd.api.agent.builds import BuildReport, BuildRequest
-from stackd.api.agent.data_paths import FilesReport, FilesRequest, ImageSettingsReport, ImageSettingsRequest
+from stackd.api.agent.data_paths import (
+    FileConflictsReport,
+    FileConflictsRequest,
+    FilesReport,
+    FilesRequest,
+    ImageSettingsReport,
+    ImageSettingsRequest,
+)
 from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest, PrefetchRequest, PrefetchResponse
 from stackd.api.agent.layers import LayersReleased, ReleaseLayersRequest
 from stackd.api.agent.messages import (
     BUILD_ATTEMPTS,
     BUILD_LINES,
     BUILD_STEP,
+    FILE_CONFLICTS,
     HAS_FILES,
     HOST_USAGE,
     IMAGE_SETTINGS,
@@ -108,6 +116,10 @@ class QueryHandlers:
     @HAS_FILES.handler
     async def has_files(self, request: FilesRequest) -> FilesReport:
         return await find_files(self._executor.volumes, request)
+
+    @FILE_CONFLICTS.handler
+    async def file_conflicts(self, request: FileConflictsRequest) -> FileConflictsReport:
+        return await self._tasks.git_folders.find_conflicts(request)
 
     @BUILD_STEP.handler
     async def build_step(self, request: BuildRequest) -> BuildReport:

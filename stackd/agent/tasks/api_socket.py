@@ -22,7 +22,6 @@ from pathlib import Path
 
 import msgspec
 
-from stackd.agent.executor.base import VolumeBackend
 from stackd.agent.tasks.mounted_files import MountedFiles
 from stackd.api.transport.paths import docker_socket_path, task_socket_path
 from stackd.base.errors import Retry, TaskFault
@@ -181,14 +180,17 @@ class FilesWithApiSocket:
         )
         return spec if mounts == spec.container.mounts else replace(spec, container=replace(spec.container, mounts=mounts))
 
-    async def fetch(self, spec: TaskSpec, volumes: VolumeBackend) -> None:
-        await self._files.fetch(spec, volumes)
+    async def fetch(self, spec: TaskSpec) -> None:
+        await self._files.fetch(spec)
         if any(self._is_api_socket(spec, mount) for mount in spec.container.mounts):
             try:
                 self._socket.keep()
             except OSError as error:
                 text = f"cannot provide the Docker API socket {self._socket.path}: {error.strerror or error}"
                 raise TaskFault("agent.api_socket", text, retry=Retry.LATER) from error
+
+    async def unpacked(self, mount: Mount) -> Path:
+        return await self._files.unpacked(mount)
 
     async def prune(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
         await self._files.prune(needed)

@@ -1,12 +1,15 @@
 """Fetches the files that stacks from git bind-mount, and keeps them on this node as long as a task uses them.
 
-DIRECTORY/SHA256/root    the file or directory, which tasks mount read-only
+DIRECTORY/SHA256/root         the file or directory, which tasks mount read-only
+DIRECTORY/SHA256/root-HASH    the same files as hard links, for the tasks that need certain mount points among them
 """
 
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import logging
+import os
 import shutil
 from collections.abc import Callable, Iterable
 from contextlib import suppress
@@ -15,9 +18,8 @@ from typing import Protocol
 
 import msgspec
 
-from stackd.agent.executor.base import VolumeBackend
-from stackd.agent.tasks.volume_seeds import seed_volume
-from stackd.base.errors import StackdError, TaskFault
+from stackd.agent.git_folders.mount_points import inner_mounts
+from stackd.base.errors import StackdError
 from stackd.content.archive import ROOT, unpack
 from stackd.content.fetcher import ContentFetcher
 from stackd.spec.stack import Mount, TaskSpec
@@ -36,10 +38,14 @@ class MountedFiles(Protocol):
         """Return the spec with its bind mounts of files from the stack's git repository pointing to the copies on this node."""
         ...
 
-    async def fetch(self, spec: TaskSpec, volumes: VolumeBackend) -> None:
-        """Download the files from the stack's git repository that the spec mounts, and seed its new volumes with them. Raises
-        StackdError, usually with Retry.LATER.
+    async def fetch(self, spec: TaskSpec) -> None:
+        """Download the files from the stack's git repository that the spec mounts. Raises StackdError, usually with
+        Retry.LATER.
         """
+        ...
+
+    async def unpacked(self, mount: Mount) -> Path:
+        """Download the files of one mount, and return their path. Raises StackdError."""
         ...
 
     async def prune(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
@@ -60,37 +66,37 @@ class FetchedFiles:
         if not any(contents_of(spec)):
             return spec
         mounts = tuple(
-            msgspec.structs.replace(mount, source=str(self._directory / mount.content / ROOT), read_only=True)
+            msgspec.structs.replace(mount, source=str(self._source_of(spec, mount)), read_only=True)
             if mount.content and not mount.seeded_from
             else mount
             for mount in spec.container.mounts
         )
         return msgspec.structs.replace(spec, container=msgspec.structs.replace(spec.container, mounts=mounts))
 
-    async def fetch(self, spec: TaskSpec, volumes: VolumeBackend) -> None:
-        for mount in spec.container.mounts:
-            while mount.content and not (self._directory / mount.content).is_dir():
-                try:
-                    archive = await self._carrier.ensure_local(mount.content)
-                except StackdError as error:
-                    message = f"cannot fetch {mount.source}: {error.message}"
-                    raise StackdError(error.code, message, hint=error.hint, retry=error.retry) from error
+    async def fetch(self, spec: TaskSpec) -> None:
+        for mount in (one for one in spec.container.mounts if one.content):
+            files = await self.unpacked(mount)
+            if not mount.seeded_from and not (source := self._source_of(spec, mount)).exists():
                 async with self._lock:
-                    await asyncio.to_thread(self._unpack, mount.content, archive)
-            if mount.seeded_from:
-                await self._seed(mount, spec.container.user, volumes)
+                    await asyncio.to_thread(_link_tree, files, source)
 
-    async def _seed(self, mount: Mount, user: str, volumes: VolumeBackend) -> None:
-        folder = await volumes.volume_folder(mount.source, make=True)
-        assert folder is not None
-        seed = self._directory / mount.content / ROOT if mount.content else None
-        try:
+    async def unpacked(self, mount: Mount) -> Path:
+        while not (self._directory / mount.content).is_dir():
+            try:
+                archive = await self._carrier.ensure_local(mount.content)
+            except StackdError as error:
+                message = f"cannot fetch {mount.source}: {error.message}"
+                raise StackdError(error.code, message, hint=error.hint, retry=error.retry) from error
             async with self._lock:
-                await asyncio.to_thread(seed_volume, folder, seed, user, mount.subpath)
-        except OSError as error:
-            raise TaskFault(
-                "agent.files", f"cannot seed the volume {mount.source} from {mount.seeded_from}: {error}"
-            ) from error
+                await asyncio.to_thread(self._unpack, mount.content, archive)
+        return self._directory / mount.content / ROOT
+
+    def _source_of(self, spec: TaskSpec, mount: Mount) -> Path:
+        """Return what a task mounts. Other services with the same files must not see its mount points."""
+        inner = sorted((path, what and (what.type, what.source)) for path, what in inner_mounts(spec.container, mount).items())
+        if not inner:
+            return self._directory / mount.content / ROOT
+        return self._directory / mount.content / f"{ROOT}-{hashlib.sha256(repr(inner).encode()).hexdigest()[:16]}"
 
     async def prune(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
         if not self._directory.is_dir() and self._carrier.store.is_empty:
@@ -119,15 +125,28 @@ class FetchedFiles:
             self._carrier.store.sweep((), UNUSED_SECONDS)
 
 
+def _link_tree(source: Path, target: Path) -> None:
+    if target.exists():
+        return
+    staging = target.with_suffix(".new")
+    shutil.rmtree(staging, ignore_errors=True)
+    shutil.copytree(source, staging, symlinks=True, copy_function=os.link)
+    staging.rename(target)
+
+
 class NoFiles:
     """A `MountedFiles` for nodes that can't download bind-mounted git files. The scheduler places no such tasks there."""
 
     def with_local_paths(self, spec: TaskSpec) -> TaskSpec:
         return spec
 
-    async def fetch(self, spec: TaskSpec, volumes: VolumeBackend) -> None:
-        if any(contents_of(spec)):
-            raise StackdError("agent.files", "this node cannot fetch the files that the service mounts")
+    async def fetch(self, spec: TaskSpec) -> None:
+        for mount in spec.container.mounts:
+            if mount.content:
+                await self.unpacked(mount)
+
+    async def unpacked(self, mount: Mount) -> Path:
+        raise StackdError("agent.files", "this node cannot fetch the files that the service mounts")
 
     async def prune(self, needed: Callable[[], Iterable[TaskSpec]]) -> None:
         pass

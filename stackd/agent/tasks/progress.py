@@ -152,6 +152,7 @@ class TaskProgress:
             ports=before.ports,
             data=before.data,
             new_volumes=before.new_volumes,
+            file_conflicts=before.file_conflicts,
             oom_kills=before.oom_kills,
             listeners=before.listeners,
             answer=before.answer,

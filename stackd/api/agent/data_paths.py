@@ -5,9 +5,13 @@ from __future__ import annotations
 from stackd.api.agent.query import QueryRequest, QueryResponse
 from stackd.base.ids import NodeId
 from stackd.base.records import Record
+from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.values import PushedImage
 from stackd.images.model import ImageSettings
-from stackd.spec.stack import ContainerSpec
+from stackd.spec.stack import ContainerSpec, Mount
+
+MERGES_FILES_FEATURE = SPEC_FEATURES[13]
+"""Feature flag of the nodes that bring each commit's files into a writable directory from git. 1.6 fills it only once."""
 
 IMAGE_SECONDS = 20.0
 """Time that a node may take to get an image. The whole call of `stackd sync` or `stackd apply` has a minute."""
@@ -48,3 +52,17 @@ class FilesReport(QueryResponse, tag="has-files-found"):
     filled: tuple[Location, ...] = ()
     empty: tuple[Location, ...] = ()
     volumes_directory: str = ""
+
+
+class FileConflictsRequest(QueryRequest, tag="file-conflicts"):
+    """Request for the files that a program has changed in a volume from git, and that differ between two of its mounts."""
+
+    deployed: Mount
+    wanted: Mount
+
+
+class FileConflictsReport(QueryResponse, tag="file-conflicts-found"):
+    """The files by their paths in the volume, and the directory in which the node would keep their `copies`."""
+
+    paths: tuple[str, ...] = ()
+    copies: str = ""

@@ -232,7 +232,7 @@ def _new_seeded_volumes(before: View, after: View, stacks: set[str]) -> Iterator
     """Yield a note for each writable directory of a git repository that this deployment turns into a volume."""
     old, new = _seeded_volumes(before, stacks), _seeded_volumes(after, stacks)
     for name in sorted(new.keys() - old.keys()):
-        start = "is seeded once from the commit" if new[name].content else "starts empty"
+        start = "gets the files of each commit" if new[name].content else "starts empty"
         yield WarningView(
             message=f"{new[name].seeded_from} is writable, so it becomes the volume {name}, which {start}",
             hint="run `stackd import repo` on the checkout to see how to copy existing data into the volume",

@@ -58,6 +58,7 @@ from stackd.manager.views.stacks.warnings import stack_problems
 from stackd.manager.views.users import user_expiry_problems, user_problems
 from stackd.manager.views.volumes.backups import backup_problems
 from stackd.manager.views.volumes.data_problems import data_problems
+from stackd.manager.views.volumes.file_conflicts import file_conflict_problems
 from stackd.manager.views.volumes.host_groups import split_group_problems
 from stackd.manager.views.volumes.layer_files import layer_problems
 from stackd.manager.views.volumes.shared_files import split_file_problems
@@ -105,6 +106,7 @@ FINDERS = (
     Finder("automatic restores", auto_restore_problems),
     Finder("members", lambda view, _now: member_problems(view)),
     Finder("volumes", lambda view, _now: volume_option_problems(view)),
+    Finder("files from git", lambda view, _now: file_conflict_problems(view)),
     Finder("files outside volumes", lambda view, _now: layer_problems(view)),
     Finder("hazards", lambda view, _now: hazard_problems(view)),
     Finder("backups", backup_problems),

@@ -178,6 +178,15 @@ EXTENSION_KEYS = (
         scope=Scope.BOTH,
     ),
     ExtensionKey(
+        "volumes.prefer_git",
+        structured.ABSOLUTE_PATHS,
+        "Files or directories in the container, inside a [writable directory from"
+        " git](../guides/deploy-from-git.md#writable-directories). If a commit and the program have both changed such a file,"
+        " git's version replaces the program's, of which the node keeps a copy. Otherwise the commit waits.",
+        Stored("prefer_git", record=TaskSpec),
+        scope=Scope.BOTH,
+    ),
+    ExtensionKey(
         "update.progress_deadline",
         kinds.DURATION,
         "An update, or a service's first deployment, fails if no task is replaced or started for this long. `0s` waits"

@@ -1,8 +1,8 @@
 """Resolves the relative bind mounts of a stack that comes from git, and so has no directory on the nodes.
 
 A file, or a directory that no service writes to, is sent to the nodes and mounted read-only, so it follows the commit. A
-directory that a service writes to (`./data:/data`) becomes a named volume, which is seeded once with the directory's files in
-the commit.
+directory that a service writes to (`./data:/data`) becomes a named volume, into which the node merges the directory's files
+(`agent.git_folders`).
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ ROOT = Path(__file__).parents[3]
 FOLLOWED_ELSEWHERE = {
     "certificate": "tests/age/test_expiry.py",
     "disk": "tests/integration/node/test_upkeep.py",
+    "file-conflict": "tests/integration/node/test_writable_git_folders.py",
     "outside-volumes": "tests/integration/node/test_files_outside_volumes.py",
     "older-commit": "tests/explore/test_notices.py",
     "pushed-images": "tests/age/life.py",

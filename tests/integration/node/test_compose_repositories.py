@@ -8,7 +8,7 @@ import signal
 import pytest
 
 from tests.integration.node.conftest import IMAGE
-from tests.support.builders.sources import Repository, write
+from tests.support.builders.sources import write
 from tests.support.hosts.node import running_node
 from tests.support.stack_files.repositories import APP, LAYOUTS, Layout
 
@@ -49,21 +49,6 @@ def test_imported_compose_repository_with_mixed_layouts_deploys_and_lists_skippe
         status = node.cli("status").out
         assert "stack broken of source main was skipped" in status
         assert "mkdocs.yml: matches /mkdocs.yml under exclude" in status
-
-
-def test_volume_populated_from_git_keeps_its_data_when_a_new_commit_is_deployed(idle_node):
-    def compose(version):
-        return f"services:\n  app: {{{SLEEPER}, user: '1000', environment: {{V: '{version}'}}, volumes: [./data:/data]}}\n"
-
-    node, repository = idle_node, Repository(idle_node.home / "repo")
-    repository.commit({"shop/compose.yaml": compose(1), "shop/data/sub/note": "first\n"})
-    node.follows = ("--git", str(repository.path), "--interval", "1h")
-    running(node.start(), "shop_app")
-    run(node, "shop_app", "echo mine >> /data/sub/note")
-    repository.commit({"shop/compose.yaml": compose(2), "shop/data/sub/note": "second\n"})
-    assert node.cli("sync").code == 0
-    node.eventually(lambda: node.cli("exec", "shop_app", "sh", "-c", "test $V = 2").code == 0, "the new task runs")
-    assert run(node, "shop_app", "cat /data/sub/note") == "first\nmine"
 
 
 @pytest.mark.long

@@ -48,6 +48,7 @@ SAMPLES: dict[str, Any] = {
     "volumes.host_folders": "synced",
     "volumes.logs_and_caches": "data",
     "volumes.per_node": ["/data"],
+    "volumes.prefer_git": ["/data"],
     "volumes.shared": ["/data"],
     "volumes.when_lost": "empty",
     "volumes.when_missing": "restore",

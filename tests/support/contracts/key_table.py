@@ -1054,7 +1054,8 @@ def _compose() -> tuple[Key, ...]:
             group="mac",
         ),
         Key("TaskSpec.network_of", "network_mode: service", **both(AsDocker("needs a second task"))),
-        Key("Mount.seeded_from", "volumes: writable ./FOLDER in git", **both(Note("the agent seeds the volume"))),
+        Key("Mount.seeded_from", "volumes: writable ./FOLDER in git", **both(Note("the agent fills the volume"))),
+        Key("TaskSpec.prefer_git", "x-stackd.volumes.prefer_git", **both(Note("the agent replaces these files in the volume"))),
         Key("Pool.aux_addresses", "networks.ipam.config.aux_addresses", **both(Note("never assigned to tasks"))),
     )
 

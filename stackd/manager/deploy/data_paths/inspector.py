@@ -9,8 +9,15 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from stackd.api.agent.data_paths import IMAGE_SECONDS, FilesReport, FilesRequest, ImageSettingsRequest, Location
-from stackd.api.agent.messages import HAS_FILES, IMAGE_SETTINGS
+from stackd.api.agent.data_paths import (
+    IMAGE_SECONDS,
+    FileConflictsRequest,
+    FilesReport,
+    FilesRequest,
+    ImageSettingsRequest,
+    Location,
+)
+from stackd.api.agent.messages import FILE_CONFLICTS, HAS_FILES, IMAGE_SETTINGS
 from stackd.api.agent.query import A, Q, Query
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
@@ -24,17 +31,23 @@ from stackd.engine.state.volumes.copies import copy_on, is_stale
 from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.images.model import ImageSettings
 from stackd.images.reference import normalize_image_name
+from stackd.manager.deploy.data_paths.git_folders import FolderChange, changed_folders, conflict_hazards, outdated_node_hazard
 from stackd.manager.deploy.data_paths.layout import Layout
 from stackd.manager.deploy.data_paths.messages import describe_redirect, describe_unchecked
 from stackd.manager.deploy.data_paths.redirects import DataRisk, Redirect, assumed_image, find_redirects, judge
 from stackd.manager.deploy.data_paths.replicas import ReplicaChange, image_of
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
+from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.dispatcher.queries import QUERY_TIMEOUT_SECONDS
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.spec.builds.recipe import is_built_name
+from stackd.spec.hazards import Hazard
 from stackd.spec.stack import CONTAINER, TaskSpec
 
 log = logging.getLogger(__name__)
+
+COMPARE_SECONDS = 15.0
+"""Time that a node may take to fetch a directory from git, and to compare it with a volume."""
 
 RECONNECT_ATTEMPTS = 20
 RECONNECT_PAUSE_SECONDS = 0.5
@@ -68,6 +81,27 @@ class PathInspector:
                 by_node[change.node_id].append(change)
         found = await asyncio.gather(*(self._inspect(node_id, own, inspection) for node_id, own in by_node.items()))
         return tuple(dict.fromkeys(loss for losses in found for loss in losses))
+
+    async def find_file_conflicts(self, prepared: PreparedStacks) -> dict[str, list[Hazard]]:
+        """Return by stack the files from git that a deployment changes, and that can't arrive in their volumes."""
+        changes = list(changed_folders(self._view(), prepared))
+        hazards = defaultdict(list)
+        for change, found in zip(changes, await asyncio.gather(*map(self._file_conflicts, changes)), strict=True):
+            hazards[change.stack] += found
+        return hazards
+
+    async def _file_conflicts(self, change: FolderChange) -> list[Hazard]:
+        """Ask one node. If it is silent, the commit goes on, because the node itself overwrites nothing."""
+        await self._wait_for_session(change.node_id)
+        view = self._view()
+        status = view.node_statuses.get(change.node_id)
+        if status is None or status.state is not NodeState.READY:
+            return []
+        if not FILE_CONFLICTS.is_supported(status.description.features):
+            return [outdated_node_hazard(view, change)]
+        request = FileConflictsRequest(deployed=change.deployed, wanted=change.wanted)
+        report = await self._ask(change.node_id, FILE_CONFLICTS, request, COMPARE_SECONDS)
+        return [] if report is None else list(conflict_hazards(view, change, report))
 
     async def image_volumes(self, name: str) -> tuple[str, ...] | None:
         """Return the `VOLUME` paths of the image of the service `name`, or None if the node that runs it can't tell."""

@@ -16,7 +16,7 @@ def ignored_key_warnings(view: View, stack: str) -> Iterator[WarningView]:
     """
     row = view.stacks.get(stack)
     ignored = [key for key in (row.ignored_keys or () if row is not None else ()) if view.service_named(key.service)]
-    yield from (_warning(key) for key in ignored if key.effect is not KeyEffect.NAMES)
+    yield from (_warning(key) for key in ignored if key.effect not in (KeyEffect.NAMES, KeyEffect.SEED))
     if names := [key for key in ignored if key.effect is KeyEffect.NAMES]:
         keys, services = (
             ", ".join(sorted(set(words))) for words in zip(*((key.name, key.service) for key in names), strict=True)
@@ -28,13 +28,6 @@ def ignored_key_warnings(view: View, stack: str) -> Iterator[WarningView]:
 
 
 def _warning(key: IgnoredKey) -> WarningView:
-    if key.effect is KeyEffect.SEED:
-        return WarningView(
-            message=f"{key.service}: {key.value} has changed in git, but the volume {key.name} was seeded from it only once",
-            hint="if the image has these files, remove the mount, or list it as SOURCE:TARGET in `x-stackd.omit.volumes`, "
-            "after you have moved what the service wrote there; otherwise "
-            "copy the changed files in with `stackd cp`, or mount the directory with :ro so that it follows git",
-        )
     message = f"{key.service} runs without {key.name}: {key.value}"
     confirm = f"add x-stackd: {{confirm: [{key.name}]}} to the service"
     if key.effect is KeyEffect.UNSUPPORTED:

@@ -6,7 +6,6 @@ import asyncio
 import os
 from collections.abc import AsyncGenerator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -17,9 +16,6 @@ from stackd.content.fetcher import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
 from stackd.spec.files import PackedFile
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec
-
-UNUSED_VOLUMES: Any = None
-"""Stands for the volume backend, which only seeded volumes need."""
 
 
 class Node:
@@ -56,7 +52,7 @@ def test_task_mounts_stack_files_that_were_fetched_from_a_manager(tmp_path: Path
     node = Node(tmp_path, is_manager=is_manager)
     spec = node.spec("hello")
     placed = node.files.with_local_paths(spec)
-    asyncio.run(node.files.fetch(spec, UNUSED_VOLUMES))
+    asyncio.run(node.files.fetch(spec))
     assert shown(placed) == "hello"
     assert placed.container.mounts[1] == spec.container.mounts[1]
     assert node.store.has(spec.container.mounts[0].content) == is_manager  # a manager serves it to other nodes
@@ -67,13 +63,13 @@ def test_unreachable_manager_blocks_a_task_only_if_its_stack_files_are_missing(t
     spec = node.spec("hello")
     node.is_away = True
     with pytest.raises(StackdError) as caught:
-        asyncio.run(node.files.fetch(spec, UNUSED_VOLUMES))
+        asyncio.run(node.files.fetch(spec))
     assert caught.value.retry is Retry.LATER
     assert caught.value.message == "cannot fetch ./html: no manager answers"
     node.is_away = False
-    asyncio.run(node.files.fetch(spec, UNUSED_VOLUMES))
+    asyncio.run(node.files.fetch(spec))
     node.is_away = True
-    asyncio.run(node.files.fetch(spec, UNUSED_VOLUMES))
+    asyncio.run(node.files.fetch(spec))
 
 
 def test_abandoned_partial_download_of_stack_files_is_removed(tmp_path: Path) -> None:
@@ -94,7 +90,7 @@ def test_downloaded_bind_mount_files_are_deleted_when_no_task_mounts_them(tmp_pa
     async def story() -> None:
         await node.files.prune(lambda: ())  # nothing was ever fetched
         for spec in (old, new):
-            await node.files.fetch(spec, UNUSED_VOLUMES)
+            await node.files.fetch(spec)
         await node.files.prune(lambda: (new,))
 
     asyncio.run(story())

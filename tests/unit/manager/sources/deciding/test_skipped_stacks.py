@@ -1,4 +1,4 @@
-"""Tests skipped stacks and seeded volumes, from the files of a commit to the cluster's state."""
+"""Tests skipped stacks and writable directories, from the files of a commit to the cluster's state."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ def test_skipped_stack_is_deployed_at_the_next_poll_once_its_network_exists(tmp_
     play(story)
 
 
-def test_changing_the_git_directory_that_prefilled_a_volume_replaces_no_task_and_is_reported(tmp_path):
+def test_commit_that_changes_a_writable_directory_updates_its_service_without_a_warning(tmp_path):
     async def story(manager):
         repository = await following(manager)
 
@@ -120,53 +120,12 @@ def test_changing_the_git_directory_that_prefilled_a_volume_replaces_no_task_and
         files = {"a/compose.yaml": stack("a:1", "volumes: [./data:/data]"), "a/data/x": "1"}
         assert "./data is writable, so it becomes the volume a_data" in await plan(files)
         await push(repository, tmp_path, "one", {})
-        before = manager.service("a_app").spec_version
-        assert "./data has changed in git" in await plan({"a/data/x": "2"})
-        await push(repository, tmp_path, "two", {})
-        assert manager.service("a_app").spec_version == before
-        assert "seeded from it only once" in stack_view(manager.view, manager.view.stacks["a"]).warnings[0].message
-
-    play(story)
-
-
-@pytest.mark.parametrize("deploy", ["{labels: [team=sales]}", "{replicas: 0}"])
-def test_changed_seed_waits_for_a_commit_that_replaces_the_tasks_anyway(tmp_path, deploy):
-    async def story(manager):
-        repository = await following(manager)
-
-        async def mounts_after(files):
-            await push(repository, tmp_path, "commit", files)
-            return manager.view.specs[manager.service("a_app").spec].spec.container.mounts
-
-        volume = "volumes: [./data:/data]"
-        first = await mounts_after({"a/compose.yaml": stack("a:1", volume), "a/data/x": "1"})
-        assert await mounts_after({"a/data/x": "2"}) == first
-        assert await mounts_after({"a/compose.yaml": stack("a:1", f"{volume}, deploy: {deploy}")}) == first
-        assert await mounts_after({"a/compose.yaml": stack("a:2", f"{volume}, deploy: {deploy}")}) != first
-
-    play(story)
-
-
-@pytest.mark.parametrize(
-    ("before", "after"),
-    [
-        ("{replicas: 0}", "{replicas: 1}"),
-        ("{replicas: 1}", "{replicas: 2}"),
-        ("{mode: global}", "{mode: global, placement: {constraints: [node.labels.a!=b]}}"),
-    ],
-)
-def test_commit_that_may_create_the_volume_on_a_node_brings_the_changed_seed(tmp_path, before, after):
-    async def story(manager):
-        repository = await following(manager)
-
-        async def mounts_after(files):
-            await push(repository, tmp_path, "commit", files)
-            return manager.view.specs[manager.service("a_app").spec].spec.container.mounts
-
-        volume = "volumes: [./data:/data]"
-        first = await mounts_after({"a/compose.yaml": stack("a:1", f"{volume}, deploy: {before}"), "a/data/x": "1"})
-        assert await mounts_after({"a/data/x": "2"}) == first
-        assert await mounts_after({"a/compose.yaml": stack("a:1", f"{volume}, deploy: {after}")}) != first
+        before = manager.service("a_app").spec
+        await push(repository, tmp_path, "two", {"README": "unrelated"})
+        assert manager.service("a_app").spec == before
+        await push(repository, tmp_path, "three", {"a/data/x": "2"})
+        assert manager.service("a_app").spec != before
+        assert not stack_view(manager.view, manager.view.stacks["a"]).warnings
 
     play(story)
 
