@@ -28,6 +28,7 @@ from stackd.agent.session.handler import NodeSessionHandler
 from stackd.agent.session.heartbeats import Heartbeats
 from stackd.agent.session.queries import QueryHandlers
 from stackd.agent.session.requests import RequestTargets
+from stackd.agent.tasks.late_storage import KnownMounts
 from stackd.agent.tasks.lease_keeper import LeaseKeeper
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.state_store import TaskStateStore
@@ -239,6 +240,7 @@ class Agent:
             files=self._host.files,
             archive_log=self._archive.add if self._archive else None,
             layers=self._start_layer_watcher(group),
+            mounts=KnownMounts(self._host.data_dir / "agent" / "mounts") if self._host.data_dir else None,
         )
         lease = LeaseKeeper(self._node_id, self._state, self._clock, tasks)
         group.create_task(lease.run(), name="lease")

@@ -22,7 +22,7 @@ _SHARED_FILESYSTEMS = frozenset({
 })  # fmt: skip
 """Types of network and cluster filesystems, without the prefix `fuse.`. Any other counts as local, which loses no data."""
 
-_TRANSIENT_FILESYSTEMS = frozenset({"overlay", "ramfs", "tmpfs"})
+TRANSIENT_FILESYSTEMS = frozenset({"overlay", "ramfs", "tmpfs"})
 """Types whose ID can change with each mount."""
 
 _SEARCHED_DIRECTORIES = 200
@@ -92,9 +92,9 @@ def _kind_at(path: str) -> FolderKind:
 
 def _identify(path: str, filesystems: Mapping[str, str]) -> Filesystem:
     mount_point = mount_point_of(path, filesystems)
-    is_transient = filesystems.get(mount_point) in _TRANSIENT_FILESYSTEMS
+    is_transient = filesystems.get(mount_point) in TRANSIENT_FILESYSTEMS
     filesystem_id = "" if is_transient else f"{os.statvfs(path).f_fsid:x}"
-    return Filesystem(mount_point=_as_text(mount_point), id=filesystem_id, has_files=_has_files(path))
+    return Filesystem(mount_point=_as_text(mount_point), id=filesystem_id, has_files=has_files(path))
 
 
 def _as_text(path: str) -> str:
@@ -116,11 +116,11 @@ def _has_files_at(folder: Path, path: str) -> bool:
         if name == ".." or folder.is_symlink():  # a task's link must not lead the daemon through the host
             raise OSError(f"{path} may lead out of its folder")
     if folder.is_dir():
-        return _has_files(str(folder))
+        return has_files(str(folder))
     return folder.exists()
 
 
-def _has_files(path: str) -> bool:
+def has_files(path: str) -> bool:
     """Return False for a tree of empty directories, such as `lost+found`, or those that Docker creates for bind mounts."""
     directories = [path]
     for directory in directories:
