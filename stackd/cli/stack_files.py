@@ -22,6 +22,7 @@ from stackd.gitops.layout.discovery import (
     drop_used_override_warnings,
 )
 from stackd.gitops.layout.environments import OTHER_ENVIRONMENT, as_overlay
+from stackd.gitops.layout.needs import declared_needs, need_cycles, stacks_elsewhere, unknown_needs
 from stackd.gitops.settings.file import load_settings, warn_unknown_names
 from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.spec.diagnostics.report import format_summarized, select_for_deployment
@@ -135,6 +136,10 @@ def check_stacks(
             stacks.append(stack)
             problems += _unused_name(selection, stack.spec.name, stack.position("name"))
     problems += _duplicate_stack_problems(stacks)
+    if not is_named:
+        is_complete = all(problem.severity != "error" for problem in problems)
+        names = [*(stack.spec.name for stack in stacks), *excluded] if is_complete else []
+        problems += _need_problems(selection, candidates, names, skipped)
     stacks = [
         replace(one, loaded=loaded) for one, loaded in zip(stacks, share_networks([one.loaded for one in stacks]), strict=True)
     ]
@@ -153,6 +158,20 @@ def settings_problems(selection: StackSelection, findings: StackLoadResult) -> I
         settings = load_settings(DirectoryFiles(root))[0].for_environment(named_environment(selection))
         files |= {name: os.path.relpath(path, root) for name, path in findings.excluded.items()}
         yield from (relative_to_root(root, one) for one in warn_unknown_names(settings, files))
+
+
+def _need_problems(
+    selection: StackSelection, candidates: Sequence[Candidate], names: Sequence[str], skipped: Mapping[str, str]
+) -> Iterator[Problem]:
+    """Yield the errors under `needs`. A name is known to be wrong only if the whole directory of the settings is selected."""
+    selected = {Path(os.path.abspath(path)) for path in selection.paths}
+    for root, settings in {candidate.root: candidate.settings for candidate in candidates}.items():
+        problems = list(need_cycles(settings))
+        if declared_needs(settings) and Path(os.path.abspath(root)) in selected:
+            in_root = {os.path.relpath(path, root): reason for path, reason in skipped.items()}
+            elsewhere = stacks_elsewhere(settings, in_root, root.resolve().name, DirectoryFiles(root).read)
+            problems += unknown_needs(settings, names, elsewhere)
+        yield from (relative_to_root(Path(os.path.relpath(root)), problem) for problem in problems)
 
 
 def _merged(selection: StackSelection, candidates: Sequence[Candidate]) -> Candidate:

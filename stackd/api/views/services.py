@@ -191,3 +191,4 @@ class StackView(View, frozen=True, kw_only=True):
     environment: str = ""
     preview: PreviewView | None = None
     rehearsals: tuple[RehearsalView, ...] = ()
+    needs: tuple[str, ...] = ()

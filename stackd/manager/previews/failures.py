@@ -18,7 +18,7 @@ def has_failed(view: View, preview: Source) -> bool:
     status = view.source_statuses.get(preview.name)
     if status is None or preview.suspension is not None:
         return False
-    if waits := waits_of(status):
+    if waits := [wait for wait in waits_of(status) if not wait.other]:  # the others share the fate of what they wait for
         failed = {build.key for build in awaited_builds(view, preview) if _has_ended(build)}
         return all(wait.build in failed for wait in waits)
     return bool(status.error) and is_refusal(status.error_code) and not status.error_code.startswith(_OUTAGES)

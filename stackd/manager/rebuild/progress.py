@@ -23,6 +23,7 @@ from stackd.engine.state.volumes.copies import identity_of
 from stackd.manager.rebuild.crowded_groups import member_moves
 from stackd.manager.views.sources.builds import builds_underway
 from stackd.manager.views.sources.cluster_file import UNBOUND
+from stackd.manager.views.stacks.listing import source_waits_view
 from stackd.manager.volumes.backup_policy import paused_schedules, scheduled_backups
 
 FAILURES_AWAITED = 5
@@ -38,16 +39,19 @@ def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProg
     tasks = (task for one in unfinished for task in view.tasks_of_service(one.id) if is_live(task))
     is_stuck = any(task.failures >= FAILURES_AWAITED or _is_unplaceable(view, task) for task in tasks)
     builds = [build for source in view.sources.values() for build in builds_underway(view, source)]
+    following = [wait for source in view.sources.values() for wait in source_waits_view(view, source).waits if wait.cause]
+    is_next = not unfinished and any(wait.is_underway for wait in following)
     moves = list(member_moves(view))
     crowded = {move.service for move in moves} - {service.name for service in unfinished}
     return RebuildProgressView(
         lines={f"source {one.name}": f"source {one.name}: waiting for its first commit" for one in expected}
         | {build.key: f"{build.subject}: waiting for its build" for build in builds}
+        | {wait.stack: f"{wait.stack}: waiting for {wait.message}" for wait in following}
         | {
             service.name: f"{service.name}: {'ready' if one.converged else one.message or 'starting'}"
             for service, one in health.items()
         },
-        is_busy=bool(expected or builds) or any(_is_under_way(view, one) for one in unfinished),
+        is_busy=bool(expected or builds or is_next) or any(_is_under_way(view, one) for one in unfinished),
         has_failed=any(one.error for one in view.source_statuses.values()) or is_stuck or bool(unfinished and not nodes),
         stacks=tuple(sorted(one.name for one in view.stacks.values())),
         nodes=nodes,

@@ -84,17 +84,19 @@ def approve(
     If the source deploys after another one (--after), COMMIT may be any commit that has passed there, and --now deploys that
     source's newest commit, unless the commit has failed there.
 
-    --stack needs `promote: stack` in the settings file. COMMIT must then be the newest one. A hotfix needs an admin, skips the
-    other source and all windows, and stays until you approve that stack by name.
+    --now with --stack also lets that stack go before the stacks that it needs. Without --now, --stack needs a source with
+    --after and `promote: stack`. COMMIT must then be the newest one. A hotfix needs an admin, skips the other source and all
+    windows, and stays until you approve that stack by name.
     """
     if ref is not None and (commit or not (ref and stacks)):
         raise click.UsageError("--ref needs a value and --stack, and excludes COMMIT")
     with invocation.daemon() as daemon:
-        one = (
-            _find_promoting_source(daemon, source)
-            if stacks
-            else _find_pending_source(daemon, source, now, has_commit=bool(commit))
-        )
+        if not stacks:
+            one = _find_pending_source(daemon, source, now, has_commit=bool(commit))
+        elif now and not ref and (awaiting := _find_awaiting_source(daemon, source, stacks[0])) is not None:
+            one = awaiting
+        else:
+            one = _find_promoting_source(daemon, source)
         waiting = "" if stacks else _select_commit(daemon, one, commit, now=now)
         if (
             (promotion := one.promotion) is not None
@@ -129,7 +131,7 @@ def approve(
                 APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now, plan=digest, stacks=stacks)
             )
         click.echo(f"Approved: {waiting[:COMMIT_DIGITS]} of {one.name}.", err=True)
-        if one.promotes_stacks:
+        if one.promotes_stacks or stacks:
             _poll(daemon, one.name)
             if not detach:
                 approved = CommitResultRequest(source=one.name, commit=waiting, stacks=_approved_stacks(one, stacks, now=now))
@@ -246,6 +248,21 @@ def _describe_commit(daemon: Daemon, source: SourceView, commit: str) -> str:
             "Stacks": ", ".join(wait.stack for wait in source.waits if wait.stack),
         }
     )
+
+
+def _find_awaiting_source(daemon: Daemon, name: str, stack: str) -> SourceView | None:
+    """Return the source in which a stack's change waits, or None if only one that promotes single stacks can be meant."""
+    named = [source for source in daemon.call(SOURCES, Empty()).items if name in ("", source.name)]
+    named = [source for source in named if name or not source.preview_of]
+    found = [source for source in named if any(wait.stack in (stack, stack + source.suffix) for wait in source.waits)]
+    if len(found) > 1:
+        names = ", ".join(source.name for source in found)
+        raise Refused("source.several_wait", f"{stack} is waiting in several sources: {names}", hint="specify the source")
+    if found and not found[0].promotes_stacks:
+        return found[0]
+    if named and not any(source.promotes_stacks for source in named):
+        raise NotFound("source.nothing_waits", f"no change to {stack} is waiting by itself", hint="run `stackd status`")
+    return None
 
 
 def _find_promoting_source(daemon: Daemon, name: str) -> SourceView:

@@ -20,7 +20,7 @@ from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.wait.build_output import BuildOutputs
 from stackd.cli.wait.commit import CommitWait, commit_error
 from stackd.cli.wait.progress import create_display
-from stackd.cli.wait.sources import image_reports, selected_sources
+from stackd.cli.wait.sources import gate_reports, selected_sources
 from stackd.cli.wait.waiter import Report, follow
 from stackd.cli.wait.watch import FOLLOW_UP_HINT
 
@@ -73,7 +73,7 @@ def await_upstream(daemon: Daemon, invocation: Invocation, name: str, timeout: D
 
 def _reports(daemon: Daemon, invocation: Invocation, source: SourceView, timeout: Duration) -> Generator[Report]:
     """Yield the progress of a source's newest commit until it has ended, or needs a person or more time."""
-    yield from image_reports(daemon, invocation, source.name, BuildOutputs(daemon), timeout)
+    yield from gate_reports(daemon, invocation, source.name, BuildOutputs(daemon), timeout)
     waiting = CommitWait(daemon, CommitResultRequest(source=source.name, commit=source.seen))
     with closing(waiting.reports_until_ending(timeout)) as reports:
         was_underway = False

@@ -23,6 +23,7 @@ The stacks to deploy, skip and remove:
 The reasons to wait:
 
 - `gates`: finds the promotion, build, approval, window or image that a stack waits for.
+- `stack_order`: finds the other stacks that it waits for.
 - `approvals`: splits a commit into the stacks to deploy now and the stacks that wait.
 - `pending_changes`: the stored approvals and consents that still count.
 - `content_digests`: recognizes the same content in another commit.

@@ -53,7 +53,7 @@ def deployable_part(
         return StageContent(specs=specs, blobs=tuple(row for row in prepared.blobs if row.digest not in view.blobs))
 
     changed = changed_stacks(view, whole, new_content, gates.is_gated, Random(label))
-    verdict = gates.judge(changed)
+    verdict = gates.judge(whole, prepared, changed)
     waits = (*verdict.waits, *_waits_for_new_stacks(removals, verdict.waits))
     verdict = verdict._replace(waits=waits)
     waiting = {wait.stack for wait in waits}
@@ -62,8 +62,9 @@ def deployable_part(
     latest, current = latest_revision(view, source), deployed_manifests(view, source)
     owned = {name for name in waiting if source_of(view, name) == source}
     is_known = owned <= current.keys()  # manifests may be missing if they did not fit an entry
-    # A commit that waits for an image or a promotion is tried often, which must not touch its other stacks each time.
-    is_repeated = latest is not None and latest.label == label and not any(wait.image or wait.trial for wait in waits)
+    # A commit that waits for an image, a promotion or a stack is tried often, which must not touch its other stacks each time.
+    is_tried_often = any(wait.image or wait.trial or wait.other for wait in waits)
+    is_repeated = latest is not None and latest.label == label and not is_tried_often
     has_effect = waiting != changed or is_repeated or bool(_freed_stacks(view, whole) - waiting)
     if latest is not None and latest.label != label and gates.are_bystanders(waiting):
         has_effect = True  # the commit gets a revision, and with that a result of its own

@@ -1,28 +1,32 @@
-"""Decides what the changed stacks of a commit wait for: their promotion, a build, an approval, a window or an image.
+"""Decides what the changed stacks of a commit wait for: their promotion, a build, an approval, a window, an image, or
+another stack.
 
 During an upgrade of the managers, some also wait for its end. No I/O.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Set
+from collections.abc import Iterable, Iterator, Set
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND, Instant
 from stackd.base.waiting import UPGRADE
-from stackd.engine.admit.inputs import ReportDefinitions
+from stackd.engine.admit.inputs import DeployCommit, ReportDefinitions
 from stackd.engine.state.sources.approvals import CommitApproval
 from stackd.engine.state.sources.stack_groups import RevertGroups
 from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.values import Approval, Wait, WaitReason
 from stackd.engine.state.values.pending_changes import SyncProgress
+from stackd.engine.state.values.sources import ORDER_LEVEL
 from stackd.engine.state.view import View
 from stackd.gitops.settings.file import StackRules
 from stackd.gitops.settings.windows import next_opening
+from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.pending_changes import CommitChanges
+from stackd.manager.sources.deciding.stack_order import StackOrder
 from stackd.manager.sources.promotion.gate import PromotionGate
 from stackd.manager.sources.upgrade.mixed_managers import may_get_older_leader, stacks_read_alike
 
@@ -82,17 +86,20 @@ class Gates:
         self._offer = offer if offer is not None and offer.label == commit.snapshot.label else None
         self._is_upgrading = may_get_older_leader(view)
         self._read_alike = stacks_read_alike(commit.snapshot).union(commit.unchanged) if self._is_upgrading else set()
+        self._order = StackOrder(view, changes, division)
         self._images: dict[str, list[Wait]] = {}
         for wait in images:
             self._images.setdefault(wait.stack, []).append(wait)
 
     @property
     def may_defer(self) -> bool:
+        if self._order.ordered_stacks:
+            return True
         return bool(self._snapshot.settings.may_defer or self._images or self._offer or self._is_upgrading)
 
     def is_gated(self, stack: str) -> bool:
         """Return True if a change to a stack may have to wait."""
-        return self._offer is not None or bool(self._own_waits(stack))
+        return self._offer is not None or stack in self._order.ordered_stacks or bool(self._own_waits(stack))
 
     def are_bystanders(self, waiting: Set[str]) -> bool:
         """Return True if the `waiting` stacks have a `revert_group`, and their changes come from earlier commits."""
@@ -100,10 +107,11 @@ class Gates:
             return False
         return all(self._changes.origin_of(stack) != self._snapshot.label for stack in waiting)
 
-    def judge(self, changed: Set[str]) -> GateVerdict:
-        """Return what the `changed` stacks wait for."""
+    def judge(self, whole: DeployCommit, prepared: PreparedStacks, changed: Set[str]) -> GateVerdict:
+        """Return what the `changed` stacks of the commit `whole` wait for."""
         if self._source is None or self._offer is None:
-            return self._verdict([wait for stack in sorted(changed) for wait in self._own_waits(stack)])
+            own = [wait for stack in sorted(changed) for wait in self._own_waits(stack)]
+            return self._verdict([*own, *self._stack_waits(whole, prepared, changed, own)])
         gate = PromotionGate(
             self._view,
             self._source,
@@ -118,8 +126,18 @@ class Gates:
         for stack in sorted(changed):
             waits += [wait] if (wait := gate.wait_of(stack)) else self._own_waits(stack, gate.approval_of(stack))
         waits += list(gate.linked_waits(sorted(changed - {one.stack for one in waits}), waits))
+        waits += list(self._stack_waits(whole, prepared, changed, waits))
         promoted = map(gate.base_name, sorted(changed - {one.stack for one in waits}))
         return self._verdict(waits)._replace(promoted=tuple(promoted), report=gate.report)
+
+    def _stack_waits(
+        self, whole: DeployCommit, prepared: PreparedStacks, changed: Set[str], earlier: Iterable[Wait]
+    ) -> Iterator[Wait]:
+        for edge in self._order.find_waits(whole, prepared, changed, {wait.stack for wait in earlier}):
+            if self._view.supports(ORDER_LEVEL):
+                yield Wait(stack=edge.stack, reason=WaitReason.STACK, why=edge.awaited, other=edge.other)
+            else:
+                yield Wait(stack=edge.stack, reason=WaitReason.WINDOW, why=UPGRADE.reason)
 
     def _verdict(self, waits: list[Wait]) -> GateVerdict:
         at_later_gates = (wait.stack for wait in waits if self._follows_approval(wait))
@@ -129,7 +147,7 @@ class Gates:
     def _follows_approval(self, wait: Wait) -> bool:
         if wait.reason is WaitReason.BUILD:
             return wait.stack in self._with_secrets
-        return wait.reason in (WaitReason.WINDOW, WaitReason.IMAGE)
+        return wait.reason in (WaitReason.WINDOW, WaitReason.IMAGE, WaitReason.STACK)
 
     def _definition(self, wait: Wait) -> str:
         """Return the digest of a waiting stack. While it waits for a build, the arrival of an image doesn't change it."""
@@ -159,7 +177,7 @@ class Gates:
         if self._source is not None and self._source.preview_of is not None:
             return self._images.get(stack, [])  # windows protect visitors, and a preview has none
         opens = next_opening(rules.windows, self._now.wall)
-        if opens == self._now.wall or (approval is not None and approval.at_once):
+        if opens == self._now.wall or (approval is not None and approval.at_once) or self._changes.is_urgent(stack):
             return self._images.get(stack, [])
         return [Wait(stack=stack, reason=WaitReason.WINDOW, until=opens or Instant(0))]
 

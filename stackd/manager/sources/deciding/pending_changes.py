@@ -71,6 +71,10 @@ class CommitChanges:
     def is_approved(self, stack: str) -> bool:
         return stack in self.earlier and self.earlier[stack].approved == self.digest_of(stack)
 
+    def is_urgent(self, stack: str) -> bool:
+        """Return True if a user has let exactly this definition of a stack go ahead."""
+        return stack in self.earlier and self.earlier[stack].is_urgent and stack in self.unchanged
+
     def consent_to(self, stack: str) -> Consent:
         """Return what a user has allowed for exactly this definition of a stack."""
         change = self.unchanged.get(stack)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from stackd.base.errors import Problem, SpecErrors
 from stackd.base.records import encode
 from stackd.base.time import Instant
+from stackd.engine.state.releases.stack_needs import order_state
 from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.sources.progress import refused_stacks_of
 from stackd.engine.state.values import SourceKind, WaitReason
@@ -149,6 +150,7 @@ def basis_of(view: View, selection: Selection, sealer: SecretSealer, cluster_tim
         parts += [view.cluster.feature_level, view.cluster.allowed]
     if (source := view.sources.get(selection.commit.source)) is not None:
         parts += [source.configuration, source.approval, source.resumed_at, promotion_state(view, source, cluster_time)]
+        parts += order_state(view, source)
     return sealer.secret_digest(b"basis" + encode(parts))
 
 

@@ -36,7 +36,7 @@ from stackd.engine.state.releases.base_version import base_version
 from stackd.engine.state.releases.holds import holds_of, without_hold_of
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.sources.promotion import promotable_commits, promotion_of
-from stackd.engine.state.sources.stack_promotion import candidates_of, with_linked
+from stackd.engine.state.sources.stack_promotion import candidates_of, stack_offer, with_linked
 from stackd.engine.state.values import SourceKind, Wait, WaitReason
 from stackd.engine.state.values.sources import TrialState
 from stackd.engine.state.view import View
@@ -290,17 +290,21 @@ class SourcePlanner:
         return source
 
     async def _read_stacks(self, source: Source, stacks: tuple[str, ...], hotfix: str) -> SourceSnapshot:
-        """Read `stacks` from the ref `hotfix`, or else with the linked ones from the commit that awaits promotion."""
+        """Read `stacks` from the ref `hotfix`, or else with the linked ones from the commit that waits."""
         view = self._writer.view
-        with refusals_as_errors():
-            offer = required_offer(view, source)
+        status = view.source_statuses.get(source.name)
+        if status is not None and status.waits and not hotfix and stack_offer(view, source) is None:
+            commit = status.seen
+        else:
+            with refusals_as_errors():
+                commit = required_offer(view, source).label
         named = {name.removesuffix(source.suffix) for name in stacks}
         selected = named if hotfix else with_linked(candidates_of(view, source.name), named)
-        whole = (await self.previews.read(source, "", validate_ref(hotfix) or offer.label)).snapshot
+        whole = (await self.previews.read(source, "", validate_ref(hotfix) or commit)).snapshot
         snapshot = whole.narrowed_to({name + source.suffix for name in selected})
         for name in () if snapshot.problems else sorted({name + source.suffix for name in named} - snapshot.stack_names()):
             if hotfix or source_of(view, name) != source.name:
-                message = f'{hotfix or offer.label[:12]} has no stack "{name}" for source {source.name}'
+                message = f'{hotfix or commit[:12]} has no stack "{name}" for source {source.name}'
                 raise NotFound("stack.unknown", message, hint="run `stackd stack ls` to list the stacks")
         return snapshot
 
@@ -468,6 +472,8 @@ def _is_ended_by(request: PlanSourceRequest, wait: Wait) -> bool:
         return request.approves
     if wait.reason is WaitReason.PROMOTION:
         return request.at_once and wait.trial is TrialState.HEALTHY
+    if wait.reason is WaitReason.STACK:
+        return request.at_once and bool(request.stacks)
     return request.at_once
 
 

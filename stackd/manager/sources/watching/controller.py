@@ -17,6 +17,7 @@ from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.host_policy import EVERYTHING
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.builds import Build, BuildState
+from stackd.engine.state.releases.stack_needs import order_state
 from stackd.engine.state.sources.cluster_file_entries import managing_source
 from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.store import Changes
@@ -237,7 +238,10 @@ def with_allowlist(view: View, source: Source) -> Source:
 
 def _triggers(view: View) -> dict[str, object]:
     """Return for each source the values whose change is worth a poll ahead of its interval."""
-    return {source.name: (source.approval, source.resumed_at, view.feature_level) for source in view.sources.values()}
+    return {
+        source.name: (source.approval, source.resumed_at, view.feature_level, order_state(view, source))
+        for source in view.sources.values()
+    }
 
 
 def _resume_times(view: View) -> dict[str, Instant]:

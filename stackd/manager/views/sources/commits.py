@@ -8,7 +8,7 @@ A message has no log lines, because a forge has other readers than the cluster.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -50,6 +50,7 @@ from stackd.manager.views.remedies import fix_of_source
 from stackd.manager.views.sources.builds import build_finding
 from stackd.manager.views.sources.costs import removals_of
 from stackd.manager.views.sources.promotion import promotion_view
+from stackd.manager.views.sources.stack_waits import cause_of_wait
 
 UNSUCCESSFUL = (CommitState.REFUSED, CommitState.FAILED, CommitState.ROLLED_BACK)
 
@@ -362,6 +363,33 @@ class _Commit:
             return self._on_trial(trials)
         if building := build_finding(self._view, source, own):
             return building
+        if ordered := [wait for wait in own if wait.other]:
+            return self._behind_stacks(polled, ordered, [wait for wait in own if not wait.other], approval)
+        return self._at_gates(polled, own, approval)
+
+    def _behind_stacks(
+        self, polled: SourceStatus, waits: Sequence[Wait], others: Sequence[Wait], approval: CommitApproval
+    ) -> Finding:
+        """Return the state of stacks that wait for others. The commit fails at once if one of those needs a fix."""
+        findings = list(filter(None, [self._at_gates(polled, others, approval)]))
+        for wait in waits:
+            cause = cause_of_wait(self._view, self._source, polled, wait)
+            state = cause.state
+            gate = cause.gate
+            if gate is not None and gate.trial is TrialState.FAILED:
+                state = CommitState.FAILED
+            elif gate is not None and (building := build_finding(self._view, self._source, [gate])) is not None:
+                state = building.state
+            message = f"{wait.stack} is waiting for another stack"
+            if not self._focus.hides_others:
+                message = f"{wait.describe()}; {cause.describe(with_detail=state in UNSUCCESSFUL)}"
+            if gate is not None and (awaited := _awaited_from_user(gate)) is not None:
+                message += f"; {awaited.hint(self._source.name)}"
+            findings.append(Finding(state, message))
+        return worst_finding(findings)
+
+    def _at_gates(self, polled: SourceStatus, own: Sequence[Wait], approval: CommitApproval) -> Finding | None:
+        source = self._source
         if waits := [one for one in own if not (approval.for_stack(one.stack) and one.reason is WaitReason.APPROVAL)]:
             state = CommitState.PENDING if any(one.reason is WaitReason.IMAGE for one in waits) else CommitState.BLOCKED
             hints = (awaited.hint(source.name) for awaited in filter(None, map(_awaited_from_user, waits)))

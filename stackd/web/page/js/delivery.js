@@ -112,6 +112,10 @@ function gates(source) {
       `${wait.stack} is waiting: ${wait.message}`,
       until(wait.until),
     ]),
+    ...(waits.get('stack') ?? []).map((wait) => [
+      wait.is_underway ? 'progress' : 'warn',
+      `${wait.stack} is waiting for ${wait.message}: ${wait.cause}`,
+    ]),
     waits.has('window') && [
       'idle',
       `Waiting for ${waits.get('window')[0].message || 'a deployment window'}`,

@@ -1,0 +1,77 @@
+"""The order of changes to stacks that need each other or go together, for sources and for `apply`. No I/O."""
+
+from __future__ import annotations
+
+import enum
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Set
+from typing import NamedTuple
+
+
+class Relation(enum.Enum):
+    """The reason why a stack waits for another, as the words that follow that one's name."""
+
+    NEEDS = "which it needs"
+    NEEDED_BY = "which needed it"
+    TOGETHER = "with which it is deployed"
+
+
+class Edge(NamedTuple):
+    """The wait of `stack` for `other`."""
+
+    stack: str
+    other: str
+    relation: Relation = Relation.NEEDS
+
+    @property
+    def awaited(self) -> str:
+        return f"{self.other}, {self.relation.value}"
+
+
+def order_changes(
+    ready: Set[str], stuck: Set[str], edges: Iterable[Edge], groups: Iterable[Set[str]], given: Iterable[Edge] = ()
+) -> list[Edge]:
+    """Return the waits of the `ready` changes, which have passed their other gates. The `stuck` ones haven't.
+
+    Each of the `edges` leads to an unfinished change. A member of one of the `groups` waits while another is stuck or waits.
+    No wait closes a cycle, also with the `given` ones that hold anyway. So a member that another one needs goes first.
+    """
+    graph: defaultdict[str, list[str]] = defaultdict(list)
+    for edge in given:
+        graph[edge.stack].append(edge.other)
+    waits: dict[tuple[str, str], Edge] = {}
+
+    def add(edge: Edge) -> bool:
+        if edge.stack not in ready or (edge.stack, edge.other) in waits or find_path(graph, edge.other, edge.stack):
+            return False
+        graph[edge.stack].append(edge.other)
+        waits[edge.stack, edge.other] = edge
+        return True
+
+    for edge in edges:
+        add(edge)
+    members = [sorted(group) for group in groups]
+    has_grown = True
+    while has_grown:
+        has_grown = False
+        for group in members:
+            outward = (edge for edge in waits.values() if edge.relation is not Relation.TOGETHER or edge.other not in group)
+            causes = {edge.stack for edge in outward}
+            for cause in (stack for stack in group if stack in stuck or stack in causes):
+                for stack in group:
+                    has_grown |= add(Edge(stack, cause, Relation.TOGETHER))
+    return list(waits.values())
+
+
+def find_path(graph: Mapping[str, Iterable[str]], start: str, end: str) -> tuple[str, ...]:
+    """Return a shortest path with both its ends, or () if there is none."""
+    paths: list[tuple[str, ...]] = [(start,)]
+    seen = {start}
+    for path in paths:
+        if path[-1] == end:
+            return path
+        for following in graph.get(path[-1], ()):
+            if following not in seen:
+                seen.add(following)
+                paths.append((*path, following))
+    return ()

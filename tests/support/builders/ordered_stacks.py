@@ -1,0 +1,77 @@
+"""A team whose source polls by itself, and has a platform with a migration, the application `shop`, and a `blog`."""
+
+from __future__ import annotations
+
+import asyncio
+
+from stackd.api.rpc.router import RpcRouter, handlers_of
+from stackd.manager.auth.authorization import Authorizer
+from stackd.manager.sources.handlers.commit_results import CommitHandlers
+from stackd.manager.sources.handlers.plans import PlanHandlers
+from stackd.manager.sources.watching.controller import SyncController
+from tests.support.builders.commits import FaultyNode
+from tests.support.builders.live_manager import at_once, play
+from tests.support.builders.planned_source import PlannedSource, app
+from tests.support.builders.team import Team, migrated_app
+from tests.support.simulator.loop import VirtualClock
+
+NEEDS = "stacks: {shop: {needs: [platform]}}\n"
+
+
+def platform(version: int = 1, migration: str = "") -> str:
+    return migrated_app(f"db:{version}", migration or f"migration:{version}")
+
+
+class _Controller(SyncController):
+    def __init__(self, source: PlannedSource) -> None:
+        super().__init__(VirtualClock())
+        self._source = source
+
+    def create_watcher(self, source):
+        return self._source.watcher()
+
+    async def remove_mirrors(self, kept) -> None:
+        """Do nothing, as there is no mirror."""
+
+
+class _QuietSource(PlannedSource):
+    async def changed(self) -> None:
+        """Never ask for a poll, so that only a wake-up ends a wait."""
+        await asyncio.Event().wait()
+
+
+class OrderedTeam(Team):
+    """`first` is the commit that has brought up the empty cluster."""
+
+    async def begin(self, manager, settings, options):
+        self.manager, self.source = manager, await _QuietSource(manager).add(**options)
+        self.first = await self.commit(platform=platform(), shop=app(), blog=app(), **{".stackd": settings})
+        controller = _Controller(self.source)
+        controller.follow(manager.writer)
+        self.polling = asyncio.create_task(controller.run())
+        manager.sources.sync_now = controller.sync_now
+        handlers = handlers_of(CommitHandlers(manager.writer, self.source.planner))
+        handlers |= handlers_of(PlanHandlers(manager.writer, self.source.planner, at_once))
+        self.calls = RpcRouter({**manager.handlers, **handlers}, access=Authorizer(lambda: manager.view))
+        await asyncio.sleep(90)
+        return self
+
+    def images(self) -> tuple[str | None, ...]:
+        return tuple(map(self.source.images().get, ("platform", "shop", "blog")))
+
+    def release(self, stack: str):
+        return self.manager.view.stored_releases(stack)[-1]
+
+    def went_in_order(self, first: str, second: str) -> bool:
+        return 0 < self.release(first).finished_at <= self.release(second).created_at
+
+
+def with_ordered_team(story, settings=NEEDS, **options) -> None:
+    async def main(manager):
+        team = await OrderedTeam().begin(manager, settings, options)
+        try:
+            await story(team)
+        finally:
+            team.polling.cancel()
+
+    play(main, FaultyNode())
