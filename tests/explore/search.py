@@ -21,6 +21,7 @@ from tests.explore.data.world import DataWorld
 from tests.explore.directory import DirectoryWorld
 from tests.explore.entries import EntryWorld
 from tests.explore.members import MEMBER_OPERATIONS, MemberWorld
+from tests.explore.needs import LinkedShape
 from tests.explore.operations import OPERATIONS, RELEASE_OPERATIONS, NotApplicable
 from tests.explore.paths import PATH_OPERATIONS, PathWorld
 from tests.explore.processes import call_in_copy, reports_of
@@ -88,6 +89,8 @@ def simulation(shape, seed, trace=None, *, checks=CHECKS, checks_invariants=Fals
     if shape.has_auto_builder:
         kind = BuilderWorld
     world = (MemberWorld if shape.members else kind)(shape, seed, checks_invariants=checks_invariants)
+    if isinstance(shape, LinkedShape) and checks is CHECKS:
+        checks = shape.checks
     run = Run(shape, world, checks, trace)
     world.listener = run.notify
     with asyncio.Runner(loop_factory=VirtualLoop) as runner:
