@@ -87,6 +87,8 @@ class ShortfallView(View, frozen=True, kw_only=True):
     running: int
     wanted: int
     reason: str
+    dependents: tuple[str, ...] = ()
+    """If no task would run, the stacks that need its stack."""
 
 
 class LostVolumeView(View, frozen=True, kw_only=True):

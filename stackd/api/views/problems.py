@@ -53,7 +53,7 @@ class ProblemView(View, frozen=True, kw_only=True):
     - `expected`: an operator has asked for this state, or it is only a guess, so it is not notified.
     - `remind_daily`: it is notified again every day.
     - `failure`: an ID that the problems of one failed release share. It begins with the ID of the release's revision. One of
-      them describes the failure, and each other `is_consequence`.
+      them describes the failure, and each other `is_consequence`. So it is with the outage of a stack that others need.
     - `build`: identifies the build that a builder is to run.
     - `down`: the routes that visitors can't use because of it. `what` begins with them.
     """

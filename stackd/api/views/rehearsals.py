@@ -22,6 +22,7 @@ class RehearsalView(msgspec.Struct, frozen=True, kw_only=True):
     - `is_drill`: it ran the deployed version with the stack's own choice of services.
     - `state`: preparing | restoring | running, and then passed | failed | not-run, with the reason in `message`.
     - `output`: the error and the last log lines of what failed. Only `Control.Rehearsal` returns it, and only to admins.
+    - `left_out`: the stacks with data that `stack` needs. The copy runs without them.
     """
 
     id: str
@@ -41,3 +42,4 @@ class RehearsalView(msgspec.Struct, frozen=True, kw_only=True):
     restore_seconds: float | None
     duration_seconds: float | None
     output: tuple[str, ...] = ()
+    left_out: tuple[str, ...] = ()

@@ -9,9 +9,11 @@ from stackd.cli.render.humanize import ago
 
 
 def shortfall_table(loss: NodeLossView) -> str:
-    """Format the services that would be left with too few tasks."""
+    """Format the services that would be left with too few tasks, and the stacks that need them."""
     rows = ((one.service, f"{one.running} of {one.wanted}", one.reason) for one in loss.services)
-    return table(("SERVICE", "RUNNING", "REASON"), rows)
+    needed = (shortfall for shortfall in loss.services if shortfall.dependents)
+    lines = (f"Stacks that need {shortfall.service}: {', '.join(shortfall.dependents)}" for shortfall in needed)
+    return "\n".join((table(("SERVICE", "RUNNING", "REASON"), rows), *lines))
 
 
 def node_loss_text(loss: NodeLossView, now: Instant) -> str:

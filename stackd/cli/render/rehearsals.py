@@ -15,6 +15,8 @@ def rehearsal_text(one: RehearsalView, now: Instant) -> str:
     version = f" with {one.ref} {one.commit[:12]}".rstrip() if one.ref else ""
     lines = [f"Rehearsal of {one.stack}{version}: {one.state.replace('-', ' ')}"]
     lines += (f"{saved.volume}: snapshot {saved.snapshot}, taken {ago(saved.at, now)}" for saved in one.volumes)
+    if one.left_out:
+        lines.append(f"Left out: the data of {', '.join(one.left_out)}, which {one.stack} needs.")
     if one.restore_seconds is not None:
         lines.append(f"Restored on {one.node} in {format_short_duration(one.restore_seconds)}.")
     lines += (f"  | {escape_line(line)}" for line in one.output)

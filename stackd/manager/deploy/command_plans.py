@@ -14,6 +14,7 @@ from stackd.engine.forecast import RUNNING, STOPPED, forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.model import Service
+from stackd.engine.state.releases.stack_needs import all_dependent_stacks
 from stackd.engine.state.store import Store, View
 from stackd.engine.state.values import Availability
 from stackd.manager.core.reply import accepted
@@ -54,6 +55,9 @@ def plan_commands(copy: Store, commands: Sequence[Input], abandoned: Callable[[]
             changes.append("downtime: for a while no task runs")
         details = changes + [f"tasks: {started} started, {stopped} stopped"] * bool(started or stopped)
         details += [] if health.converged else [f"afterwards: {health.message}"]
+        has_outage = stopped and not new.iteration and result.lowest.get(old.id) == 0
+        if has_outage and (dependents := all_dependent_stacks(before, old.stack)):
+            details.append(f"stacks that need {old.stack}: {', '.join(dependents)}")
         lines += [f"~ {name}", *(f"    {one}" for one in details)] if details else []
         moved = (started, stopped) if isinstance(commands[0], UpdateNode) else None
         effect.append(

@@ -8,12 +8,13 @@ A repeated exchange would undo itself, so the node remembers it under the rollba
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Collection
 from functools import partial
 
 from msgspec.structs import replace
 
 from stackd.api.control import releases, restores
-from stackd.api.control.revisions import RollbackRevisionRequest
+from stackd.api.control.revisions import RollbackPreview, RollbackRevisionRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, Refused, StackdError
@@ -23,6 +24,7 @@ from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.slots import is_down
 from stackd.engine.state.model import Cluster
 from stackd.engine.state.model.data_operations import DataRollback, RollbackPhase
+from stackd.engine.state.releases.stack_needs import needed_stacks_with_data
 from stackd.engine.state.sources.previews import is_selected
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.values.revision_kind import RevisionKind
@@ -56,7 +58,7 @@ class DataRollbackHandlers:
         request = _with_default_target(view, request)
         volumes = returning_volumes(view, plan_rollback(view, request).target)
         return restores.DataRollbackPreview(
-            rollback=self._revisions.preview(request, with_data=volumes),
+            rollback=_with_needed_data(view, self._revisions.preview(request, with_data=volumes), volumes),
             volumes=tuple(returning_view(view, one) for found in volumes.values() for one in found),
         )
 
@@ -79,7 +81,8 @@ class DataRollbackHandlers:
         plan = plan_stack_rollback(view, request, with_data=True)
         volumes = volumes_of_release(view, plan.history, *plan.command.stacks)[request.stack]
         return restores.DataRollbackPreview(
-            rollback=self._releases.preview(plan, with_data=True), volumes=tuple(returning_view(view, one) for one in volumes)
+            rollback=_with_needed_data(view, self._releases.preview(plan, with_data=True), [request.stack]),
+            volumes=tuple(returning_view(view, one) for one in volumes),
         )
 
     @handles(releases.START_STACK_DATA_ROLLBACK)
@@ -118,6 +121,17 @@ class DataRollbackHandlers:
     async def skip_backup(self, request: restores.StackRequest, caller: Caller) -> Empty:
         await self._writer.execute(SkipCheckpoint(stack=request.name, principal=caller.principal))
         return Empty()
+
+
+def _with_needed_data(view: View, preview: RollbackPreview, stacks: Collection[str]) -> RollbackPreview:
+    """Warn about the data that stays as it is, because it belongs to a stack that one of the returning `stacks` needs."""
+    warnings = (
+        f"{stack} needs {needed}, whose data is not rolled back"
+        for stack in stacks
+        for needed in needed_stacks_with_data(view, stack)
+        if needed not in stacks
+    )
+    return replace(preview, warnings=(*preview.warnings, *warnings))
 
 
 def _with_default_target(view: View, request: RollbackRevisionRequest) -> RollbackRevisionRequest:

@@ -22,6 +22,7 @@ from stackd.engine.slots.volumes.watched_data import has_known_database, may_che
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.outcomes import Cause
+from stackd.engine.state.releases.stack_needs import all_dependent_stacks
 from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import NodeState
@@ -184,7 +185,8 @@ def _shortfall(before: View, service: Service, running: int, reason: str, *, is_
     expected = len(placed) if is_settled else working_tasks(before, service.id)
     if running >= min(wanted, expected) or (running and service.settings.mode is ServiceMode.GLOBAL):
         return None
-    return ShortfallView(service=service.name, running=running, wanted=wanted, reason=reason)
+    dependents = () if running else tuple(all_dependent_stacks(before, service.stack))
+    return ShortfallView(service=service.name, running=running, wanted=wanted, reason=reason, dependents=dependents)
 
 
 def _without_node(state: Store, node: NodeId, abandoned: Abandoned, *, drain: bool = False) -> View:

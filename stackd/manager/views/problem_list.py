@@ -40,6 +40,7 @@ from stackd.manager.views.routes.dashboard_host import dashboard_problems
 from stackd.manager.views.routes.ingress import name_problems
 from stackd.manager.views.services.auto_restores import AUTO_RESTORE, auto_restore_problems
 from stackd.manager.views.services.failures import link_failures
+from stackd.manager.views.services.needed_stacks import link_needed_stacks
 from stackd.manager.views.services.oom_kills import oom_kill_problems
 from stackd.manager.views.services.outages import lead_with_outages
 from stackd.manager.views.services.ports import port_problems
@@ -147,6 +148,7 @@ def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[So
     )
     problems = [_with_source(view, problem) for problem in found]
     linked = show.part("the causes of problems", lambda: link_failures(view, problems)) or problems
+    linked = show.part("the stacks that are needed", lambda: link_needed_stacks(view, linked, show.now)) or linked
     linked = show.part("the routes that are down", lambda: lead_with_outages(view, linked)) or linked
     everything = (*linked, *(_with_source(view, fault) for fault in show.fault_problems(services)))
     # Problems are posted with log lines, and those of a rehearsal may quote data.

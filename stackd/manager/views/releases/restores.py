@@ -18,6 +18,7 @@ from stackd.engine.state.model.data_operations import (
     ReturningVolume,
     SavedVolume,
 )
+from stackd.engine.state.releases.stack_needs import needed_stacks_with_data
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import active_rehearsal, stack_data, target_of
 from stackd.manager.core.lookup import node_name
@@ -86,6 +87,7 @@ def rehearsal_view(view: View, one: Rehearsal) -> RehearsalView:
         finished_at=rfc3339(one.finished_at),
         restore_seconds=(one.restored_at - one.started_at) / SECOND if one.restored_at else None,
         duration_seconds=(one.finished_at - one.started_at) / SECOND if one.finished_at else None,
+        left_out=needed_stacks_with_data(view, one.stack),
     )
 
 

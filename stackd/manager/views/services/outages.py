@@ -45,12 +45,12 @@ def _unserved_routes(view: View, problem: ProblemView) -> tuple[str, ...]:
     if problem.level != ACT or problem.expected or problem.kind not in SERVICE_FAILURES:
         return ()
     service = view.service_named(problem.subject)
-    if service is None or not _is_down(view, service):
+    if service is None or not is_down(view, service):
         return ()
     return tuple(str(route) for route in routes_of(view, service) if not route.redirect)
 
 
-def _is_down(view: View, service: Service) -> bool:
+def is_down(view: View, service: Service) -> bool:
     """Return True if no task serves, except for a moment between two crashes."""
     if service.stop is not None or not desired_task_count(view, service):
         return False

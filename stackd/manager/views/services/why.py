@@ -25,6 +25,7 @@ from stackd.manager.views.releases.revisions import change_position, revision_la
 from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.services.auto_restores import auto_restore_problems
 from stackd.manager.views.services.health import reported_health
+from stackd.manager.views.services.needed_stacks import needed_stack_warnings
 from stackd.manager.views.services.oom_kills import oom_kill_problems
 from stackd.manager.views.services.placement import easiest_fix, verdict_view, verdicts_on
 from stackd.manager.views.services.ports import port_problems
@@ -70,6 +71,7 @@ def why_view(
         sentence=sentence,
         problem=service_problem(view, service, trouble, now),
         warnings=(
+            *needed_stack_warnings(view, service.stack),
             *port_problems(view, [service], now or view.now),
             *(one for one in oom_kill_problems(view, now or view.now) if one.subject == service.name),
             *(one for one in auto_restore_problems(view, now or view.now) if one.subject == service.name),

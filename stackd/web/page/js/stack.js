@@ -143,7 +143,16 @@ function links(ui, stack, services, routes) {
     urls.filter((one) => one.served && services.some((service) => service.name === one.service)).map((one) => h('span.site', {}, externalLink(one.url))),
     forgeLink(running),
     stack.source && h('span.muted', {}, 'Source ', stack.source),
+    relatives('Needs', stack.needs ?? []),
+    relatives('Needed by', [...state.stacks.values()].filter((other) => other.needs?.includes(stack.name)).map((other) => other.name)),
   );
+}
+
+/** Render links to the stacks at the other end of a stack's `needs`, each with its state. */
+function relatives(caption, names) {
+  const stacks = names.map((name) => state.stacks.get(name)).filter(Boolean);
+  const link = (stack) => [' ', h('a', { href: '#/stack/' + stack.name }, stack.name), ' ', stateBadge(stack)];
+  return stacks.length > 0 && h('span.needs', { key: caption }, h('span.muted', {}, caption), stacks.map(link));
 }
 
 const rehearsals = (list) =>
