@@ -1,0 +1,3 @@
+stacks:
+  orders: {needs: [platform]}
+  billing: {needs: [platform]}
