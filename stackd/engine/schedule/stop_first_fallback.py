@@ -22,6 +22,7 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
+from stackd.engine.update.port_exchange import PORT_IN_USE
 from stackd.spec.stack import UpdateOrder
 
 
@@ -29,6 +30,7 @@ def fall_back_to_stop_first(draft: Draft, group: TaskGroup, nodes: NodeProvider,
     """Try again to schedule the tasks of a start-first update that found no node, this time stop-first, so that they can reuse
     the resources of the tasks that they replace. The results are added to `placements`.
     """
+    _requeue_port_waits(draft, placements)
     if _capacity_will_be_freed(draft, group, nodes, placements):
         return
     tasks = [_stop_first(task) for task in group.tasks if _may_fall_back(draft, group, task)]
@@ -43,6 +45,16 @@ def fall_back_to_stop_first(draft: Draft, group: TaskGroup, nodes: NodeProvider,
     placements.given |= second.given
     if group.path_ranks:
         _place_behind_blocked_paths(group, nodes, placements)
+
+
+def _requeue_port_waits(draft: Draft, placements: Placements) -> None:
+    """Request another pass for the updates that lack a port, once a further one does: it may close a cycle of waits."""
+    lacking = {task_id for task_id, failure in placements.unplaced.items() if failure.code == PORT_IN_USE}
+    if all(draft.status_of(task_id).reason == PORT_IN_USE for task_id in lacking):
+        return
+    for task in draft.waiting_tasks():
+        if task.replaces and (task.id in lacking or draft.status_of(task.id).reason == PORT_IN_USE):
+            draft.more[task.service_id] = None
 
 
 def _place_behind_blocked_paths(group: TaskGroup, nodes: NodeProvider, placements: Placements) -> None:

@@ -38,9 +38,11 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.update.fitness import Fitness
 from stackd.engine.update.next_turns import announce_next_turns
+from stackd.engine.update.port_exchange import tasks_giving_way
 from stackd.engine.update.replicas import PREEMPTION_DELAY_NS, Phase, Replica
 from stackd.engine.update.rollout import put_rollout
 from stackd.engine.update.rule import Allowance, is_missing
+from stackd.spec.stack import UpdateOrder
 
 LOOKAHEAD = 4
 """Tasks that are prepared ahead of their turn: enough to hide an image pull, and so few that a bad image costs little."""
@@ -69,6 +71,8 @@ class Turns:
         # With `x-stackd.ready`, and in a revert, the old tasks get a short time to answer before any of them is replaced.
         awaits_answers = awaits_old_answers(draft, self._service) or awaits_rejected_version(self._service)
         if not awaits_answers:
+            self._give_way_for_ports(outdated)
+            outdated = [replica for replica in outdated if replica.phase is Phase.OUTDATED]
             self._start_turns(outdated)
         waiting = [replica for replica in outdated if replica.phase is Phase.OUTDATED]  # a turn has changed the others' phase
 
@@ -78,6 +82,19 @@ class Turns:
             return  # further prepared tasks could take the ports or memory that the urgent tasks need
         self._prepare_ahead(replicas, waiting)
         announce_next_turns(self._slots, self._rollout, replicas, waiting)
+
+    def _give_way_for_ports(self, outdated: Sequence[Replica]) -> None:
+        """Start the turns that free a port in an exchange. They exceed `parallelism` if replicas share the port on a node."""
+        if self._allowance.turns <= 0:
+            return
+        leaving = {task.id for task in tasks_giving_way(self._draft, self._service)}
+        for replica in outdated:
+            if any(task.id in leaving for task in replica.old):
+                new = replica.new or self._prepare(replica)
+                replica.new = self._slots.change(new, "another service takes over its port", order=UpdateOrder.STOP_FIRST)
+                self._start_turn(replica)
+                self._allowance.turns -= 1
+                self._allowance.stops -= 1
 
     def _turn_order(self, replica: Replica) -> tuple[Fitness, bool]:
         """Return a sort key that puts the least fit replicas first. Among DOUBTFUL replicas, the missing ones come first."""
