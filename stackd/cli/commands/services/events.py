@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from datetime import datetime
+from collections.abc import Iterable
 
 import click
 from click.core import ParameterSource
 
 from stackd.api.control.service import EVENTS, EventsRequest
 from stackd.api.views import EventView
-from stackd.base.time import SECOND, Duration
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
-from stackd.cli.core.time_options import SINCE, since_ns
+from stackd.cli.core.time_options import SINCE, PastTime, time_range
 from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import json_line, list_document
+from stackd.cli.render.humanize import parse_instant
 from stackd.cli.render.image_labels import ImageLabeler
 from stackd.cli.targets import Resolver, complete_target
 
@@ -29,6 +29,7 @@ AUDIT_EVENTS_MAX = 50_000 + EVENTS_MAX
     epilog=example(
         "stackd events --limit 20",
         "stackd events --since 10m",
+        "stackd events --since 12:30 --until 12:45",
         "stackd events --follow --stack shop",
         "stackd events --audit",
         "stackd events --audit -o jsonl",
@@ -37,7 +38,8 @@ AUDIT_EVENTS_MAX = 50_000 + EVENTS_MAX
 @click.argument("name", metavar="[STACK|SERVICE]", required=False, shell_complete=complete_target)
 @click.option("-f", "--follow", is_flag=True, help="Stream new events.")
 @click.option("--stack", default="", metavar="NAME", help="Only show events of this stack.")
-@click.option("--since", type=SINCE, help="Only show events since a relative time (10m) or a timestamp (2026-05-01T12:00:00Z).")
+@click.option("--since", type=SINCE, help="Only show events since a time: 10m, 12:33 (UTC) or 2026-05-01T12:00:00Z.")
+@click.option("--until", type=SINCE, help="Only show events up to a time, written as for --since.")
 @click.option(
     "-n",
     "--limit",
@@ -58,7 +60,8 @@ def events(
     name: str | None,
     follow: bool,
     stack: str,
-    since: Duration | datetime | None,
+    since: PastTime | None,
+    until: PastTime | None,
     limit: int,
     after: int,
     audit: bool,
@@ -70,16 +73,22 @@ def events(
     """
     limit_given = click.get_current_context().get_parameter_source("limit") is not ParameterSource.DEFAULT
     is_export = invocation.output == "jsonl"
+    retained = AUDIT_EVENTS_MAX if audit else EVENTS_MAX
     if not limit_given and (since is not None or is_export):
-        limit = AUDIT_EVENTS_MAX if audit else EVENTS_MAX
-    begin = since_ns(since, invocation.now())
+        limit = retained
+    begin, end = time_range(since, until, invocation.now())
+    if end and follow:
+        raise click.UsageError("specify either --until or --follow, not both")
     if name is not None and stack:
         raise click.UsageError("specify either a name or --stack, not both")
     with invocation.daemon() as daemon:
         target = None if name is None else Resolver(daemon).require(name)
-        request = EventsRequest(after=after, limit=limit, follow=follow, stack=target.stack if target else stack, audit=audit)
+        stack = target.stack if target else stack
+        request = EventsRequest(after=after, limit=retained if end else limit, follow=follow, stack=stack, audit=audit)
         selected = (event for event in daemon.stream(EVENTS, request) if target is None or target.covers(event.subject))
-        stream = (event for event in selected if not begin or _is_since(event, begin))
+        stream: Iterable[EventView] = (event for event in selected if _is_between(event, begin, end))
+        if end:  # the limit counts back from there, or on from `after`
+            stream = list(stream)[:limit] if after else list(stream)[-limit:]
         if invocation.as_json and not follow:
             click.echo(list_document("EventList", stream))
             return
@@ -93,8 +102,11 @@ def events(
                 click.echo(wrap(images.label_text(event_line(event))))
 
 
-def _is_since(event: EventView, begin: int) -> bool:
-    return event.at is not None and datetime.fromisoformat(event.at).timestamp() * SECOND >= begin
+def _is_between(event: EventView, begin: int, end: int) -> bool:
+    """Return True if an event, or one of the repetitions that it stands for, may lie in a range. An end of 0 is open."""
+    if event.at is None:
+        return not (begin or end)
+    return parse_instant(event.at) >= begin and (not end or parse_instant(event.first_at or event.at) <= end)
 
 
 def event_line(event: EventView) -> str:

@@ -50,6 +50,7 @@ def test_history_wide_shows_the_approver(stackd: CliRunner) -> None:
     head, row = stackd("history", "-o", "wide").out.splitlines()
     assert head.split()[-3:] == ["APPROVED", "BY", "STACKS"]
     assert row.split()[-2:] == ["local-user:ben", "shop"]
+    assert " 2026-05-01 11:58:00 UTC " in row
 
 
 def test_history_of_one_deployment_shows_its_changes_with_stack_file_line_numbers(stackd: CliRunner) -> None:

@@ -198,6 +198,14 @@ def test_events_since_omits_earlier_events(stackd: CliRunner) -> None:
     assert stackd.control.requests == [EventsRequest(limit=1_000)]
 
 
+def test_events_until_omits_later_events_before_the_limit_counts(stackd: CliRunner) -> None:
+    times = ("11:57", "11:58", "11:59")
+    stackd.control.event_list = tuple(msgspec.structs.replace(EVENT, at=f"2026-05-01T{at}:00.000Z") for at in times)
+    ended = stackd("events", "--until", "11:58:30", "--limit", "1")
+    assert [line.split()[0] for line in ended.out.splitlines()] == ["2026-05-01T11:58:00.000Z"]
+    assert stackd("events", "--until", "11:58", "--follow").code == 64
+
+
 def test_events_follow_prints_one_json_object_per_line(stackd: CliRunner) -> None:
     stackd.control.event_list = (EVENT, EVENT)
     lines = stackd("events", "--follow", "-o", "json").out.splitlines()
