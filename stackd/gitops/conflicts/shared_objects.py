@@ -57,7 +57,7 @@ def conflicts_between(stacks: Iterable[LoadedStack]) -> Iterator[tuple[str, Prob
     owners: dict[tuple[ExternalKind, str], str] = {}
     publishers: dict[tuple[str, PublishMode], str] = {}
     for stack in stacks:
-        for kind, name in _objects(stack.spec):
+        for kind, name in defined_objects(stack.spec):
             if (owner := owners.setdefault((kind, name), stack.spec.name)) != stack.spec.name:
                 message = f'{kind} "{name}" is also defined by the stack {owner}'
                 yield (
@@ -80,12 +80,14 @@ def conflicts_between(stacks: Iterable[LoadedStack]) -> Iterator[tuple[str, Prob
 
 def undefined_externals(stacks: Sequence[StackSpec]) -> list[External]:
     """Return the external networks, configs and secrets that the user has to create, because none of `stacks` defines them."""
-    known = {one for stack in stacks for one in _objects(stack)} | {(ExternalKind.NETWORK, one) for one in PREDEFINED_NETWORKS}
+    known = {one for stack in stacks for one in defined_objects(stack)} | {
+        (ExternalKind.NETWORK, one) for one in PREDEFINED_NETWORKS
+    }
     needed = {(one.kind, one.name) for stack in stacks for one in stack.externals}
     return [External(kind=kind, name=name) for kind, name in sorted(needed - known)]
 
 
-def _objects(spec: StackSpec) -> Iterator[tuple[ExternalKind, str]]:
+def defined_objects(spec: StackSpec) -> Iterator[tuple[ExternalKind, str]]:
     yield from ((ExternalKind.NETWORK, network.name) for network in spec.networks)
     yield from ((ExternalKind.CONFIG, config.name) for config in spec.configs)
     yield from ((ExternalKind.SECRET, secret.name) for secret in spec.secrets)

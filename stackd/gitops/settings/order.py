@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import NamedTuple
 
 
@@ -14,6 +14,7 @@ class Relation(enum.Enum):
     NEEDS = "which it needs"
     NEEDED_BY = "which needed it"
     TOGETHER = "with which it is deployed"
+    USES = "which defines a network, config or secret that it uses"
 
 
 class Edge(NamedTuple):
@@ -29,12 +30,13 @@ class Edge(NamedTuple):
 
 
 def order_changes(
-    ready: Set[str], stuck: Set[str], edges: Iterable[Edge], groups: Iterable[Set[str]], given: Iterable[Edge] = ()
+    ready: Set[str], stuck: Set[str], edges: Iterable[Edge], groups: Iterable[Set[str]], given: Sequence[Edge] = ()
 ) -> list[Edge]:
     """Return the waits of the `ready` changes, which have passed their other gates. The `stuck` ones haven't.
 
     Each of the `edges` leads to an unfinished change. A member of one of the `groups` waits while another is stuck or waits.
-    No wait closes a cycle, also with the `given` ones that hold anyway. So a member that another one needs goes first.
+    So does the stack of a `given` edge, which can't go before the other. No wait closes a cycle, so a member that another
+    one needs goes first, and a need against a `given` edge delays nothing.
     """
     graph: defaultdict[str, list[str]] = defaultdict(list)
     for edge in given:
@@ -53,7 +55,10 @@ def order_changes(
     members = [sorted(group) for group in groups]
     has_grown = True
     while has_grown:
-        has_grown = False
+        waiting = {stack for stack, _ in waits}.union(stuck)
+        following = [edge for edge in given if edge.stack in ready - waiting and edge.other in waiting]
+        waits |= {(edge.stack, edge.other): edge for edge in following}
+        has_grown = bool(following)
         for group in members:
             outward = (edge for edge in waits.values() if edge.relation is not Relation.TOGETHER or edge.other not in group)
             causes = {edge.stack for edge in outward}

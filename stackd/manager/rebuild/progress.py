@@ -23,7 +23,8 @@ from stackd.engine.state.volumes.copies import identity_of
 from stackd.manager.rebuild.crowded_groups import member_moves
 from stackd.manager.views.sources.builds import builds_underway
 from stackd.manager.views.sources.cluster_file import UNBOUND
-from stackd.manager.views.stacks.listing import source_waits_view
+from stackd.manager.views.sources.commits import skips_only_stacks
+from stackd.manager.views.sources.stack_waits import WaitCause, cause_of_wait
 from stackd.manager.volumes.backup_policy import paused_schedules, scheduled_backups
 
 FAILURES_AWAITED = 5
@@ -39,14 +40,15 @@ def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProg
     tasks = (task for one in unfinished for task in view.tasks_of_service(one.id) if is_live(task))
     is_stuck = any(task.failures >= FAILURES_AWAITED or _is_unplaceable(view, task) for task in tasks)
     builds = [build for source in view.sources.values() for build in builds_underway(view, source)]
-    following = [wait for source in view.sources.values() for wait in source_waits_view(view, source).waits if wait.cause]
-    is_next = not unfinished and any(wait.is_underway for wait in following)
+    following = dict(_following_stacks(view))
+    busy = {service.stack for service in unfinished}  # their services tell whether they get any further
+    is_next = any(cause.is_underway and cause.stack not in busy for cause in following.values())
     moves = list(member_moves(view))
     crowded = {move.service for move in moves} - {service.name for service in unfinished}
     return RebuildProgressView(
         lines={f"source {one.name}": f"source {one.name}: waiting for its first commit" for one in expected}
         | {build.key: f"{build.subject}: waiting for its build" for build in builds}
-        | {wait.stack: f"{wait.stack}: waiting for {wait.message}" for wait in following}
+        | {stack: f"{stack}: waiting for {cause.stack}" for stack, cause in following.items()}
         | {
             service.name: f"{service.name}: {'ready' if one.converged else one.message or 'starting'}"
             for service, one in health.items()
@@ -63,6 +65,14 @@ def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProg
         ),
         data=tuple(_data(view)),
     )
+
+
+def _following_stacks(view: View) -> Iterator[tuple[str, WaitCause]]:
+    """Yield the stacks that wait for others, in the sources that are polled without an error."""
+    for source in view.sources.values():
+        status = view.source_statuses.get(source.name)
+        if status is not None and source.suspension is None and (not status.error or skips_only_stacks(status)):
+            yield from ((wait.stack, cause_of_wait(view, source, status, wait)) for wait in status.waits if wait.other)
 
 
 def _holds_stacks(view: View, source: Source) -> bool:

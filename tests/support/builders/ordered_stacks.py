@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from stackd.api.rpc.router import RpcRouter, handlers_of
+from stackd.base.time import MINUTE
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.sources.handlers.commit_results import CommitHandlers
 from stackd.manager.sources.handlers.plans import PlanHandlers
@@ -14,6 +15,7 @@ from tests.support.builders.live_manager import at_once, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.team import Team, migrated_app
 from tests.support.simulator.loop import VirtualClock
+from tests.unit.manager.sources.promotion.stack_promotion_support import BY_STACK, Teams
 
 NEEDS = "stacks: {shop: {needs: [platform]}}\n"
 
@@ -23,12 +25,12 @@ def platform(version: int = 1, migration: str = "") -> str:
 
 
 class _Controller(SyncController):
-    def __init__(self, source: PlannedSource) -> None:
+    def __init__(self, *sources: PlannedSource) -> None:
         super().__init__(VirtualClock())
-        self._source = source
+        self._sources = {source.name: source for source in sources}
 
     def create_watcher(self, source):
-        return self._source.watcher()
+        return self._sources[source.name].watcher()
 
     async def remove_mirrors(self, kept) -> None:
         """Do nothing, as there is no mirror."""
@@ -73,5 +75,29 @@ def with_ordered_team(story, settings=NEEDS, **options) -> None:
             await story(team)
         finally:
             team.polling.cancel()
+
+    play(main, FaultyNode())
+
+
+def with_ordered_environments(story, settings) -> None:
+    """Play a story of staging and production, which both have `blog` and `shop`, and are woken as on a leader."""
+
+    async def main(manager):
+        teams = Teams(manager)
+        teams.staging = _QuietSource(manager, "staging")
+        teams.production.commits = teams.staging.commits
+        await teams.staging.add(environment="staging", suffix="-staging")
+        await teams.production.add(environment="production", after="staging", after_time_ns=MINUTE)
+        await teams.push({".stackd.yaml": BY_STACK + settings}, blog="v1", shop="v1")
+        teams.production.commit(teams.staging.files)
+        controller = _Controller(teams.staging, teams.production)
+        controller.follow(manager.writer)
+        polling = asyncio.create_task(controller.run())
+        try:
+            await asyncio.sleep(300)
+            assert len(teams.production.images()) == 2
+            await story(teams)
+        finally:
+            polling.cancel()
 
     play(main, FaultyNode())

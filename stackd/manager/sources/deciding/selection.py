@@ -23,6 +23,7 @@ from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.facts import Facts, FindMoved
 from stackd.manager.sources.deciding.pending_changes import REMOVED
 from stackd.manager.sources.deciding.renamed_stacks import hint_after_renames, rename_warnings
+from stackd.manager.sources.deciding.stack_order import blaming_needed_stacks
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.promotion.commits import promotion_state
 from stackd.spec.defaults import ALL_STACKS, ALONE
@@ -89,7 +90,7 @@ def select_stacks(view: View, commit: SourceCommit, facts: Facts, options: SyncO
     if withheld := {stack: problem for stack, problem in commit.withheld.items() if stack in concerned}:
         selection = selection.holding(withheld)
     if facts.refused:
-        selection = selection.without(facts.refused)
+        selection = selection.without(blaming_needed_stacks(facts.refused, selection.snapshot))
     earlier = refused_stacks_of(view.source_statuses.get(commit.source))
     return replace(selection, removals=with_refused_stacks(selection.removals, earlier, selection.owned, selection.snapshot))
 

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from functools import cached_property
 
 from msgspec.structs import replace
 
+from stackd.base.errors import Problem
 from stackd.base.records import Pairs
 from stackd.engine.admit.commands.releases.holds import without_held_stacks
+from stackd.engine.admit.commands.services.stack_objects import find_object, listed_names
 from stackd.engine.admit.inputs import DeployCommit
+from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.model.releases import StackHold
 from stackd.engine.state.releases.stack_needs import dependent_stacks, is_settled
 from stackd.engine.state.sources.stack_groups import RevertGroups
@@ -22,6 +26,7 @@ from stackd.manager.deploy.revert_groups import find_moves
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.sources.deciding.pending_changes import CommitChanges
 from stackd.spec.defaults import ALONE
+from stackd.spec.stack import ExternalKind
 
 
 def needs_to_store(view: View, source: str, snapshot: SourceSnapshot) -> Pairs:
@@ -32,6 +37,19 @@ def needs_to_store(view: View, source: str, snapshot: SourceSnapshot) -> Pairs:
         if stack.needs and stack.owner.source == source:
             needs += [(stack.name, name) for name in stack.needs if name not in present and name in view.stacks]
     return tuple(dict.fromkeys(needs))
+
+
+def blaming_needed_stacks(refused: Mapping[str, Problem], snapshot: SourceSnapshot) -> dict[str, Problem]:
+    """Return the refusals, in which a missing network, config or secret points to a needed stack that is skipped."""
+    skipped = {*refused, *(broken.name for broken in snapshot.broken)}
+    needs = declared_needs(snapshot.settings)
+    problems = dict(refused)
+    for stack, problem in refused.items():
+        needed = ", ".join(name for name in needs.get(stack, ()) if name in skipped)
+        if needed and problem.code == "deploy.external.missing":
+            message = f"{problem.message}; it needs {needed}, which is skipped"
+            problems[stack] = dataclasses.replace(problem, message=message, hint=f"fix {needed} first")
+    return problems
 
 
 class StackOrder:
@@ -71,8 +89,9 @@ class StackOrder:
         edges += self._rolled_back_together(ready, held)
         stuck = {*waiting, *self._skipped}
         groups = [*self._groups.values(), *(move for move in moves if move.isdisjoint(stuck))]
-        returning = (Edge(hold.stack, failed) for hold in self._holds.values() for failed in hold.returns_with)
-        return order_changes(ready, stuck, edges, groups, given=returning)
+        given = [Edge(hold.stack, failed, Relation.TOGETHER) for hold in self._holds.values() for failed in hold.returns_with]
+        given += self._uses_of_new_objects([stack for stack in whole.stacks if stack.name in changed])
+        return order_changes(ready, stuck, edges, groups, given)
 
     @cached_property
     def _holds(self) -> dict[str, StackHold]:
@@ -94,6 +113,15 @@ class StackOrder:
         """
         manifests = tuple(replace(stack, externals=()) for stack in prepared.manifests if stack.name in changed)
         return list(map(set, find_moves(self._view, replace(prepared, manifests=manifests), changed, removed)))
+
+    def _uses_of_new_objects(self, stacks: Sequence[StackManifest]) -> Iterator[Edge]:
+        """Yield each stack that admission would refuse before another, and with it all that is deployed at the same time."""
+        owners = {(kind, name): stack.name for stack in stacks for kind in ExternalKind for name in listed_names(stack, kind)}
+        for stack in stacks:
+            for external in stack.externals:
+                owner = owners.get((external.kind, external.name))
+                if owner is not None and find_object(self._view, external.kind, external.name) is None:
+                    yield Edge(stack.name, owner, Relation.USES)
 
     def _need_edges(self, stacks: Iterable[str], unfinished: Set[str]) -> Iterator[Edge]:
         present = self._snapshot.stack_names()

@@ -13,13 +13,15 @@ needs = st.lists(st.builds(Edge, stacks, stacks), max_size=8)
 groups = st.lists(st.frozensets(stacks), max_size=3)
 
 
-@given(needs, groups)
-def test_without_a_stuck_stack_every_change_gets_its_turn(edges, groups):
+@given(needs, groups, needs)
+def test_without_a_stuck_stack_every_change_gets_its_turn(edges, groups, uses):
     pending = set(STACKS)
     while pending:
-        waits = order_changes(pending, set(), [edge for edge in edges if edge.other in pending], groups)
+        waits = order_changes(pending, set(), [edge for edge in edges if edge.other in pending], groups, uses)
         assert {wait.stack for wait in waits} < pending
-        pending = {wait.stack for wait in waits}
+        waiting = {wait.stack for wait in waits}
+        assert all(use.stack in waiting for use in uses if use.stack in pending and use.other in waiting)
+        pending = waiting
 
 
 @given(needs, groups, stacks)

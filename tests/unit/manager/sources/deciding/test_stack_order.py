@@ -6,8 +6,12 @@ import asyncio
 
 import pytest
 
-from tests.support.builders.ordered_stacks import NEEDS, platform, with_ordered_team
+from stackd.engine.admit.inputs import PutUser
+from stackd.manager.rebuild.progress import rebuild_progress
+from tests.support.builders.live_manager import ANN
+from tests.support.builders.ordered_stacks import NEEDS, platform, with_ordered_environments, with_ordered_team
 from tests.support.builders.planned_source import PAUSES, app
+from tests.unit.manager.auth.stack_limits_support import CI
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("tell")]
 
@@ -230,3 +234,69 @@ def test_a_need_that_is_added_with_the_fix_does_not_keep_a_reverted_group_out():
         assert team.images() == ("db:2", "app:2", "app:1")
 
     with_ordered_team(story, "revert_group: all\non_failure: revert\n")
+
+
+DEFINES = "networks: {default: {name: shared}}\n"
+USES = "networks: {default: {name: shared, external: true}}\n"
+
+
+def test_a_stack_that_uses_the_new_network_of_a_waiting_one_waits_with_it():
+    async def story(team):
+        commit = await team.commit(platform=platform(2), shop=app("app:2") + DEFINES, blog=app("app:2") + USES)
+        await team.wait(commit, 0)
+        assert team.went_in_order("platform", "shop")
+
+    with_ordered_team(story)
+
+
+def test_a_platform_that_uses_the_new_network_of_its_application_takes_that_along():
+    async def story(team):
+        await team.wait(await team.commit(platform=platform(2) + USES, shop=app("app:2") + DEFINES), 0)
+
+    with_ordered_team(story)
+
+
+def test_a_network_that_is_missing_because_the_platform_is_skipped_points_to_the_platform():
+    async def story(team):
+        await team.push(platform=TYPO, shop=app("app:2") + USES)
+        assert "it needs platform, which is skipped" in " ".join((await team.run("status")).split())
+        await team.wait(await team.commit(platform=platform(2) + DEFINES), 0)
+        await asyncio.sleep(60)
+        assert team.went_in_order("platform", "shop")
+
+    with_ordered_team(story)
+
+
+def test_a_rebuild_goes_on_between_two_steps():
+    async def story(team):
+        await team.commit(platform=platform(2), shop=app("app:2"))
+        await team.source.sync()
+        team.polling.cancel()
+        await asyncio.sleep(60)
+        progress = rebuild_progress(team.manager.view, ())
+        assert progress.is_busy
+        assert progress.lines["shop"] == "shop: waiting for platform"
+
+    with_ordered_team(story)
+
+
+def test_a_limited_user_learns_nothing_of_the_other_stacks_error():
+    async def story(team):
+        await team.manager.writer.execute(PutUser(name="ci", role=CI.role, limit=CI.limit, principal=ANN.principal))
+        output = await team.wait(await team.commit(platform=TYPO, shop=app("app:2")), 1, user=CI)
+        assert "shop is waiting for another stack" in output
+        assert "imgae" not in output + await team.run("status", user=CI)
+
+    with_ordered_team(story)
+
+
+@pytest.mark.parametrize("promote", ["stack", "commit"])
+def test_production_follows_the_order_after_staging(promote):
+    async def story(teams):
+        await teams.push(blog="v2", shop="v2")
+        assert await teams.released(400) == {"blog": "v2", "shop": "v2"}
+        for suffix in ("-staging", ""):
+            blog, shop = (teams.manager.view.stored_releases(name + suffix)[-1] for name in ("blog", "shop"))
+            assert 0 < blog.finished_at <= shop.created_at
+
+    with_ordered_environments(story, f"promote: {promote}\nstacks: {{shop: {{needs: blog}}}}\n")
