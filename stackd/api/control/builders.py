@@ -62,6 +62,8 @@ class SourceWaitsRequest(Message, frozen=True, kw_only=True):
     sources: tuple[str, ...]
     in_grace: bool = False
     """Instead of `sources`, ask for the directories that hold changes back until a grace period ends."""
+    awaits_stacks: bool = False
+    """Instead of `sources`, ask for those in which a change waits for another stack."""
 
 
 class SourceWaitsView(View, frozen=True, kw_only=True):

@@ -57,6 +57,8 @@ class BuilderHandlers:
     async def source_waits(self, request: api.SourceWaitsRequest, caller: Caller) -> api.SourceWaits:
         view = self._view()
         names = self._sources_in_grace() if request.in_grace else request.sources
+        if request.awaits_stacks:
+            names = [status.name for status in view.source_statuses.values() if any(wait.other for wait in status.waits)]
         sources = filter(None, map(view.sources.get, dict.fromkeys(names)))
         return api.SourceWaits(items=tuple(self._progress.add_to_source(source_waits_view(view, source)) for source in sources))
 

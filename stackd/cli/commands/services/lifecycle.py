@@ -30,6 +30,7 @@ from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.rollout import wait_for
 from stackd.cli.wait.service_change import change_services
+from stackd.cli.wait.stack_order import outlast_order
 from stackd.cli.wait.verdict import RolloutExpectation
 from stackd.engine.state.values import SYSTEM
 
@@ -162,6 +163,7 @@ def wait(invocation: Invocation, names: tuple[str, ...], timeout: Duration) -> N
     """
     with invocation.daemon() as daemon:
         timeout = outlast_grace(invocation, daemon, names, timeout)
+        timeout = outlast_order(invocation, daemon, names, timeout)
         resolver = Resolver(daemon)
         active = (one for one in resolver.services if not one.stopped and not (one.runs and one.runs.one_off_of))
         services = _services_of(resolver.require_all(names)) if names else list(active)

@@ -69,6 +69,18 @@ def test_applications_keep_their_version_until_the_platform_is_fixed(broken, cau
     with_ordered_team(story)
 
 
+@pytest.mark.parametrize("names", ["", "shop", "shop_web"])
+def test_wait_covers_a_change_that_has_yet_to_get_its_turn(names):
+    async def story(team):
+        await team.commit(platform=platform(2), shop=app("app:2"))
+        await team.source.sync()
+        await team.run(f"wait {names}", 0)
+        assert team.images() == ("db:2", "app:2", "app:1")
+        assert team.release("shop").has_worked
+
+    with_ordered_team(story)
+
+
 def test_undoing_the_platforms_change_in_git_lets_the_others_follow():
     async def story(team):
         await team.push(platform=app("bad"), shop=app("app:2"))
