@@ -30,6 +30,8 @@ class InitRequest(Message, frozen=True, kw_only=True):
     data_path_port: int = 0
     """The node's IP address or interface for traffic between tasks, and the cluster's UDP port for it, if not the defaults."""
     encrypt_traffic: bool | None = None
+    encrypts_by_default: bool = True
+    """Encrypt unless a user has chosen otherwise, here or earlier. False leaves the choice open, as an upgrade does."""
 
     def __repr__(self) -> str:
         return f"InitRequest(listen={self.listen!r}, advertise={self.advertise!r})"

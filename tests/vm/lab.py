@@ -52,7 +52,7 @@ class Lab:
         """Make node1 a cluster of its own that has the test image."""
         self._install(self.manager, f"--executor {executor}")
         if not self._has_node(self.manager):
-            self.manager.stackd("cluster", "init", "--advertise-addr", self.manager.address)
+            self.manager.stackd("cluster", "init", "--advertise-addr", self.manager.address, "--no-encrypt-traffic")
         if IMAGE not in self.manager.stackd("image", "ls", "--pushed"):
             self.manager.stackd("image", "push", "--file", self.image_archive())
 

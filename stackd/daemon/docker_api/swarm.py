@@ -149,13 +149,15 @@ class SwarmHandlers:
             recovery = InitRequest(listen=_listen(options.listen_addr), advertise=options.advertise_addr, force_new=True)
             return (await own.call(INIT_CLUSTER, recovery, caller)).node_id
         change = swarm.swarm_change(swarm.DEFAULT_SPEC, options.spec)
+        data_path_port = 0 if options.data_path_port == DEFAULT_VXLAN_PORT else options.data_path_port
         request = InitRequest(
             listen=_listen(options.listen_addr),
             advertise=options.advertise_addr,
             root=change.root.encode(),
             key=change.key.encode(),
             data_path_address=options.data_path_addr,
-            data_path_port=0 if options.data_path_port == DEFAULT_VXLAN_PORT else options.data_path_port,
+            data_path_port=data_path_port,
+            encrypts_by_default=not data_path_port,  # WireGuard would use another port than the one that the user has opened
         )
         networks = ClusterRequest(
             address_pools=options.default_addr_pool or None,

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import msgspec
 
 from stackd.api.node import InitRequest
@@ -28,10 +26,9 @@ from stackd.daemon.roles.supervisor import Supervisor
 from stackd.daemon.state.identity import AdvertisedHost
 from stackd.engine.state.host_policy import DATA_FOLDERS, EVERYTHING
 from stackd.engine.state.model import CertificateAuthority
-from stackd.engine.state.networks.encryption import REQUIREMENTS_HINT
+from stackd.engine.state.networks.encryption import is_undecided
 from stackd.engine.state.values import Role
 from stackd.net.constants import WIREGUARD_PORT
-from stackd.net.overlay.encryption import encryption_obstacle
 from stackd.security.identity import NodeKey
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import Purpose
@@ -55,9 +52,6 @@ async def init_cluster(supervisor: Supervisor, request: InitRequest, caller: Cal
     check_free(addresses.listen)
     data_path_address = resolve_data_path(request.data_path_address)
     _check_data_path_port(request.data_path_port, is_new=state == base.IDLE)
-    if request.encrypt_traffic and (obstacle := await asyncio.to_thread(encryption_obstacle)):
-        text = f"cannot encrypt the traffic of this node: {obstacle}"
-        raise Refused("cluster.encryption.unsupported", text, hint=REQUIREMENTS_HINT)
     if request.root:
         await load_manager_code()
         from stackd.manager.auth.issuer import check_root
@@ -120,8 +114,11 @@ async def _make_joinable(supervisor: Supervisor, addresses: Addresses, request: 
     role = supervisor.role
     assert is_manager(role)
     identity, manager, now = supervisor.data_dir.identity, role.manager, supervisor.clock.now()
-    if request.encrypt_traffic is not None:
-        setting = UpdateCluster(principal=caller.principal, encrypts_traffic=request.encrypt_traffic)
+    encrypts = request.encrypt_traffic
+    if encrypts is None and request.encrypts_by_default and is_undecided(manager.writer.view):
+        encrypts = True
+    if encrypts is not None:
+        setting = UpdateCluster(principal=caller.principal, encrypts_traffic=encrypts)
         accepted(await manager.writer.submit(setting))
     authority = _authority(supervisor, supervisor.data_dir.open_keys(supervisor.unlock_key), request)
     accepted(await manager.writer.submit(CreateAuthority(authority=authority, principal=caller.principal)))

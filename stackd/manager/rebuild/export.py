@@ -21,6 +21,8 @@ from stackd.spec.cluster_file.write import write_cluster_file
 _ACCESS_KEYS = ("git", "ssh_key", "known_hosts", "token", "username", "ca")
 """The keys that a source in the cluster file's own repository inherits."""
 
+_ENCRYPTION = "settings.encrypt_traffic"
+
 
 def export_files(view: View, sealer: BlobSealer, others: Sequence[str], repositories: Sequence[str] = ()) -> dict[str, bytes]:
     """Return the cluster file and its secrets, encrypted for the recovery key and `others`."""
@@ -41,6 +43,8 @@ def exported_entries(view: View, sealer: BlobSealer, repositories: Sequence[str]
     Until a source manages the cluster, `repositories` tells which sources share the file's repository, and so its login.
     """
     entries, names = describe_cluster(view, sealer), entry_names(view)
+    if entries.get(_ENCRYPTION):
+        entries[_ENCRYPTION] = None  # a rebuilt cluster is a new one, so it encrypts without being told
     for one in declaration(view).nodes:
         entries[f"nodes.{one.name}"] |= {"role": one.role.value}
     for node in view.nodes.values():

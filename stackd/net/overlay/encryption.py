@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 
 from stackd.base.records import encode
+from stackd.engine.state.networks.encryption import NO_NFTABLES, NOT_ROOT
 from stackd.engine.state.values import tunnel_stage
 from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.net.constants import WIREGUARD_DEVICE_PREFIX
@@ -26,9 +27,9 @@ log = logging.getLogger(__name__)
 def encryption_obstacle() -> str:
     """Return the reason why this host, which is in no cluster yet, couldn't encrypt its tasks' traffic, or ""."""
     if os.geteuid() != 0:
-        return "stackd does not run as root"
+        return NOT_ROOT
     if not has_nft():
-        return "nftables is not installed"
+        return NO_NFTABLES
     try:
         return wireguard_obstacle(f"{WIREGUARD_DEVICE_PREFIX}{os.getpid()}")
     except OSError as error:

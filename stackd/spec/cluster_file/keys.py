@@ -81,8 +81,8 @@ SETTINGS = _group(
     Key(
         "encrypt_traffic",
         Kind.BOOLEAN,
-        "Encrypt all of the tasks' traffic between nodes with WireGuard, on 2378/udp. Turning it off explicitly ends the "
-        "warning about public addresses.",
+        "Encrypt all of the tasks' traffic between nodes with WireGuard, on 2378/udp. A new cluster does. Turning it off "
+        "explicitly ends the warning about public addresses.",
         "--encrypt-traffic/--no-encrypt-traffic",
         field="encrypts_traffic",
         unset=None,

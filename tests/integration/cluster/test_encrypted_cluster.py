@@ -204,7 +204,7 @@ def site(request: pytest.FixtureRequest) -> Iterator[Site]:
 
 def start_in_clear_text(site: Site) -> None:
     first, second, _ = site.cluster.nodes
-    site.run("cluster", "init")
+    first.init()
     assert WARNING in site.join(second)
     assert WARNING in first.cli("status").out
     assert WARNING in doctor(first)

@@ -93,7 +93,7 @@ def test_traffic_uses_an_advertised_name_and_address_until_the_address_is_lost(c
     add_address(worker, "192.168.7.20/24")
     assert "warning" not in join(cluster, worker, "--advertise-addr", "192.168.7.20")
     for address in (worker.host_of.address, "192.168.7.2"):
-        worker.host_of.run("nft", f"add rule inet cut input ip daddr {address} udp dport 2377 drop")
+        worker.host_of.run("nft", f"add rule inet cut input ip daddr {address} udp dport 2377-2378 drop")
     deploy(cluster)
     wait_for_all_paths(cluster)
     assert {node.traffic_address for node in manager.nodes().values()} == {"192.168.7.1", "192.168.7.20"}

@@ -126,8 +126,9 @@ class ClusterNode(RunningNode):
             return client.call(LOCAL_NODE, Empty()).node_id
 
     def init(self) -> None:
+        """Create a cluster that doesn't encrypt yet, like an upgraded one. Otherwise every test would pay for wireguard-go."""
         with self.client() as client:
-            client.call(INIT_CLUSTER, InitRequest(listen=self.address, advertise=self.address))
+            client.call(INIT_CLUSTER, InitRequest(listen=self.address, advertise=self.address, encrypts_by_default=False))
 
     def join(self, token: str, manager: str, availability: str = "active") -> None:
         request = JoinClusterRequest(

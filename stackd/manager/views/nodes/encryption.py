@@ -10,6 +10,7 @@ from stackd.engine.state.networks.encryption import (
     SwitchWait,
     current_stage,
     encryption_obstacle,
+    encryption_obstacles,
     is_undecided,
     switch_waits,
     target_stage,
@@ -61,8 +62,8 @@ def _pending_problem(encryption: EncryptionView) -> ProblemView:
 
 
 def _unsupported_nodes(view: View) -> Iterator[ProblemView]:
-    for status in view.node_statuses.values():
-        if status.state is NodeState.READY and (obstacle := encryption_obstacle(status)):
+    for status, obstacle in encryption_obstacles(view):
+        if status.state is NodeState.READY:
             name = status.description.hostname
             yield ProblemView(
                 level=ACT,

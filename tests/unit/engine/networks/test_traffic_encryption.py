@@ -22,6 +22,7 @@ from tests.support.builders.engine import TEST_USER, ToyCluster, a_description, 
 OFF, CHECKING, SWITCHING, ON = TunnelStage
 NETWORKS = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE)
 ROUTER = "198.51.100.50"
+LACKS_WG = (*NETWORKS, f"{ERROR}wg is missing")
 
 
 class Nodes:
@@ -101,14 +102,14 @@ def test_a_single_node_encrypts_at_once_and_a_later_node_gets_the_next_address()
 @pytest.mark.parametrize(
     ("fields", "cause"),
     [
-        ({"features": (*NETWORKS, f"{ERROR}wg is missing")}, "wg is missing"),
-        ({"features": ()}, "it has no overlay networks, which need root and nftables"),
+        ({"features": LACKS_WG}, "wg is missing"),
+        ({"features": (MESH_IN_CLEAR_TEXT,)}, "it has no overlay networks, which need root and nftables"),
         (
             {
-                "features": (),
-                "warnings": (NodeWarning(code="net.mode.docker_networks", effect="", cause="not root", hint=""),),
+                "features": (MESH_IN_CLEAR_TEXT,),
+                "warnings": (NodeWarning(code="net.mode.docker_networks", effect="", cause="no mount", hint=""),),
             },
-            "not root",
+            "no mount",
         ),
     ],
 )
@@ -118,6 +119,28 @@ def test_the_setting_is_refused_with_the_cause_if_a_node_cannot_encrypt(fields: 
     assert nodes.set(True).message == f"cannot encrypt the traffic of node host2: {cause}"
     assert nodes.stage is OFF
     assert nodes.set(False).changed
+
+
+@pytest.mark.parametrize("addresses", [("203.0.113.1",), ("127.0.0.1", "127.0.0.2")], ids=["alone", "on loopback"])
+def test_a_node_without_a_peer_needs_no_wireguard(addresses: tuple[str, ...]) -> None:
+    nodes = Nodes(*addresses)
+    for number in nodes.addresses:
+        nodes.register(number, features=LACKS_WG)
+    assert nodes.set(True).changed
+    for number in nodes.addresses:
+        nodes.register(number, features=(*LACKS_WG, "again"))
+    assert (nodes.stage, nodes.problems) == (ON, [])
+
+
+def test_a_node_without_networks_between_nodes_is_no_obstacle_until_it_gains_them() -> None:
+    nodes = Nodes("203.0.113.1", "203.0.113.2", "203.0.113.3")
+    nodes.register(3, features=())
+    assert nodes.set(True).changed
+    for number in (1, 2, 1, 2):
+        nodes.report(number)
+    assert (nodes.stage, nodes.problems) == (ON, [])
+    nodes.register(3, features=LACKS_WG)
+    assert nodes.problems == ["net.encryption.unsupported"]
 
 
 def test_no_traffic_moves_into_the_tunnel_until_its_probes_arrive() -> None:

@@ -14,10 +14,14 @@ from stackd.api.transport.join_protocol import JoinRequest, JoinResponse, Redire
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, HOUR, Duration, Instant
-from stackd.engine.admit.inputs import CreateAuthority, FullPass, Input, Reply, UpdateCluster, UpdateNode
+from stackd.engine.admit.inputs import CreateAuthority, FullPass, Input, RegisterNode, Reply, UpdateCluster, UpdateNode
 from stackd.engine.state.model import CertificateAuthority
+from stackd.engine.state.networks.encryption import NO_NFTABLES, NOT_ROOT
+from stackd.engine.state.networks.network_keys import KEY
+from stackd.engine.state.nodes.features import OVERLAY_FEATURE
 from stackd.engine.state.store import Store, encode_transaction
 from stackd.engine.state.values import SYSTEM, Availability, Role, UserRole
+from stackd.engine.state.values.tunnel_stage import ERROR
 from stackd.engine.step import step
 from stackd.manager.auth.issuer import Issuer, effective_role, new_authority, roots_of
 from stackd.manager.cluster.join import JoinHandlers
@@ -27,6 +31,7 @@ from stackd.security.authority import RootCertificate
 from stackd.security.identity import NodeIdentity, NodeKey, UserIdentity, read_certificate, verify_certificate
 from stackd.security.keys import KEY_BYTES, Purpose, RootKey
 from stackd.security.tokens import JoinToken
+from tests.support.builders.engine import a_description, a_node
 
 SEALER = RootKey(bytes(KEY_BYTES)).sealer(Purpose.AUTHORITY)
 NOW = Instant(1_800_000_000 * 10**9)
@@ -72,7 +77,8 @@ class IssuerHarness:
 
     def join(self, key: NodeKey, secret: str, **fields: object) -> JoinResponse | Redirect:
         fields.setdefault("version", __version__)
-        request = JoinRequest(secret=secret, request=key.request(), hostname="box", peer="10.0.0.9", **fields)
+        fields.setdefault("peer", "10.0.0.9")
+        request = JoinRequest(secret=secret, request=key.request(), hostname="box", **fields)
         return asyncio.run(self.joiners.join(request))
 
     def joined(self, key: NodeKey, role: Role, **fields: object) -> JoinResponse:
@@ -222,13 +228,46 @@ def test_node_of_the_previous_release_joins_without_naming_its_version(desk: Iss
     assert len(desk.store.view.nodes) == 1
 
 
-def test_node_that_cannot_encrypt_cannot_join_a_cluster_that_does(desk: IssuerHarness) -> None:
-    error = "wg is missing"
-    desk.joined(NodeKey.create(), Role.WORKER, encryption_error=error)
-    asyncio.run(desk.submit(UpdateCluster(principal=SYSTEM, encrypts_traffic=True)))
-    with pytest.raises(Refused, match=f"node box cannot: {error}"):
+NO_WG = "wg is missing"
+CAN_ENCRYPT = (OVERLAY_FEATURE, f"{KEY}key")
+CANNOT_ENCRYPT = (OVERLAY_FEATURE, f"{ERROR}{NO_WG}")
+
+
+def start_cluster(desk: IssuerHarness, features: tuple[str, ...], *, encrypts: bool = True) -> None:
+    node = a_node(1)
+    description = msgspec.structs.replace(a_description(1), features=features)
+    register = RegisterNode(id=node.id, description=description, node=node, address="10.0.0.1", version=__version__)
+    asyncio.run(desk.submit(register))
+    assert asyncio.run(desk.submit(UpdateCluster(principal=SYSTEM, encrypts_traffic=encrypts))).changed
+
+
+@pytest.mark.parametrize(("features", "error", "named"), [(CAN_ENCRYPT, NO_WG, "box"), (CANNOT_ENCRYPT, "", "host1")])
+def test_join_is_refused_if_either_side_cannot_encrypt(
+    desk: IssuerHarness, features: tuple[str, ...], error: str, named: str
+) -> None:
+    start_cluster(desk, features)
+    with pytest.raises(Refused, match=f"and node {named} cannot: {NO_WG}$") as refused:
         desk.joined(NodeKey.create(), Role.WORKER, encryption_error=error)
-    desk.joined(NodeKey.create(), Role.WORKER, encryption_error="")
+    assert "`stackd cluster update --no-encrypt-traffic`" in refused.value.hint
+    assert len(desk.store.view.nodes) == 1
+
+
+@pytest.mark.parametrize(
+    ("features", "encrypts", "fields"),
+    [
+        pytest.param(CAN_ENCRYPT, True, {"encryption_error": ""}, id="both can"),
+        pytest.param(CANNOT_ENCRYPT, False, {"encryption_error": NO_WG}, id="clear text is chosen"),
+        pytest.param(CANNOT_ENCRYPT, True, {"encryption_error": NOT_ROOT}, id="rootless"),
+        pytest.param(CANNOT_ENCRYPT, True, {"encryption_error": NO_NFTABLES}, id="no nftables"),
+        pytest.param(CANNOT_ENCRYPT, True, {"encryption_error": NO_WG, "peer": "127.0.0.1"}, id="loopback"),
+        pytest.param((), True, {"encryption_error": NO_WG}, id="rootless manager"),
+    ],
+)
+def test_join_needs_wireguard_only_for_traffic_that_is_to_be_encrypted(
+    desk: IssuerHarness, features: tuple[str, ...], encrypts: bool, fields: dict[str, str]
+) -> None:
+    start_cluster(desk, features, encrypts=encrypts)
+    desk.joined(NodeKey.create(), Role.WORKER, **fields)
     assert len(desk.store.view.nodes) == 2
 
 

@@ -10,7 +10,7 @@ from stackd.engine.state.model import Cluster
 from stackd.engine.state.networks.encryption import (
     REQUIREMENTS_HINT,
     current_stage,
-    encryption_obstacle,
+    encryption_obstacles,
     switch_waits,
     target_stage,
 )
@@ -30,10 +30,9 @@ def with_encryption(view: View, cluster: Cluster, wanted: bool | None) -> Cluste
     if wanted is None:
         return cluster
     if wanted and not cluster.encrypts_traffic:
-        for status in view.node_statuses.values():
-            if obstacle := encryption_obstacle(status):
-                message = f"cannot encrypt the traffic of node {status.description.hostname}: {obstacle}"
-                raise Refusal("cluster.encryption.unsupported", message, REQUIREMENTS_HINT)
+        for status, obstacle in encryption_obstacles(view):
+            message = f"cannot encrypt the traffic of node {status.description.hostname}: {obstacle}"
+            raise Refusal("cluster.encryption.unsupported", message, REQUIREMENTS_HINT)
     return replace(cluster, encrypts_traffic=wanted)
 
 
