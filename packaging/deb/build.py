@@ -35,6 +35,8 @@ GLIBC = 36
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 """Debian's names of the supported architectures, and their names in wheels."""
 
+_NEEDRESTART_RULE = "etc/needrestart/conf.d/stackd.conf"
+
 _COMPLETIONS = {
     "bash": "usr/share/bash-completion/completions/stackd",
     "zsh": "usr/share/zsh/vendor-completions/_stackd",
@@ -141,12 +143,15 @@ def _install_stackd(packages: Path, source: Path) -> None:
     for name, path in runpy.run_path(str(CHECKOUT / "stackd/util/source_files.py"))["source_files"]().items():
         (source / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(path, source / name)
-    commit = runpy.run_path(str(CHECKOUT / "stackd/util/build_commit.py"))["build_commit"]()
-    _write(source / "stackd/commit.txt", f"{commit}\n")
+    _write(source / "stackd/commit.txt", f"{_commit()}\n")
     shutil.rmtree(packages / "bin")  # the libraries' own commands
     _pip_install(packages, str(source))
     shutil.rmtree(packages / "bin")
     next(packages.glob("stackd-*.dist-info/direct_url.json")).unlink()
+
+
+def _commit() -> str:
+    return str(runpy.run_path(str(CHECKOUT / "stackd/util/build_commit.py"))["build_commit"]())
 
 
 def _add_environment(home: Path, pythons: Sequence[int]) -> None:
@@ -159,10 +164,11 @@ def _add_environment(home: Path, pythons: Sequence[int]) -> None:
 
 
 def _add_system_files(root: Path, packages: Path) -> None:
-    """Add the command, the systemd units, the completion scripts and the documents."""
+    """Add the command, the systemd units, needrestart's rule, the completion scripts and the documents."""
     _write(root / "usr/bin/stackd", (HERE / "stackd").read_text(), mode=0o755)
     for unit in HERE.parent.glob("*.service"):
         _write(root / "usr/lib/systemd/system" / unit.name, unit.read_text().replace("/usr/bin/env stackd", "/usr/bin/stackd"))
+    _write(root / _NEEDRESTART_RULE, (HERE / "needrestart.conf").read_text())
     # This imports only pure Python from the package, so it also works for another architecture.
     for shell, path in _COMPLETIONS.items():
         _write(root / path, _output(sys.executable, "-B", "-m", "stackd.cli", "completion", shell, cwd=packages))
@@ -182,7 +188,10 @@ def _add_control_files(root: Path, *, version: str, architecture: str, pythons: 
         python=f"python3 (>= 3.{pythons[0]}~), python3 (<< 3.{pythons[-1] + 1}~)",
         glibc=f"2.{GLIBC}",
     )
+    if commit := _commit():  # `stackd node upgrade --package` compares it
+        control += f"Commit: {commit}\n"
     _write(root / "DEBIAN/control", control)
+    _write(root / "DEBIAN/conffiles", f"/{_NEEDRESTART_RULE}\n")
     sums = (
         f"{hashlib.md5(path.read_bytes(), usedforsecurity=False).hexdigest()}  {path.relative_to(root)}\n" for path in files
     )

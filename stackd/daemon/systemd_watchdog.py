@@ -15,7 +15,7 @@ _PINGS_PER_TIMEOUT = 12
 
 async def feed_watchdog(environment: MutableMapping[str, str], has_autolock: Callable[[], bool]) -> None:
     """Ping the watchdog until cancelled, or return at once if the unit has none. Under autolock, the watchdog is turned off,
-    because a restarted manager would stay locked.
+    because a restarted manager would stay locked. The unit's status then says so, for the package's hooks for system updates.
 
     systemd's variables are removed from `environment`, so that child processes don't inherit them.
     """
@@ -24,7 +24,9 @@ async def feed_watchdog(environment: MutableMapping[str, str], has_autolock: Cal
         return
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as client:
         while True:
-            message = f"WATCHDOG=1\nWATCHDOG_USEC={0 if has_autolock() else timeout}"
+            message = f"WATCHDOG=1\nWATCHDOG_USEC={timeout}\nSTATUS="
+            if has_autolock():
+                message = "WATCHDOG=1\nWATCHDOG_USEC=0\nSTATUS=autolock is on"
             try:
                 client.sendto(message.encode(), socket.MSG_DONTWAIT, f"\0{address[1:]}" if address[0] == "@" else address)
             except OSError as error:

@@ -1,10 +1,11 @@
 # Installs stackd's package and Docker on a Debian or Ubuntu server. installation.py runs it as root.
 #
-# Arguments: ACTION KIND DIGEST DOCKER
+# Arguments: ACTION KIND DIGEST DOCKER [TOOL...]
 #   ACTION  `prepare` gets all files ready and restarts nothing; `install` then installs them
 #   KIND    what stdin has for `prepare`: `source` (a tar archive), `package`, or `none`
 #   DIGEST  its SHA-256
 #   DOCKER  `yes` or `no`
+#   TOOL    a package that `prepare` installs. stackd runs without it, so a failure is only reported
 #
 # Programs write to files, never to the connection, so that losing it can't interrupt dpkg. Each step can be repeated.
 set -eu
@@ -13,10 +14,12 @@ export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive PATH=/usr/sbin:/usr/bin:/sb
 export NEEDRESTART_SUSPEND=1 # otherwise Ubuntu restarts other services
 
 action=$1 kind=$2 digest=$3 docker=$4
+shift 4
 work=/var/cache/stackd-install # /tmp may be in memory
 package=$work/$digest.deb
 log=/var/log/stackd-install.log
 output=$work/output
+haproxy_is_new=$work/haproxy-is-new
 lock_seconds=1800
 
 step() { echo "stackd:step=$1"; }
@@ -45,13 +48,15 @@ try_unlocked() { # COMMAND...
   done
 }
 
-apt_install() { # ARGUMENT...
+try_install() { # ARGUMENT...
   if [ -n "$(ls /var/lib/dpkg/updates)" ]; then # apt refuses to work after an interrupted dpkg, and then repairs the rest
     try_unlocked dpkg --configure --pending --force-confdef --force-confold || true
   fi
-  try_unlocked apt-get install --yes --quiet --no-remove --fix-broken \
-    --option DPkg::Options::=--force-confdef --option DPkg::Options::=--force-confold "$@" || fail
+  try_unlocked apt-get install --yes --quiet --no-remove --fix-broken --no-install-recommends \
+    --option DPkg::Options::=--force-confdef --option DPkg::Options::=--force-confold "$@"
 }
+
+apt_install() { try_install "$@" || fail; }
 
 wanted_packages() {
   [ "$kind" = none ] || echo "$package"
@@ -117,10 +122,19 @@ case $action in
     [ "$kind" = none ] || [ -e "$package" ] || keep_package
     step "download the packages"
     apt_install --download-only --reinstall $(wanted_packages)
+    for tool; do
+      step "install $tool"
+      try_install "$tool" || step "go on without $tool, which apt could not install (see $log)"
+    done
     ;;
   install)
     step "install the packages"
+    systemctl cat haproxy.service >/dev/null 2>&1 || touch "$haproxy_is_new"
     apt_install --reinstall $(wanted_packages)
+    # The package starts a service of its own, but stackd runs HAProxy itself.
+    if [ -e "$haproxy_is_new" ] && systemctl cat haproxy.service >/dev/null 2>&1; then
+      try systemctl disable --now haproxy.service || fail
+    fi
     rm -r "$work"
     ;;
 esac

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import base64
+import re
+from dataclasses import dataclass, replace
 from importlib.resources import files
 
 import click
@@ -13,6 +15,9 @@ from stackd.cli.servers.server import Server
 from stackd.cli.servers.system import LOG
 
 _STEP = "stackd:step="
+_WORK = "/var/cache/stackd-install"
+_ENCODED_PACKAGE = re.compile(r"ITxhcmNoPg[A-Za-z0-9+/]+=*")
+"""A Debian package in base64. A login script may print other text around it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,14 +27,27 @@ class Installation:
     server: Server
     payload: Payload | None
     has_docker: bool = False
+    tools: tuple[str, ...] = ()
 
     def prepare(self) -> None:
-        """Build or send the package, and download the others. No daemon is restarted."""
+        """Build or send the package, download the others, and install the tools. No daemon is restarted."""
         self._run("prepare", self.payload.data if self.payload else b"")
 
     def install(self) -> None:
         """Install the prepared packages. stackd's package restarts a running daemon."""
         self._run("install", b"")
+
+    def fetch_package(self) -> Payload:
+        """Return the package that `prepare` has built."""
+        assert self.payload is not None
+        path = f"{_WORK}/{self.payload.digest}.deb"
+        encoded = _ENCODED_PACKAGE.search(self.server.run("base64", "--wrap=0", path))
+        if encoded and len(encoded[0]) % 4 == 0:
+            package = replace(self.payload, kind="package", data=base64.b64decode(encoded[0]))
+            if package.digest in self.server.run("sha256sum", path):
+                return package
+        message = f"cannot fetch {path} from {self.server.destination}: it has arrived damaged"
+        raise StackdError("server.install", message, hint=f"run `{self.server.purpose.command}` again, which continues")
 
     def _run(self, action: str, data: bytes) -> None:
         server = self.server
@@ -39,7 +57,8 @@ class Installation:
         kind, digest = "none", "none"
         if self.payload:
             kind, digest = self.payload.kind, self.payload.digest
-        command = (*server.as_root, "sh", "-c", reader, "sh", action, kind, digest, "yes" if self.has_docker else "no")
+        arguments = (action, kind, digest, "yes" if self.has_docker else "no", *self.tools)
+        command = (*server.as_root, "sh", "-c", reader, "sh", *arguments)
         step = "start the installer"
 
         def show_step(line: str) -> bool:

@@ -30,6 +30,8 @@ class Payload:
     kind: Literal["source", "package"]
     version: str
     data: bytes = field(repr=False)
+    commit: str = ""
+    """The commit that it was made from, or "" if that is unknown."""
 
     @property
     def digest(self) -> str:
@@ -38,13 +40,13 @@ class Payload:
     def describe(self) -> str:
         if self.kind == "package":
             return f"stackd {self.version}, from your package file"
-        return f"stackd {self.version}, which is built there with python3-venv and libraries from PyPI"
+        return f"stackd {self.version}, which is built on a server with python3-venv and libraries from PyPI"
 
 
 def payload_for(server: Server, system: System, package: Path | None) -> Payload:
     """Return the package file if there is one, and otherwise the source. Raises Refused if the file doesn't suit."""
     if package is None:
-        return Payload("source", __version__, source_archive())
+        return Payload("source", __version__, source_archive(), build_commit())
 
     def refusal(cause: str) -> Refused:
         hint = f"run `make dist` in a clone of stackd, and pass dist/stackd_VERSION_{system.architecture}.deb"
@@ -61,7 +63,7 @@ def payload_for(server: Server, system: System, package: Path | None) -> Payload
         raise refusal("it is not stackd's Debian package")
     if fields.get("Architecture") != system.architecture:
         raise refusal(f"it is for {fields.get('Architecture')}, and the server has {system.architecture}")
-    return Payload("package", python_version(fields["Version"]), data)
+    return Payload("package", python_version(fields["Version"]), data, fields.get("Commit", ""))
 
 
 def python_version(debian_version: str) -> str:

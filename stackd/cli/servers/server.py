@@ -123,6 +123,11 @@ class Server:
     def version(self) -> str:
         return str(self.run_json("stackd", "version")["version"])
 
+    def commits(self) -> tuple[str, str]:
+        """Return the commits of the installed files and of the running daemon. One that is unknown is ""."""
+        printed = self.run_json("stackd", "version", "--daemon")
+        return printed["commit"], printed["daemon"]["commit"]
+
     def listens_on(self, port: int) -> bool:
         """Return True if `ss` there shows a program on a TCP port."""
         return "LISTEN" in self._try("ss", "-ltn", f"sport = :{port}").stdout

@@ -22,6 +22,18 @@ fi
 if { command -v docker || command -v dockerd; } >/dev/null && ! is_unfinished docker.io docker-cli; then
   echo stackd:has_docker=true
 fi
+case $(command -v docker) in
+  */snap/bin/*) echo stackd:has_docker_snap=true ;;
+esac
+
+missing_tools() {
+  command -v wg >/dev/null || echo wireguard-tools
+  [ -d /sys/module/wireguard ] || modinfo wireguard >/dev/null 2>&1 || command -v wireguard-go >/dev/null || echo wireguard-go
+  ! grep -qs Y /sys/module/apparmor/parameters/enabled || command -v apparmor_parser >/dev/null || echo apparmor
+  command -v xz >/dev/null || echo xz-utils
+}
+
+echo "stackd:missing_tools=$(missing_tools | tr '\n' ' ')"
 if systemctl show --property=ExecStart stackd.service 2>/dev/null | grep -q 'path=/usr/bin/stackd '; then
   echo "stackd:package_version=$(dpkg-query --show --showformat '${Version}' stackd 2>/dev/null)"
 fi

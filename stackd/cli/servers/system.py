@@ -13,9 +13,11 @@ from stackd.cli.servers.ssh import error_text
 from stackd.cli.wait.poll import poll_until
 
 LOG = "/var/log/stackd-install.log"
+WIREGUARD = ("wireguard-tools", "wireguard-go")
 
 _INSTALL_SECONDS = 1800
 _POLL_SECONDS = 3
+_QUOTED_LENGTH = 400
 _FIRST_RELEASES = {"debian": (12,), "ubuntu": (24, 4)}
 _ARCHITECTURES = ("amd64", "arm64")
 _FACT = "stackd:"
@@ -31,10 +33,16 @@ class System(msgspec.Struct, frozen=True, kw_only=True):
     has_systemd: bool = False
     has_stackd: bool = False
     has_docker: bool = False
+    has_docker_snap: bool = False
+    missing_tools: str = ""
+    """The small packages that it could use and lacks, separated by spaces."""
     package_version: str = ""
     """Debian's version of the package, if stackd's service starts that and no other installation."""
     runs_service: bool = False
     is_installing: bool = False
+
+    def lacking(self, *tools: str) -> tuple[str, ...]:
+        return tuple(tool for tool in tools if tool in self.missing_tools.split())
 
     def why_unsupported(self) -> str:
         """Return why nothing is installed on this system, or ""."""
@@ -72,5 +80,7 @@ def _read_system(server: Server) -> System:
         return msgspec.convert(facts, System, strict=False)
     except msgspec.ValidationError as error:
         message = f"cannot examine {server.destination}: {error_text(done)}"
-        hint = f"check that `ssh {server.destination} sh -c true` works"
+        if words := " ".join(line.strip() for line in done.stdout.splitlines() if line.strip() and _FACT not in line):
+            message += f"; it says: {words[-_QUOTED_LENGTH:]}"  # a cloud image names the user to log in as
+        hint = f"check that `ssh {server.destination} sh -c true` works, and use the login that the server asks for"
         raise StackdError(server.purpose.code, message, hint=hint) from error

@@ -90,8 +90,10 @@ def wireguard_obstacle(device: str) -> str:
         if _add_kernel_device(netlink, device):
             netlink.delete(device)
             return ""
-    if find_program("wireguard-go") is None or not _TUNNEL_DEVICE.exists():
+    if find_program("wireguard-go") is None:
         return "the kernel does not support WireGuard, and wireguard-go is not installed"
+    if not _TUNNEL_DEVICE.exists():
+        return f"the kernel does not support WireGuard, and wireguard-go needs {_TUNNEL_DEVICE}, which is missing"
     return ""
 
 

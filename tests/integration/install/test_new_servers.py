@@ -97,6 +97,30 @@ def test_a_user_with_sudo_launches_on_debian_12_and_adds_a_worker(tmp_path, repo
         assert [(node["state"], "docker" in node["executors"]) for node in nodes] == [("ready", True)] * 2
 
 
+def test_the_readme_gives_two_bare_servers_encryption_without_a_warning_or_an_unnamed_change(tmp_path, repository):
+    with laptop_and_servers(tmp_path, repository, tree_without_stackd(), 2) as laptop:
+        install = f"--install --package {laptop.copy(current_package())}"
+        laptop.push({"README": "no stack yet"})
+        init, add = (laptop.reworded(README["Run a cluster that follows git"].command(number)) for number in (0, 1))
+
+        unreadable = init.replace("shop.git", "mistyped.git")
+        assert "nothing was installed" in laptop.run(f"{unreadable} {install}", code=3)
+
+        said = laptop.run(f"{init} {install}") + laptop.run(f"{add} {install}")
+        assert "warning" not in said
+        for server in laptop.servers:
+            server.import_busybox("site:1")
+        laptop.push({"shop.yaml": STACK})
+        laptop.run("stackd sync --wait")
+        assert "Encryption: on" in " ".join(laptop.run("stackd cluster info").split())
+        for server in laptop.servers:
+            laptop.run(f"for try in 1 2 3 4 5 6; do curl -sSf -m 20 {server.address}:8080 || exit; done")
+            assert int(server.run("wg show all transfer").split()[2])
+            assert server.run("systemctl is-active haproxy; systemctl is-enabled haproxy; true") == "inactive\ndisabled\n"
+            assert not {"needrestart", "libpam-cap"} & set(server.run("dpkg --get-selections").split())
+        assert "to its commit" in " ".join(laptop.run(f"stackd node upgrade {laptop.servers[1].login} --dry-run").split())
+
+
 def test_three_nodes_are_formed_from_bare_servers_and_deploy_a_push(tmp_path, repository):
     with laptop_and_servers(tmp_path, repository, tree_without_stackd(), 3) as laptop:
         first, _, third = laptop.servers

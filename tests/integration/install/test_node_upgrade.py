@@ -102,6 +102,13 @@ def undisturbed(laptop):
     assert containers(laptop) == before
 
 
+def assert_system_update_restarts_no_locking_manager(server):
+    assert server.run("perl -e 'do q(/etc/needrestart/conf.d/stackd.conf); print values %{$nrconf{override_rc}}'") == "0"
+    daemon = server.run("systemctl show --property=MainPID stackd")
+    server.run("/var/lib/dpkg/info/stackd.postinst triggered")
+    assert server.run("systemctl show --property=MainPID stackd") == daemon
+
+
 @pytest.mark.parametrize("is_fenced", [False, True], ids=["ordinary", "fenced"])
 def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_replaced_task(tmp_path, repository, is_fenced):
     if is_fenced and ON_GUESTS:
@@ -114,16 +121,21 @@ def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_re
         assert versions(laptop) == {"1.6.0"}
 
         package = f"--package {laptop.copy(current_package())}"
-        first_options = package if ON_GUESTS else ""  # the test of `launch` covers a build on a guest, which is slow
+        if ON_GUESTS:  # the test of `launch` covers a build on a guest, which is slow
+            upgrade_all += f" {package}"
         with undisturbed(laptop):
-            laptop.run(f"stackd node upgrade {laptop.servers[2].login} {first_options}")
+            laptop.run(f"stackd node upgrade {laptop.servers[2].login} {package}")
             assert versions(laptop) == {"1.6.0", __version__}
-            said = laptop.run(f"{upgrade_all} {package}")
-
-            assert "node3 already has" in said
-            assert said.count("unlock the manager") == 2
-            assert versions(laptop) == {__version__}
             assert laptop.servers[2].run("stat --format=%a /var/backups/stackd/*") == "600\n"
+            said = laptop.run(upgrade_all)
+
+            assert versions(laptop) == {__version__}
+            assert "stackd cluster update --encrypt-traffic" in " ".join(said.split())
+            assert "Encryption" not in laptop.run("stackd cluster info")
+            if not ON_GUESTS:  # the laptop's commit differs from the package's, so node3 is upgraded again
+                assert (said.count("build the package"), said.count("unlock the manager")) == (1, 3)
+                assert laptop.run(upgrade_all).count("already has") == 3
+            assert_system_update_restarts_no_locking_manager(first)
 
             old_package = laptop.copy(package_in(CACHE / f"package-{PREVIOUS_RELEASE}"))
             assert "newer than 1.6.0" in laptop.run(f"stackd node upgrade {first.login} --package {old_package}", code=3)
@@ -141,6 +153,7 @@ def test_a_user_with_sudo_upgrades_two_nodes_that_lose_their_quorum_meanwhile(tm
         assert "nothing is deployed or moved while one restarts" in said
         assert said.count("unlock the manager") == managers
         assert versions(laptop) == {__version__}
+        laptop.run("stackd cluster update --encrypt-traffic")  # the upgrade has brought WireGuard
         laptop.push({"shop.yaml": STACK.replace("hello", "again")})
         laptop.run("stackd sync --wait")
         assert laptop.run(f"curl -sSf {laptop.servers[0].address}:8080") == "again\n"

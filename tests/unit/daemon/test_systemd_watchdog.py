@@ -23,5 +23,7 @@ def test_watchdog_is_pinged_and_is_off_under_autolock() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(f"\0{name}")
         systemd.setblocking(False)
-        assert asyncio.run(main(systemd)) == [b"WATCHDOG=1\nWATCHDOG_USEC=%d" % one for one in (1000, 0, 1000)]
+        plain, locking, again = asyncio.run(main(systemd))
+    assert plain == again == b"WATCHDOG=1\nWATCHDOG_USEC=1000\nSTATUS="
+    assert locking == b"WATCHDOG=1\nWATCHDOG_USEC=0\nSTATUS=autolock is on"
     assert environment == {}

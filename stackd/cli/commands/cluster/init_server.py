@@ -16,6 +16,7 @@ from stackd.api.rpc.method import Empty
 from stackd.api.transport.destination import saved_context
 from stackd.base.errors import Refused
 from stackd.cli.commands.sources.builder import put_source
+from stackd.cli.commands.sources.readability import check_first_fetch, try_reading
 from stackd.cli.core.confirm import will_ask
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.render.cluster import format_host_access_notice
@@ -25,7 +26,9 @@ from stackd.cli.servers.options import InstallOptions
 from stackd.cli.servers.preparation import prepare_first_server
 from stackd.cli.servers.server import MANAGER, STOPPED, Purpose, Server, admin_name
 from stackd.engine.state.host_policy import HOST
-from stackd.gitops.git.remote import validate_remote
+from stackd.gitops.git.credentials import NO_CREDENTIALS, Credentials
+from stackd.gitops.git.hints import is_host_outage
+from stackd.gitops.git.remote import Remote, validate_remote
 
 _PURPOSE = Purpose(
     command="stackd cluster init", code="cluster.init.server", parameter="--server", by_hand="`stackd cluster init` there"
@@ -42,10 +45,15 @@ def init_on_server(
     source: PutSourceRequest | None,
 ) -> None:
     """Make the server a manager, store a context and add the source. `init_options` are for `cluster init` there."""
-    if source and source.git:
-        validate_remote(source.git, allow_local=False)
+    remote = validate_remote(source.git, allow_local=False) if source and source.git else None
+
+    def check_first() -> None:
+        if source and remote:
+            _check_access(remote, source.credentials or NO_CREDENTIALS)
+
     with closing(Server(destination, _PURPOSE)) as server:
-        prepare_first_server(server, install, is_attended=will_ask(invocation, yes=False), wants_docker=wants_docker)
+        is_attended = will_ask(invocation, yes=False)
+        prepare_first_server(server, install, is_attended=is_attended, check_first=check_first, wants_docker=wants_docker)
         _create_cluster(server, init_options, wants_docker=wants_docker)
         node = server.local_node()
         if select_context(invocation, server, node["cluster"]):
@@ -68,6 +76,17 @@ def init_on_server(
     if HOST not in allowed:
         lines += ["", format_host_access_notice(allowed)]
     click.echo("\n".join(lines))
+
+
+def _check_access(remote: Remote, credentials: Credentials) -> None:
+    """Raise Refused if the git host turns these credentials down. One that doesn't answer here may answer the server."""
+    error = try_reading(remote, credentials)
+    if error and error.code == "source.git.failed" and not is_host_outage(error.code, error.message):
+        hint = (
+            "check the URL, and pass `--token-file FILE` or `--ssh-key FILE --known-hosts FILE` for a private repository; "
+            "if only the server may read it, omit --git, and run `stackd source add` afterwards"
+        )
+        raise Refused(error.code, f"cannot read {remote.url}, so nothing was installed: {error.message}", hint=hint)
 
 
 def _create_cluster(server: Server, init_options: Sequence[str], *, wants_docker: bool) -> None:
@@ -94,6 +113,7 @@ def _add_source(daemon: Daemon, request: PutSourceRequest) -> str:
     known = next((source for source in daemon.call(SOURCES, Empty()).items if source.name == request.name), None)
     if known is None or not known.label:
         put_source(daemon, replace(request, new=known is None))
+        check_first_fetch(daemon, request.name)
         return f"The source {request.name} deploys {request.git}; run `stackd sync --wait` to follow that."
     change = f"run `stackd source update {request.name}`"
     if known.location != request.git:

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import os
 import re
-import tempfile
-from contextlib import closing
-from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
@@ -17,17 +13,16 @@ import msgspec
 from msgspec.structs import replace
 
 from stackd.api.views import SourceView
-from stackd.base.errors import Refused, StackdError
+from stackd.base.errors import Refused
 from stackd.cli.commands.launch.deploy_key import new_deploy_key, trusted_host_keys
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.sources.git_options import read_text
+from stackd.cli.commands.sources.readability import try_reading
 from stackd.cli.core.width import wrap
 from stackd.cli.ssh_remotes import SshRemote
-from stackd.gitops.git.command import GitCommand
-from stackd.gitops.git.credentials import NO_CREDENTIALS, Credentials, check_credentials, token_user
-from stackd.gitops.git.remote import Remote, repository_of, validate_remote
+from stackd.gitops.git.credentials import NO_CREDENTIALS, Credentials, token_user
+from stackd.gitops.git.remote import repository_of, validate_remote
 
-_TIMEOUT_SECONDS = 60
 _TRIES = 3
 
 _TOKEN_USERS = {"bitbucket.org": ("x-token-auth", "x-bitbucket-api-token-auth")}
@@ -156,21 +151,7 @@ def _test(access: Access) -> tuple[Access, str]:
         users += _TOKEN_USERS.get(urlsplit(remote.url).netloc, ())
     for user in users:
         credentials = replace(credentials, user=user)
-        failure = _try_reading(remote, credentials)
-        if not failure:
+        failure = try_reading(remote, credentials)
+        if failure is None:
             break
-    return Access(remote.url, credentials), failure
-
-
-def _try_reading(remote: Remote, credentials: Credentials) -> str:
-    """Contact the repository as a manager would, and return the failure, or ""."""
-    check_credentials(credentials, remote)
-    with tempfile.TemporaryDirectory(prefix="stackd-") as home:
-        git = GitCommand(Path(home), remote, credentials, timeout_seconds=_TIMEOUT_SECONDS)
-        with closing(git):
-            git.configure()
-            try:
-                asyncio.run(git.run("ls-remote", "--", remote.url, "HEAD", options=("-C", home)))
-            except StackdError as error:
-                return error.message
-    return ""
+    return Access(remote.url, credentials), failure.message if failure else ""

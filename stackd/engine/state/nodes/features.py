@@ -21,6 +21,9 @@ receives each network before any task attached to that network.
 OVERLAY_FEATURE = "networks-span-nodes"
 """Node feature flag: the node's overlay networks connect to the other nodes that have this flag."""
 
+DOCKER_CANNOT_MOUNT = "Docker cannot mount files from stackd's data directory"
+"""The cause in the warning of a node whose Docker is confined, as that from the snap is."""
+
 SPEC_FEATURES = {level: f"specs-level-{level}" for level in range(OLDEST_LEVEL + 1, FEATURE_LEVEL + 1)}
 """By feature level, the flag of the nodes that know its fields in task specs, assignments and routes. A node of the previous
 release would silently drop them.

@@ -10,7 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from stackd import __version__
-from stackd.base.errors import Refused
+from stackd.base.errors import Refused, StackdError
+from stackd.cli.commands.cluster import init_server
 from stackd.cli.commands.launch.target import LAUNCH
 from stackd.cli.servers import preparation
 from stackd.cli.servers.installation import Installation
@@ -47,10 +48,11 @@ def parts_of(installation):
         yield installation.payload.version
     if installation.has_docker:
         yield "docker"
+    yield from installation.tools
 
 
 def prepare(server, options=AGREED, **settings):
-    return preparation.prepare_first_server(server, options, **{"is_attended": False} | settings)
+    return preparation.prepare_first_server(server, options, **{"is_attended": False, "check_first": lambda: None} | settings)
 
 
 @pytest.mark.parametrize(
@@ -63,6 +65,10 @@ def prepare(server, options=AGREED, **settings):
         ({"has_stackd": True}, "manager", []),
         ({"has_stackd": True, "has_docker": True}, STOPPED, []),
         ({"has_stackd": True, "distribution": "fedora"}, STOPPED, []),
+        ({"missing_tools": "wireguard-tools xz-utils "}, STOPPED, [__version__, "docker", "wireguard-tools", "xz-utils"]),
+        ({"missing_tools": "wireguard-go xz-utils ", "has_docker": True}, STOPPED, [__version__, "wireguard-go"]),
+        ({"missing_tools": "wireguard-tools ", "has_stackd": True, "has_docker": True}, STOPPED, []),
+        ({"has_stackd": True, "has_docker": True, "has_docker_snap": True}, "manager", []),
     ],
 )
 def test_only_what_is_missing_is_installed(server, facts, state, installed):
@@ -70,6 +76,64 @@ def test_only_what_is_missing_is_installed(server, facts, state, installed):
     server.state = state
     assert prepare(server)
     assert server.installed == installed
+
+
+def test_the_list_names_each_tool_and_the_ports(server, capsys):
+    tools = ["wireguard-tools", "wireguard-go", "apparmor", "xz-utils"]
+    server.system = replace(BARE, missing_tools=" ".join(tools))
+    prepare(server, dry_run=True)
+    said = capsys.readouterr().err
+    assert [word for word in (*tools, "2377", "2378", "2379", "443") if word not in said] == []
+
+
+@pytest.mark.parametrize("has_stackd", [False, True])
+def test_docker_from_the_snap_is_refused(server, has_stackd):
+    server.system = replace(BARE, has_stackd=has_stackd, has_docker=True, has_docker_snap=True)
+    with pytest.raises(Refused, match="from the snap") as raised:
+        prepare(server)
+    assert "snap remove docker" in raised.value.hint
+    assert server.installed == []
+
+
+def test_survey_finds_the_snap_only_if_its_docker_comes_first(server, tmp_path, monkeypatch):
+    for folder in ("snap/bin", "bin"):
+        (tmp_path / folder).mkdir(parents=True)
+        (tmp_path / folder / "docker").touch(0o755)
+    for first, is_snap in (("snap/bin", True), ("bin", False)):
+        monkeypatch.setenv("PATH", f"{tmp_path / first}:{tmp_path}/snap/bin:/usr/bin:/bin")
+        assert survey(server).has_docker_snap is is_snap
+
+
+def test_the_words_of_a_server_that_refuses_the_login_are_shown(server):
+    words = 'Please login as the user "ubuntu"'
+    server.ssh.run = lambda *command, stdin: subprocess.CompletedProcess(command, 142, f"{words}\n\n", "Warning: new host key")
+    with pytest.raises(StackdError, match=words):
+        survey(server)
+
+
+def test_a_failed_cheap_check_installs_nothing(server):
+    def fail():
+        raise Refused("launch.git", "unreadable")
+
+    with pytest.raises(Refused, match="unreadable"):
+        prepare(server, check_first=fail)
+    assert server.installed == []
+
+
+@pytest.mark.parametrize(
+    ("failure", "installs"), [("could not read Username", False), ("Could not resolve host: git.test", True)]
+)
+def test_init_installs_nothing_for_a_repository_that_refuses_it(stackd, server, monkeypatch, failure, installs):
+    def stop():
+        raise Refused("cli.declined", "the test ends here")
+
+    server.close = lambda: None
+    server.node_state = stop
+    monkeypatch.setattr(init_server, "Server", lambda *_: server)
+    monkeypatch.setattr(init_server, "try_reading", lambda *_: StackdError("source.git.failed", failure))
+    done = stackd("cluster", "init", "--server", "root@east", "--install", "--git", "https://git.test/ops.git")
+    assert bool(server.installed) is installs
+    assert ("--token-file" in done.err) is not installs
 
 
 def test_docker_can_be_declined(server, capsys):

@@ -9,6 +9,7 @@ from ipaddress import IPv4Network
 from pathlib import Path
 from typing import Any
 
+from stackd.engine.state.nodes.features import DOCKER_CANNOT_MOUNT
 from stackd.engine.state.values import NodeWarning
 from stackd.net.firewall.iptables import legacy_versions
 from stackd.net.kernel.conntrack import is_local
@@ -48,7 +49,7 @@ NOT_LOCAL = Obstacle(
 )
 NOT_ROOT = Obstacle("stackd does not run as root", "run stackd as root")
 NO_NFTABLES = Obstacle("neither libnftables nor the nft command is installed", "install nftables (`apt-get install nftables`)")
-NO_MOUNT = Obstacle("Docker cannot mount files from stackd's data directory", "choose a --data-dir that dockerd can see")
+NO_MOUNT = Obstacle(DOCKER_CANNOT_MOUNT, "choose a --data-dir that dockerd can see, or a Docker that isn't from the snap")
 
 
 def docker_networks_warning(obstacle: Obstacle) -> NodeWarning:

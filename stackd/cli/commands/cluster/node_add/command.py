@@ -26,6 +26,7 @@ from stackd.cli.servers.preparation import install_if_agreed, plan_installation
 from stackd.cli.servers.server import STOPPED, Purpose, Server
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.model import ENTRY_LABEL
+from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS
 from stackd.engine.state.values import Role
 
 _PURPOSE = Purpose(command="stackd node add", code="node.add.server", parameter="USER@HOST", by_hand="`stackd cluster join`")
@@ -88,6 +89,8 @@ def add(
         if installation := plan_installation(server, install, wants_docker=admission.requires_docker):
             if installation.payload:
                 admission.check_new_version(installation.payload.version)
+                if entry:
+                    admission.check_web_ports(list(filter(server.listens_on, DEFAULT_INGRESS_PORTS)))
             install_if_agreed(installation, install, is_attended=will_ask(invocation, yes=False))
             steps.append("install the packages")
         is_running = server.local_state()[0] != STOPPED

@@ -11,17 +11,19 @@ from typing import NamedTuple
 
 import click
 
-from stackd.api.cluster import UNLOCK_KEY
+from stackd.api.cluster import CLUSTER_INFO, UNLOCK_KEY
 from stackd.api.control.service import INSPECT, NODES, SERVICES, TASKS, ListRequest, NameRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import NodeView, TaskView
 from stackd.base.errors import NotFound, Refused, Unavailable
 from stackd.base.time import SECOND, Duration
+from stackd.cli.commands.cluster.encryption import offer_encryption
 from stackd.cli.commands.cluster.node_upgrade import previous_release
 from stackd.cli.commands.cluster.node_upgrade.rules import (
     Health,
     check_installation,
     fenced_tasks_at_risk,
+    is_other_build,
     is_shut_out,
     needs_upgrade,
     refusal,
@@ -36,7 +38,7 @@ from stackd.cli.servers.installation import Installation
 from stackd.cli.servers.options import package_option
 from stackd.cli.servers.payload import Payload, payload_for
 from stackd.cli.servers.server import MANAGER, Purpose, Server
-from stackd.cli.servers.system import System, survey
+from stackd.cli.servers.system import WIREGUARD, System, survey
 from stackd.cli.wait.poll import PollResult, wait_with_progress
 from stackd.engine.state.values import Role
 
@@ -57,12 +59,14 @@ class _Host:
 
     server: Server
     node: NodeView
+    architecture: str
     payload: Payload
+    tools: tuple[str, ...]
     is_outdated: bool
 
     @property
-    def installation(self) -> Installation:
-        return Installation(self.server, self.payload)
+    def keeps_version_number(self) -> bool:
+        return self.node.version == self.payload.version
 
 
 @click.command(
@@ -84,8 +88,11 @@ def upgrade(
 ) -> None:
     """Upgrade nodes to this computer's version through ssh.
 
-    It builds the package on every server, and backs up the cluster on a manager. It then restarts one daemon at a time, with
-    the leader last, and unlocks it if autolock is on. Tasks keep running. It stops if a node or a service doesn't come back.
+    A manager builds the package for all servers of its architecture, and backs up the cluster. The command then restarts one
+    daemon at a time, with the leader last, and unlocks it if autolock is on. Tasks keep running. It stops if a node or a
+    service doesn't come back. A node that has this version from another commit is upgraded too.
+
+    If nobody has turned the encryption between nodes on or off, it ends by offering that. --yes doesn't accept the offer.
 
     Before managers leave 1.6, it names the stacks whose behaviour will change, and the approvals that must be given again.
     Nodes from before 1.6 must be upgraded to 1.6 first.
@@ -99,7 +106,10 @@ def upgrade(
             unlock_key = daemon.call(UNLOCK_KEY, Empty()).key  # only an admin gets an answer
             before = _health(daemon)
             fenced = _fenced_tasks(daemon, before)
-        hosts = [_find_in_cluster(server, before, package) for server in examined]
+            encryption = daemon.call(CLUSTER_INFO, Empty()).cluster.encryption
+        has_declined_encryption = encryption is not None and encryption.setting is False
+        tools = () if has_declined_encryption else WIREGUARD
+        hosts = [_find_in_cluster(server, before, package, tools) for server in examined]
         if len({host.node.id for host in hosts}) < len(hosts):
             raise click.UsageError("two of these hosts are the same node")
         for host in hosts:
@@ -122,6 +132,9 @@ def upgrade(
             return
         confirm(invocation, "Upgrade?", yes=yes)
         _Upgrade(invocation, outdated, before, timeout).run()
+        with invocation.daemon() as daemon:
+            if all(node.version == version for node in daemon.call(NODES, Empty()).items):
+                offer_encryption(invocation, daemon, yes=yes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,14 +145,33 @@ class _Upgrade:
     timeout: Duration
 
     def run(self) -> None:
-        for host in self.hosts:
-            host.installation.prepare()
+        installations = self._prepare()
         backup = self._back_up()
         for host in self.hosts:
             self._await_health()  # the builds took minutes
-            self._restart(host)
+            self._restart(host, installations[host.node.id])
             self._await_health(host)
             _report(host, "now has", backup=backup)
+
+    def _prepare(self) -> dict[str, Installation]:
+        """Get the package onto every server, and return the installations by node.
+
+        Only a manager's build is passed on. A worker isn't trusted with the other nodes, whose root its package would be.
+        """
+        built: dict[str, Payload] = {}
+        installations = {}
+        waiting = sorted(self.hosts, key=lambda host: host.node.role != Role.MANAGER)
+        while waiting:
+            host = waiting.pop(0)
+            payload = built.get(host.architecture, host.payload)
+            installation = Installation(host.server, payload, tools=host.tools)
+            installation.prepare()
+            installations[host.node.id] = installation
+            is_wanted = any(other.architecture == host.architecture for other in waiting)
+            if payload.kind == "source" and host.node.role == Role.MANAGER and is_wanted:
+                click.echo(f"==> {host.server.destination}: fetch the package for the other servers", err=True)
+                built[host.architecture] = installation.fetch_package()
+        return installations
 
     def _back_up(self) -> str:
         """Back up the cluster on a manager, and return where. Workers alone don't change what the managers store."""
@@ -153,10 +185,10 @@ class _Upgrade:
         host.server.run("stackd", "cluster", "backup", path)
         return f"{host.server.destination}:{path}"
 
-    def _restart(self, host: _Host) -> None:
+    def _restart(self, host: _Host, installation: Installation) -> None:
         with self.invocation.daemon() as daemon:
             key = daemon.call(UNLOCK_KEY, Empty()).key  # afterwards, there may be no quorum to ask
-        host.installation.install()
+        installation.install()
         if key and host.node.role == Role.MANAGER:
             wait_with_progress(self.invocation, lambda: _unlock(host, key), self.timeout, _unlock_hint(host.server))
 
@@ -171,9 +203,19 @@ class _Upgrade:
             versions = {node.id: node.version for node in now.nodes}
             if restarted and versions.get(restarted.node.id) != restarted.payload.version:
                 doubts.append(f"{restarted.node.hostname} hasn't reported the new version")
+            elif restarted and restarted.keeps_version_number and not _runs_new_commit(restarted):
+                doubts.append(f"{restarted.node.hostname} hasn't returned with the new commit")
             return PollResult({doubt: f"waiting: {doubt}" for doubt in doubts}, not doubts)
 
         wait_with_progress(self.invocation, poll, self.timeout, _STOPPED_HINT)
+
+
+def _runs_new_commit(host: _Host) -> bool:
+    """Return True once the new daemon has reached the managers, whose view of its node may still be that of the old one."""
+    node = host.server.local_node()
+    if node is None or node["message"]:
+        return False
+    return not host.payload.commit or host.server.commits()[1] == host.payload.commit
 
 
 def _examine(server: Server) -> _Examined:
@@ -190,13 +232,16 @@ def _examine(server: Server) -> _Examined:
     return _Examined(server, system, node["node_id"])
 
 
-def _find_in_cluster(examined: _Examined, health: Health, package: Path | None) -> _Host:
+def _find_in_cluster(examined: _Examined, health: Health, package: Path | None, tools: Sequence[str]) -> _Host:
     server, system, node_id = examined
     node = next((node for node in health.nodes if node.id == node_id), None)
     if node is None:
         raise refusal(server.destination, "it is not a node of this cluster", "check the host, and `stackd context ls`")
     payload = payload_for(server, system, package)
-    return _Host(server, node, payload, needs_upgrade(server.destination, node, system, payload.version))
+    is_outdated = needs_upgrade(server.destination, node, system, payload.version)
+    if not is_outdated and payload.commit:
+        is_outdated = is_other_build(payload.commit, server.commits())
+    return _Host(server, node, system.architecture, payload, system.lacking(*tools), is_outdated)
 
 
 def _health(daemon: Daemon) -> Health:
@@ -223,7 +268,13 @@ def _show_plan(hosts: Sequence[_Host], health: Health, fenced: Sequence[TaskView
     manager = _backup_host(hosts)
     if manager:
         lines.append(f"  - back up the cluster to {_BACKUPS} on {manager.node.hostname}")
-    lines += [f"  - upgrade {host.node.hostname} ({host.server.destination}) from {host.node.version}" for host in hosts]
+    for host in hosts:
+        line = f"  - upgrade {host.node.hostname} ({host.server.destination}) from {host.node.version}"
+        if host.keeps_version_number and host.payload.commit:
+            line += f" to its commit {host.payload.commit[:12]}"
+        if host.tools:
+            line += f", and install {' and '.join(host.tools)} there"
+        lines.append(line)
     if manager and sum(node.role == Role.MANAGER for node in health.nodes) <= 2:
         lines.append("With fewer than three managers, nothing is deployed or moved while one restarts.")
     if manager and has_autolock:

@@ -50,6 +50,11 @@ def needs_upgrade(destination: str, node: NodeView, system: System, version: str
     return present != {version} or not system.has_stackd
 
 
+def is_other_build(commit: str, present: Sequence[str]) -> bool:
+    """Return True if the code of `commit` may differ from that of the `present` commits, which have its version number."""
+    return commit.endswith("-dirty") or set(present) != {commit}
+
+
 def is_shut_out(node: NodeView) -> bool:
     """Return True if a node runs, but is too old to take part in the cluster. Its restart can't make anything worse."""
     return node.unhealthy and not is_supported(node.version)

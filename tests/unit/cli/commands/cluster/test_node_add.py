@@ -43,6 +43,9 @@ class Host:
                 facts = {"distribution": "debian", "release": 12, "architecture": "amd64", "has_systemd": "true"}
                 facts |= {"has_stackd": int(self.has_stackd), "has_docker": int(self.has_docker)}
                 return CompletedProcess(command, 0, "".join(f"stackd:{name}={facts[name]}\n" for name in facts), "")
+            case ("ss", *_, ports):
+                is_taken = int(ports.rpartition(":")[2]) in self.report.taken_web_ports
+                return CompletedProcess(command, 0, "LISTEN" if is_taken else "", "")
             case ("docker", *_):
                 return CompletedProcess(command, int(not self.has_docker), "Docker version 20.10", "")
             case (_, "cluster", "info", *_) if not self.changes:
@@ -178,3 +181,11 @@ def test_only_a_private_address_with_a_public_manager_means_nat():
     assert not is_behind_nat("10.0.0.2", "10.0.0.1")
     assert not is_behind_nat("11.0.0.2", "11.0.0.1")
     assert not is_behind_nat("10.0.0.2", "east.example.org")
+
+
+def test_a_busy_web_port_stops_an_entry_node_before_the_installation(stackd, host):
+    stackd.control.node_list = (replace(EAST, version=__version__),)
+    host.has_stackd = False
+    host.report = replace(host.report, taken_web_ports=(80,))
+    assert "needs port 80" in stackd(*ADD, "--install").err
+    assert host.installed is None

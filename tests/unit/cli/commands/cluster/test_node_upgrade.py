@@ -3,14 +3,16 @@
 import json
 from types import SimpleNamespace
 
+import click
 import pytest
 from msgspec.structs import replace
 
 from stackd import __version__
 from stackd.api.cluster import UNLOCK_KEY, UnlockKeyResponse
+from stackd.api.control.cluster_settings import UPDATE_CLUSTER
 from stackd.api.control.service import EVENTS, INSPECT, PLAN, STACKS, ServiceDetail, Stacks
 from stackd.api.control.sources import SOURCES, SourcesView
-from stackd.api.views import ChangeView, EventView, PlanView, ServicePlanView, SuspensionView, WaitView
+from stackd.api.views import ChangeView, EncryptionView, EventView, PlanView, ServicePlanView, SuspensionView, WaitView
 from stackd.base.errors import StackdError
 from stackd.cli.commands.cluster.node_upgrade import command
 from stackd.cli.commands.cluster.node_upgrade.rules import version_order
@@ -20,6 +22,7 @@ from stackd.cli.servers.system import System
 from tests.support.fakes.control_service import a_node, a_service, a_source, a_stack, a_task
 
 OLD = "1.6.0"
+COMMIT = "c0ffee"
 UPGRADE = ("node", "upgrade", "east", "west", "north", "--timeout", "1ms")
 
 
@@ -31,6 +34,7 @@ class Cluster:
         self.done = []
         self.key = ""
         self.locked = set()
+        self.commits = {}
         self.after_restart = lambda name: None
         system = System(distribution="debian", release="12", architecture="amd64", package_version=OLD)
         self.systems = dict.fromkeys(UPGRADE[2:5], replace(system, has_systemd=True, has_stackd=True, runs_service=True))
@@ -54,10 +58,21 @@ class Cluster:
 
         server = SimpleNamespace(destination=name, as_root=[], run=run, run_json=unlock)
         server.check_root = server.close = lambda: None
-        server.local_node = lambda: {"node_id": name, "state": "locked" if name in self.locked else "manager"}
+        server.local_node = lambda: {"node_id": name, "state": "locked" if name in self.locked else "manager", "message": ""}
+        server.commits = lambda: (self.commits[name],) * 2
         return server
 
+    def prepare(self, installation):
+        verb = "build" if installation.payload.kind == "source" else f"send {installation.payload.data.decode()}'s to"
+        self.done.append(" ".join((verb, installation.server.destination, *installation.tools)))
+
+    def set_encryption(self, setting):
+        encryption = EncryptionView(setting=setting, stage="on" if setting else "off", is_settled=True)
+        self.control.info = replace(self.control.info, cluster=replace(self.control.info.cluster, encryption=encryption))
+        return self.control.info.cluster
+
     def install(self, name):
+        self.commits[name] = COMMIT
         self.done.append(f"install {name}")
         self.change(name, version=__version__)
         self.systems[name] = replace(self.systems[name], package_version=__version__.replace(".dev", "~dev"))
@@ -103,7 +118,9 @@ def cluster(stackd, monkeypatch):
     monkeypatch.setattr(command, "survey", lambda server: cluster.systems[server.destination])
     monkeypatch.setattr("stackd.cli.servers.payload.source_archive", lambda: b"")
     monkeypatch.setattr("stackd.cli.wait.poll.POLL_INTERVAL_SECONDS", 0)
-    monkeypatch.setattr(Installation, "prepare", lambda self: cluster.done.append(f"build {self.server.destination}"))
+    monkeypatch.setattr("stackd.cli.servers.payload.build_commit", lambda: COMMIT)
+    monkeypatch.setattr(Installation, "prepare", lambda self: cluster.prepare(self))  # noqa: PLW0108
+    monkeypatch.setattr(Installation, "fetch_package", lambda self: Payload("package", "", self.server.destination.encode()))
     monkeypatch.setattr(Installation, "install", lambda self: cluster.install(self.server.destination))
     return cluster
 
@@ -113,8 +130,56 @@ def test_all_is_built_and_backed_up_first_and_the_leader_is_last(stackd, cluster
     assert cluster.done == []
     assert stackd(*UPGRADE).code == 0
     assert stackd(*UPGRADE).out.count("already has") == 3
-    builds = ["build west", "build north", "build east"]
+    builds = ["build west", "send west's to north", "send west's to east"]
     assert cluster.done == [*builds, "back up west", "install west", "install north", "install east"]
+
+
+def test_only_a_managers_package_is_passed_on_and_only_within_its_architecture(stackd, cluster):
+    for name in ("west", "north"):
+        cluster.change(name, role="worker", manager_status="")
+    assert stackd("node", "upgrade", "west", "north").code == 0
+    assert cluster.done[:2] == ["build west", "build north"]
+
+    cluster.done.clear()
+    cluster.commits = dict.fromkeys(cluster.commits, "older")
+    cluster.systems["north"] = replace(cluster.systems["north"], architecture="arm64")
+    assert stackd(*UPGRADE).code == 0
+    assert cluster.done[:3] == ["build east", "send east's to west", "build north"]
+
+
+@pytest.mark.parametrize(("commit", "upgrades"), [(COMMIT, False), ("", False), ("beef", True), (f"{COMMIT}-dirty", True)])
+def test_a_node_with_the_same_version_is_upgraded_if_its_commit_may_differ(stackd, cluster, monkeypatch, commit, upgrades):
+    stackd(*UPGRADE)
+    monkeypatch.setattr("stackd.cli.servers.payload.build_commit", lambda: commit)
+    assert ("already has" not in stackd(*UPGRADE, "--dry-run").out) is upgrades
+
+
+def test_a_daemon_that_still_runs_the_old_commit_stops_the_upgrade(stackd, cluster, monkeypatch):
+    stackd(*UPGRADE)
+    monkeypatch.setattr("stackd.cli.servers.payload.build_commit", lambda: "beef")
+    assert (stackd(*UPGRADE).code, cluster.done[-1]) == (4, "install west")
+
+
+@pytest.mark.parametrize(
+    ("setting", "options", "answer", "result"),
+    [(None, (), True, True), (None, (), False, None), (None, ("--yes",), True, None), (False, (), True, False)],
+)
+def test_encryption_is_offered_where_nobody_has_chosen(stackd, cluster, monkeypatch, setting, options, answer, result):
+    cluster.set_encryption(setting)
+    cluster.systems["west"] = replace(cluster.systems["west"], missing_tools="wireguard-tools apparmor")
+    stackd.control.handlers[UPDATE_CLUSTER] = lambda asked: cluster.set_encryption(asked.encrypt_traffic)
+    monkeypatch.setattr("stackd.cli.commands.cluster.encryption.will_ask", lambda _, yes: not yes)
+    monkeypatch.setattr(click, "confirm", lambda *_, **__: answer)
+    done = stackd(*UPGRADE, *options)
+    assert done.code == 0, done.err
+    assert stackd.control.info.cluster.encryption.setting is result
+    assert ("--no-encrypt-traffic" in done.err) is (result is None)
+    assert cluster.done[0] == ("build west wireguard-tools" if setting is None else "build west")
+
+
+def test_encryption_is_not_offered_while_a_node_has_the_old_version(stackd, cluster):
+    cluster.set_encryption(None)
+    assert "encrypt" not in stackd("node", "upgrade", "west").err
 
 
 def test_failed_build_restarts_nothing(stackd, cluster, monkeypatch):

@@ -45,6 +45,24 @@ def test_busy_port_stops_only_an_application_with_a_host_name(said, monkeypatch)
     assert "first question" in text
 
 
+def test_ports_and_the_repository_are_checked_before_an_installation(said, monkeypatch):
+    def prepare(*_, check_first, **__):
+        check_first()
+        raise AssertionError("the server would be changed")
+
+    monkeypatch.setattr(workflow, "prepare_first_server", prepare)
+    assert "first question" in said()
+    monkeypatch.setattr(surroundings, "_is_open", lambda _, port: port == 80)
+    assert "settled: port:80" in said("--domain", "shop.test")
+
+
+def test_a_busy_port_is_named_once(said, monkeypatch):
+    monkeypatch.setattr(workflow, "prepare_first_server", lambda *_, check_first, **__: check_first() or True)
+    monkeypatch.setattr(workflow, "find_access", lambda _: None)
+    monkeypatch.setattr(surroundings, "_is_open", lambda _, port: port == 80)
+    assert said().count("listens on port 80") == 1
+
+
 def test_server_without_the_safe_defaults_is_named(said, monkeypatch):
     assert "has stackd" not in said()
     monkeypatch.setattr(NewServer, "version", lambda _: "1.6.0")

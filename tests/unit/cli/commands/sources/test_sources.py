@@ -141,6 +141,17 @@ def test_cluster_init_with_git_adds_the_repository_as_the_source_named_main(stac
     assert msgspec.json.decode(stackd("source", "inspect", "main", "-o", "json").out)["items"][0]["name"] == "main"
 
 
+@pytest.mark.parametrize(
+    ("code", "exit_code", "said"),
+    [("source.git.failed", 1, "--token-file"), ("source.ref.missing", 0, "warning"), ("spec.key.unknown", 0, "")],
+)
+def test_cluster_init_fails_only_if_its_source_cannot_be_read(stackd: CliRunner, code: str, exit_code: int, said: str) -> None:
+    with_sources(stackd, a_source(error_code=code, error="could not read Username"))
+    done = stackd("cluster", "init", "--git", "https://git.example.org/ops.git")
+    assert done.code == exit_code
+    assert said in done.err
+
+
 def test_sync_with_wait_waits_for_the_services_deployed_from_git_and_reports_failures(stackd: CliRunner) -> None:
     running, other = a_service(spec_version=7), a_service("blog_web", stack="blog", converged=False)
     stackd.control.service_list = (running, other)
