@@ -128,6 +128,11 @@ listed_operation("update-good")(partial(update_service, kind="good"))
 listed_operation("update-crash")(partial(update_service, kind="crash"))
 
 
+@listed_operation("sync", lambda run: run.has_drift)
+async def undo_drift(run):
+    await deploy(run)
+
+
 @listed_operation("scale-by-hand")
 async def scale_by_hand(run):
     run.notify("scaling")

@@ -15,13 +15,18 @@ NEIGHBOUR = "blog"
 NAMED, FOLDER, ANONYMOUS = "data:/srv", "/srv/db:/srv", "/srv"
 """The mounts of the three kinds of data."""
 
+NESTED = "/srv/db/data:/srv/data"
+"""A mount of files that `FOLDER` has too, at the same path."""
+
 DATABASE = "data:/var/lib/postgresql/data"
 """A mount that is known to hold a database."""
 
 FILE_SERVER_OPTIONS = {"driver_opts": {"type": "nfs", "o": "addr=192.0.2.5,rw", "device": ":/export/db"}}
 
-DATABASE_LAYOUTS = ("removed", "renamed", "unmounted", "moved")
-"""What a commit can do to the service `db`, which begins as the stack's "own". It is moved to the stack `store`."""
+DATABASE_LAYOUTS = ("removed", "renamed", "unmounted", "moved", "widened", "replaced")
+"""What a commit can do to the service `db`, which begins as the stack's "own". It is moved to the stack `store`, widened to the
+parent of a `NESTED` mount, or replaced, which is widened and renamed.
+"""
 
 DEFAULT_MONITOR_SECONDS = 5
 DEADLINE_SECONDS = 25
@@ -231,13 +236,15 @@ class Shape:
         update = {"progress_deadline": f"{DEADLINE_SECONDS}s"}
         placement = {"constraints": ["node.labels.disk == true"]}
         database = program("db", release.database) | {"deploy": {"placement": placement}, "x-stackd": {"update": update}}
-        if release.database_layout != "unmounted":
+        if release.database_layout in ("widened", "replaced"):
+            database["volumes"] = [FOLDER]
+        elif release.database_layout != "unmounted":
             database["volumes"] = [self.data_mount]
         stack["volumes"] = {"data": FILE_SERVER_OPTIONS if self.on_file_server else {"name": "data"}}
         if release.database_layout == "moved":
             return {"store/stack.yaml": json.dumps({"services": {"db": database}, "volumes": stack["volumes"]})}
         if release.database_layout != "removed":
-            stack["services"]["postgres" if release.database_layout == "renamed" else "db"] = database
+            stack["services"]["postgres" if release.database_layout in ("renamed", "replaced") else "db"] = database
         return {}
 
     def services(self, release, program):
@@ -433,9 +440,11 @@ def _with_other_mounts():
 
 def _with_released_database():
     """Yield stacks in which a second failed commit removes, renames, unmounts or moves the database."""
-    operations = " ".join(f"database-{change}" for change in ("crash", *DATABASE_LAYOUTS))
+    operations = "database-crash database-removed database-renamed database-unmounted database-moved"
     for name, options in {"volume": {}, "nfs": {"on_file_server": True}, "folder": {"data_mount": FOLDER}}.items():
         yield _small(f"rearranged-{name}", operations, releases_database=True, is_usual=True, **_RETURNS, **options)
+    operations = "database-crash database-removed database-widened database-replaced"
+    yield _small("rearranged-nested", operations, releases_database=True, is_usual=True, data_mount=NESTED, **_RETURNS)
 
 
 def _with_usual_site():
@@ -589,6 +598,14 @@ SHAPES = {
             "crash early-crash unplaceable unpullable kill-task",
             task_history=1,
             **_USUAL_DATABASE,
+        ),
+        _small(
+            "restored",
+            "restore-cluster unpullable kill-task new-leader",
+            has_rows=True,
+            is_applied=True,
+            is_usual=True,
+            prelude=("save-cluster",),
         ),
         *_with_other_mounts(),
         *_with_released_database(),

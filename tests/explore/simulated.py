@@ -51,7 +51,7 @@ from tests.explore.world import HEALTHY_SECONDS, MIGRATION_SECONDS, UNHEALTHY_SE
 from tests.support.builders.planned_source import text_tree
 from tests.support.simulator.cluster import PACE, SimulatedCluster
 from tests.support.simulator.executor import FILE_SERVER
-from tests.support.simulator.host import ImageBehaviour
+from tests.support.simulator.host import ImageBehaviour, have_common_files
 from tests.support.simulator.loop import VirtualClock
 
 _BUILDER = Principal(kind=PrincipalKind.NODE, name="builder")
@@ -484,7 +484,7 @@ class SimulatedWorld:
         return list(self._processes.values())
 
     def shares_data(self, one, other):
-        return one.data == other.data and (one.node == other.node or one.data == (FILE_SERVER,))
+        return have_common_files(one.data, other.data) and (one.node == other.node or one.data == (FILE_SERVER,))
 
     def writers_of(self, process):
         """Return the builds that have written to the data that a process mounts, in order."""

@@ -35,7 +35,7 @@ def test_healing_keeps_the_guarantees(scenario):
         ("stackd.manager.sources.watching.self_healing.drift_digest", "", "healing update-good 15+update-good", "its time"),
         (f"{ENGINE}._rescue", "", "healing good service-rollback", "undoes a rollback"),
         ("stackd.manager.sources.watching.self_healing.find_obstacle", "", "healing crash update-good", "undoes a repair"),
-        (f"{ENGINE}.later_writes", [], "healing-database update-good", "7: "),
+        (f"{ENGINE}.later_images", [], "healing-database update-good", "7: "),
     ],
 )
 def test_a_fault_is_found(monkeypatch, function, replacement, scenario, violation):

@@ -1,6 +1,9 @@
 """Compares this node's volumes with what the cluster expects of them, marks them, and collects them for the manager.
 
 A mark is written only where the disk agrees with the cluster's record, so the evidence of a mismatch is never overwritten.
+
+The last writers of every copy are saved with the expectations, and those of a volume also beside its files. A restored cluster
+may send earlier ones, so the later ones always stay (`engine.slots.volumes.last_writers`).
 """
 
 from __future__ import annotations
@@ -14,11 +17,13 @@ from msgspec.structs import replace
 
 from stackd.agent.executor.base import VolumeBackend
 from stackd.agent.executor.host_folders import FolderKind
+from stackd.agent.executor.volume_marks import write_writers
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.base.errors import StackdError, TaskFault
-from stackd.engine.state.values.data_identity import DiskState, ExpectedCopy, FoundCopy, find_mismatch
+from stackd.engine.state.values.data_identity import DiskState, ExpectedCopy, FoundCopy, find_mismatch, later_writers
 from stackd.engine.state.values.filesystems import Filesystem
 from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.service_data import Data, ServiceData
 from stackd.util.retry import wait_event
 
 log = logging.getLogger(__name__)
@@ -54,6 +59,8 @@ class VolumeInventory:
         """Replace what the cluster expects, and report the volumes again."""
         if not (copies or self._expected or self._reported):
             return
+        known = {name: one.writers for name, one in self._expected.items()}
+        copies = tuple(replace(one, writers=later_writers(one.writers, known.get(one.name))) for one in copies)
         self._expected = {one.name: one for one in copies}
         self._reported = self._unsent = None
         self._due.set()
@@ -64,7 +71,8 @@ class VolumeInventory:
 
     def is_disputed(self, names: Iterable[str]) -> bool:
         """Return True if a user still has to decide whether any of these copies holds the data to keep."""
-        return any(name in self._expected and self._expected[name].is_disputed for name in names)
+        disputed = ServiceData(_data_named(name) for name, one in self._expected.items() if one.is_disputed)
+        return disputed.overlaps(map(_data_named, names))
 
     async def check(self, names: Iterable[str]) -> None:
         """Raise TaskFault unless the volumes hold the data that the cluster has recorded for them."""
@@ -146,11 +154,26 @@ class VolumeInventory:
             return
         if marks:
             copies = [await self._mark(expected[one.name], one) if one.name in expected else one for one in copies]
+        copies = [await self._with_writers(expected[one.name], one) if one.name in expected else one for one in copies]
         copies = [replace(one, is_in_use=self._is_in_use(one.name)) for one in copies]
         self._marked = {one.name for one in copies if one.mark is not None}
         timeless = [replace(one, written_at=0) for one in copies]  # a write alone is no reason for a report
         if expected is self._expected and timeless != self._reported:
             self._reported, self._unsent = timeless, tuple(copies)
+
+    async def _with_writers(self, expected: ExpectedCopy, found: FoundCopy) -> FoundCopy:
+        """Add the saved last writers to a copy's report if they are the later ones, and put them beside a volume's files."""
+        writers = expected.writers
+        if writers is None or not writers.follows(found.writers):
+            return found
+        if found.state is DiskState.ABSENT or find_mismatch(expected, found):
+            return found  # they have written to other data
+        try:
+            if found.mark is not None and (folder := await self._volumes.volume_folder(found.name)) is not None:
+                await asyncio.to_thread(write_writers, folder, writers)
+        except (StackdError, OSError) as error:
+            log.warning("failed to write the last writers of a volume: volume=%s error=%s", found.name, error)
+        return replace(found, writers=writers)
 
     async def _mark(self, expected: ExpectedCopy, found: FoundCopy) -> FoundCopy:
         """Write the mark that the cluster asks for, unless the disk contradicts the record or is ahead of it."""
@@ -165,3 +188,7 @@ class VolumeInventory:
             log.warning("failed to write the identity of a volume: volume=%s error=%s", found.name, error)
             return found
         return replace(found, mark=mark)
+
+
+def _data_named(name: str) -> Data:
+    return Data(path=name) if is_folder(name) else Data(volume=name)

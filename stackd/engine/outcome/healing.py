@@ -13,7 +13,7 @@ from stackd.base.records import encode
 from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.slots.volumes.data_guard import find_new_owners, later_writes, returning_service
+from stackd.engine.slots.volumes.data_guard import find_new_owners, later_images, returning_service
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
@@ -126,7 +126,7 @@ def _risk(view: View, stack: str, difference: Difference) -> str:
         if {data.mount for data in now} != {data.mount for data in then}:
             return f"a data mount of {name} would change"
     service = returning_service(view, stack, wanted)
-    if later_writes(view, service, spec) or find_new_owners(view, service, spec):
+    if later_images(view, service, spec) or find_new_owners(view, service, spec):
         return f"{name} would start on data that a later version has opened"
     return ""
 

@@ -1,4 +1,4 @@
-"""Keeps a task pending while it is uncertain which data it should start on."""
+"""Keeps a task pending while it is uncertain which data it should start on, or while its image is too old for that data."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ import shlex
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.schedule.placement import PlacementFailure
+from stackd.engine.slots.slots import spec_of
+from stackd.engine.slots.volumes.data_guard import describe_later_images, later_images
 from stackd.engine.slots.volumes.locations import VolumeAffinity
 from stackd.engine.state.model import Task
 from stackd.engine.state.services.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState, Role
-from stackd.engine.state.values.data_identity import Candidacy
+from stackd.engine.state.values.data_identity import Candidacy, ImageBuild
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import describe_dispute, find_dispute, node_argument, unclaimed_copies
 from stackd.engine.state.volumes.departures import is_outside_cluster
@@ -22,8 +24,8 @@ from stackd.engine.state.volumes.restore_history import awaited_backup, awaits_s
 def blocked_by_data(
     view: View, tasks: list[Task], affinities: dict[TaskId, VolumeAffinity], volumes: tuple[str, ...]
 ) -> dict[TaskId, PlacementFailure]:
-    """Return the tasks that might start on empty or older data in place of their own, each with the reason."""
-    blocked = {}
+    """Return the tasks that might start on empty or older data in place of their own, or with too old an image, and why."""
+    blocked = {task.id: failure for task in tasks if (failure := _has_later_data(view, task))}
     for name in volumes:
         everywhere = _waits_for_target(view, name) or _waits_for_nodes(view, name)
         for task in tasks:
@@ -33,6 +35,17 @@ def blocked_by_data(
             elif everywhere is not None:
                 blocked.setdefault(task.id, everywhere)
     return blocked
+
+
+def _has_later_data(view: View, task: Task) -> PlacementFailure | None:
+    service = view.services.get(task.service_id)
+    record = view.data_writers.get(service.name) if service is not None else None
+    if service is None or record is None:
+        return None
+    spec = spec_of(view, task.spec)
+    if not record.has_overtaken(ImageBuild.of(spec.container)) or not (writes := later_images(view, service, spec)):
+        return None
+    return _failure(VOLUME_UNDECIDED, f"{describe_later_images(writes)}; `stackd status` lists the choices")
 
 
 def _waits_for_target(view: View, name: str) -> PlacementFailure | None:

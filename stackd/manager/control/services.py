@@ -32,6 +32,7 @@ from stackd.engine.slots.slots import has_completed, is_live
 from stackd.engine.state.images.local_builds import with_local_build
 from stackd.engine.state.model import Revision, Service, SpecRow, Task
 from stackd.engine.state.store import View
+from stackd.engine.state.volumes.copies import awaits_request
 from stackd.manager import views
 from stackd.manager.control.local_builds import with_local_builds
 from stackd.manager.control.service_update import changed_settings, changed_spec
@@ -216,11 +217,12 @@ class ServiceHandlers:
         if request.image is not None and not request.as_written:
             spec = await self._tags.pin_again(spec, service.name if spec == row.spec else "")
         settings = changed_settings(service.settings, request)
-        if spec == row.spec and settings == service.settings:
+        asks_for_image = request.image is not None and awaits_request(self._view, service)
+        if spec == row.spec and settings == service.settings and not asks_for_image:
             return self._show.service(service)
         build = None if request.as_written else await self._tags.local_build(service.name)
         unforced = msgspec.structs.replace(spec, force=row.spec.force)
-        if unforced == row.spec and settings == service.settings:  # only --force: no conflict with a source
+        if request.force and unforced == row.spec and settings == service.settings:  # only --force: no conflict with a source
             return await self._change(service.name, ForceUpdate(name=service.name, principal=caller.principal, build=build))
         if spec != row.spec:
             spec = with_local_build(self._view, service, spec, build)

@@ -20,7 +20,7 @@ from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.missing_restores import MissingVolumeRestorer
 from stackd.manager.volumes.surveys import TargetSurveyor
 from tests.explore.data.storage import MemoryTarget
-from tests.explore.shapes import STACK, WEB
+from tests.explore.shapes import STACK, WEB, Build
 from tests.explore.simulated import SimulatedWorld
 from tests.support.builders.managed_cluster import RECOVERY_KEY
 from tests.support.raft.ensemble import Ensemble
@@ -97,10 +97,20 @@ class DataWorld(SimulatedWorld):
         started = [one for one in self.processes() if (one.stack, one.role) == (STACK, "web")]
         if not started or (self._shape.migrates_rows and not self.target.is_reachable):
             return True
+        if self._is_ahead_of_cluster(started[-1]):
+            return True
         if started[-1].exit_code is None:
             return self.target.era > 0 and sum(self.volume in host.volumes for host in self._hosts) > 1
         is_released = any(permits(()) for permits in self.permitted)
         return self.target.era > 0 or is_released or self._has_rejoined or self.rows_on(started[-1].node) != self.written
+
+    def _is_ahead_of_cluster(self, process):
+        """Return True if a restored cluster has an earlier build than a process, so that a person has to choose."""
+        view = self.cluster.view
+        if not self.target.era or (service := view.service_named(WEB)) is None:
+            return False
+        tag = view.specs.get(service.spec).spec.container.image.partition(":")[2]
+        return Build.parse(tag).number < process.build.number
 
     async def _write_rows(self):
         for number in count(1):

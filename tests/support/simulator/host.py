@@ -18,8 +18,9 @@ import errno
 import random
 import re
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
+from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from stackd.agent.tasks.lease import LeaseRecord
@@ -206,6 +207,12 @@ class FakeVolume:
     """The image of each process that has written to it, in order."""
 
 
+def have_common_files(names: Iterable[str], others: Collection[str]) -> bool:
+    """Return True if any two of these volumes and folders are the same, or one is inside the other."""
+    pairs = ((PurePosixPath(name), PurePosixPath(other)) for name in names for other in others)
+    return any(one.is_relative_to(other) or other.is_relative_to(one) for one, other in pairs)
+
+
 class FakeHost:
     """The containers, Docker Engine and disk of one simulated node.
 
@@ -299,8 +306,9 @@ class FakeHost:
         if behaviour.exits_after is not None:
             loop.call_later(behaviour.exits_after, self._exit, container, container.pid, behaviour.exit_code)
         if behaviour.writes:
-            for volume in filter(None, map(self.volumes.get, container.volumes)):
-                volume.writers.append(container.image)
+            for name, volume in self.volumes.items():
+                if have_common_files([name], container.volumes):
+                    volume.writers.append(container.image)
         for watcher in self.watchers:
             watcher(self, container)
 

@@ -52,6 +52,7 @@ from stackd.manager.views.services.health import failure_cause, has_no_node, una
 from stackd.manager.views.services.placement import advice_on_placement
 from stackd.manager.views.services.ports import port_switch
 from stackd.manager.views.services.tasks import task_name
+from stackd.manager.views.volumes.later_images import later_image_problem
 
 Troubles = Mapping[ServiceId, ServiceCondition | None]
 """The reason why each service has not converged, or None if it has."""
@@ -344,6 +345,8 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
         if (source := view.sources.get(source_of(view, service.stack))) and (hold := hold_of(view, source, service.stack)):
             then.append(f"to try the same one again, run `{retry_command(source.name, hold)}`")
         then.append(port_switch(view, service))
+    elif later_image_problem(view, service.stack, service.name):
+        return None  # that problem says why a sync doesn't help
     elif service.override and stack is not None and has_left_definition(view, service):
         kind, since, why = "by-hand", service.updated_at, f"it differs from {stack.owner.file or 'its stack file'}"
         what, then = "was changed by hand", [undo_drift_step(view, stack.owner.source, stack.name)]

@@ -8,6 +8,7 @@ from stackd.api.views import KNOW, ProblemView
 from stackd.engine.outcome.healing import describe_plan
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import undo_drift_step
+from stackd.manager.views.volumes.later_images import later_image_problem
 
 
 def healing_problems(view: View) -> Iterator[ProblemView]:
@@ -19,7 +20,8 @@ def healing_problems(view: View) -> Iterator[ProblemView]:
             continue
         step = f"to keep the change, put it into {stack.owner.file}, or run `stackd source suspend {source.name}`"
         if plan.obstacle:
-            step = undo_drift_step(view, source.name, stack.name)
+            kept = filter(None, (later_image_problem(view, stack.name, name) for name in plan.services))
+            step = "; ".join(problem.next for problem in kept) or undo_drift_step(view, source.name, stack.name)
         yield ProblemView(
             level=KNOW,
             kind="by-hand",

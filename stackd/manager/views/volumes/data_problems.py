@@ -30,6 +30,7 @@ from stackd.engine.state.volumes.restore_history import (
 )
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.volumes.data_warnings import data_warnings
+from stackd.manager.views.volumes.later_images import later_image_problems
 from stackd.manager.volumes.views import volume_view
 
 
@@ -40,6 +41,7 @@ def data_problems(view: View, now: Instant) -> Iterator[ProblemView]:
         key=lambda copy: (bool(copy.holders), not is_outside_cluster(view, copy), copy.key),
     )
     yield from (_dispute(view, copy, now) for copy in {copy.name: copy for copy in disputed}.values())
+    yield from later_image_problems(view)
     yield from data_warnings(view)
     yield from _duplicates(view)
     yield from _unreported_nodes(view)
