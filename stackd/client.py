@@ -13,7 +13,7 @@ import re
 import subprocess
 import sys
 import tempfile
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from datetime import datetime, timedelta
 from typing import TypeVar
@@ -94,13 +94,18 @@ class Client:
         timeout: float | None = None,
         revert: bool = False,
         yes: bool = False,
+        adopt: bool = False,
+        abandon_volumes: Iterable[str] = (),
+        allow_older_commit: bool = False,
     ) -> ApplyResult:
         """Deploy the files or directories, and wait up to `timeout` seconds for the result.
 
         With `revert`, the cluster reverts a failed deployment. `yes` confirms what the command would ask about, such as the
-        removal of a service.
+        removal of a service. The remaining arguments settle hazards, like the command's options of these names.
         """
         options = _options(detach=not wait, timeout=_seconds(timeout), on_failure="revert" if revert else None, yes=yes)
+        options += _options(adopt=adopt, allow_older_commit=allow_older_commit)
+        options += (f"--abandon-volume={volume}" for volume in abandon_volumes)
         return self._call(ApplyResult, "apply", *_files(paths, name, environment), *options)
 
     def wait(self, *names: str, timeout: float | None = None) -> None:

@@ -18,6 +18,9 @@ import enum
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+OUTDATED = "apply.outdated"
+"""The code of the refusal to replace a commit with its ancestor. It exits with 7, like any change that is superseded."""
+
 
 class Retry(enum.Enum):
     """Retry policy of an error: never, immediately, or after a delay."""

@@ -62,6 +62,7 @@ IMAGE_PIN_READERS = ("stackd.spec.stack.loose_pins:has_default_image_pin", "stac
 """The functions that also recognize an omitted `pin_image` in the forms in which 1.6 sends and stores it."""
 
 CODE = (
+    "stackd.cli.apply.planning:_check_no_loss",
     "stackd.cli.apply.planning:_check_no_replacement_by_default",
     "stackd.cli.commands.cluster.node_upgrade.previous_release",
     "stackd.engine.state.services.previous_release",

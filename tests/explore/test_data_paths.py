@@ -304,8 +304,8 @@ def test_the_plan_of_a_source_shows_the_wait():
     play(story, POSTGRES)
 
 
-@pytest.mark.parametrize(("options", "warns"), [("", True), ("--name pr --preview 1h", False)])
-def test_plan_and_apply_only_warn_and_not_for_a_preview(tmp_path, options, warns):
+@pytest.mark.parametrize(("options", "stops"), [("", True), ("--name pr --preview 1h", False)])
+def test_plan_and_apply_stop_but_not_for_a_preview(tmp_path, options, stops):
     file = tmp_path / "blog.yaml"
 
     async def story(shop):
@@ -315,8 +315,9 @@ def test_plan_and_apply_only_warn_and_not_for_a_preview(tmp_path, options, warns
         file.write_text(json.dumps({"services": MOVED, "volumes": {"data": {}}}))
         for command in ("plan", "apply"):
             code, text = await shop.output(f"{command} -f {file} {options}")
-            assert code == 0, text
-            assert (f"would find an empty volume from its image's VOLUME at {DATA}" in text) == warns
+            assert code == (3 if stops else 0), text
+            assert (f"would find an empty volume from its image's VOLUME at {DATA}" in text) == stops
+        await shop.type(f"apply -f {file} {options} --abandon-volume blog_data")
 
     play(story, APP, uses_git=False)
 

@@ -167,7 +167,7 @@ def test_returning_code_is_in_the_result_the_status_and_one_alert(play, rollback
 
 @pytest.mark.needs("git")
 @pytest.mark.parametrize("depth", [1, 10])
-def test_apply_says_when_it_replaces_a_commit_with_its_ancestor(play, tmp_path, depth):
+def test_apply_that_is_allowed_to_replace_a_commit_with_its_ancestor_says_so(play, tmp_path, depth):
     repository = Repository(tmp_path / "repo")
     commits = []
     for number, version in enumerate((1, 2, 3, 3)):
@@ -176,7 +176,7 @@ def test_apply_says_when_it_replaces_a_commit_with_its_ancestor(play, tmp_path, 
 
     async def story(shop):
         async def job(number):
-            return await shop.output(f"apply -f {tmp_path}/{number}/shop.yaml")
+            return await shop.output(f"apply -f {tmp_path}/{number}/shop.yaml --allow-older-commit")
 
         for number in (0, 1, 2, 3, 2):  # the last changes nothing
             assert "older commit" not in await job(number)

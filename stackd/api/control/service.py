@@ -57,6 +57,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `follows_tags`: resolve the tags of unchanged services too, unless they are pinned.
     - `accepted_variables`: those that services with data may take from an encrypted file that an earlier release ignored.
     - `file_hazards`: the hazards that the loader has found, by stack.
+    - `abandoned_volumes`: the volumes and host folders with data that empty ones may replace.
+    - `allows_older_commit`: a stack's commit may be an ancestor of the deployed one.
     - `homes`: the nodes that already have the volumes' data.
     - `environment`, `suffix`: the environment that the stacks were loaded for, and the suffix that was appended to their names.
     - `preview_ns`: deploy the stacks as previews, which are removed after this time.
@@ -94,6 +96,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     follows_tags: bool = False
     accepted_variables: tuple[str, ...] = ()
     file_hazards: dict[str, tuple[Hazard, ...]] = msgspec.field(default_factory=dict)
+    abandoned_volumes: tuple[str, ...] = ()
+    allows_older_commit: bool = False
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):
@@ -131,6 +135,8 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     follows_tags: bool = False
     accepted_variables: tuple[str, ...] = ()
     file_hazards: dict[str, tuple[Hazard, ...]] = msgspec.field(default_factory=dict)
+    abandoned_volumes: tuple[str, ...] = ()
+    allows_older_commit: bool = False
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):

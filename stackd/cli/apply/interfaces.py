@@ -27,9 +27,6 @@ class User(Protocol):
     def review(self, files: StackLoadResult) -> None:
         """Show the warnings about the stack files, and the files that were skipped."""
 
-    def offer_to_stop(self, question: str) -> None:
-        """Raise Refused if the user says no. Continue if nobody can be asked."""
-
     def require_consent(self, effects: str) -> None:
         """Raise Refused unless the user agrees."""
 

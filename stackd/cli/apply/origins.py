@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import cache
 from pathlib import Path
 
@@ -13,6 +13,8 @@ from stackd.base.time import SECOND, Instant
 from stackd.cli.local_repository import git_lines, remotes_of, repository_root
 from stackd.cli.stack_loading import StackFile
 from stackd.engine.state.values.notices import ANCESTORS_KEPT, AppliedCommit
+
+ALLOW_OLDER_COMMIT = "STACKD_ALLOW_OLDER_COMMIT"
 
 _COMMIT = re.compile(rf"^commit ([0-9a-f]{{{COMMIT_DIGITS}}})", re.MULTILINE)
 _PARENT = re.compile(rf"^parent ([0-9a-f]{{{COMMIT_DIGITS}}})", re.MULTILINE)
@@ -40,6 +42,11 @@ def stack_origins(files: Iterable[StackFile]) -> tuple[StackOrigin, ...]:
                 )
             )
     return tuple(origins)
+
+
+def allows_older_commit(environment: Mapping[str, str]) -> bool:
+    """Return True if the variable for `--allow-older-commit` is set, which works in a CI job whose script is as old."""
+    return environment.get(ALLOW_OLDER_COMMIT, "").lower() in ("1", "true", "yes")
 
 
 def checked_out_commit(top: Path) -> AppliedCommit | None:

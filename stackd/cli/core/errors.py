@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stackd.base.errors import Position, Refused, SpecErrors, StackdError
+from stackd.base.errors import OUTDATED, Position, Refused, SpecErrors, StackdError
 from stackd.cli.core.width import wrap
 
 if TYPE_CHECKING:
@@ -85,6 +85,8 @@ def exit_code(error: BaseException) -> int:
             return EXIT_USAGE
         case KeyboardInterrupt() | click.Abort():
             return EXIT_INTERRUPTED
+        case StackdError() if _is_outdated(error):
+            return 7
         case Refused():
             return 3
         case RolloutTimedOut():
@@ -97,6 +99,12 @@ def exit_code(error: BaseException) -> int:
             return 7
         case _:
             return 1
+
+
+def _is_outdated(error: StackdError) -> bool:
+    """Return True if an `apply` was refused because a newer commit has superseded its own."""
+    problems = error.problems if isinstance(error, SpecErrors) else ()
+    return OUTDATED in (error.code, *(problem.code for problem in problems))
 
 
 def format_error(error: BaseException, *, as_json: bool) -> str:

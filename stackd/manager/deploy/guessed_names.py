@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from stackd.api.control.service import PlanRequest, StackOrigin
-from stackd.api.views import WarningView
+from stackd.api.control.service import ApplyRequest, PlanRequest, StackOrigin
 from stackd.base.control_characters import escape_line
 from stackd.engine.state.view import View
+from stackd.spec.hazards import Hazard
 
 MAX_REMOTES = 16
 MAX_LENGTH = 256
@@ -21,9 +21,11 @@ def _stored_form(place: str) -> str:
     return escape_line(place[:MAX_LENGTH])
 
 
-def foreign_stack_warnings(view: View, request: PlanRequest) -> dict[str, WarningView]:
-    """Return a warning for each guessed name whose stack was last applied from another repository, by the stack's name."""
-    warnings = {}
+def foreign_stacks(view: View, request: ApplyRequest | PlanRequest) -> dict[str, Hazard]:
+    """Return a hazard for each guessed name whose stack was last applied from another repository, by the stack's name."""
+    if request.adopt:
+        return {}
+    hazards = {}
     planned = {stack.name for stack in request.stacks}  # the caller may see these
     for origin in request.origins:
         if origin.stack not in planned or not origin.is_name_guessed:
@@ -33,9 +35,14 @@ def foreign_stack_warnings(view: View, request: PlanRequest) -> dict[str, Warnin
             continue
         ours = {_stored_form(place) for place in (origin.checkout, *origin.remotes)}
         if ours.isdisjoint(stack.repositories):
-            warnings[stack.name] = WarningView(
-                message=f"this replaces the stack {stack.name} of another repository ({stack.repositories[0]}), and takes over "
-                "its volumes: the name comes only from the file's path",
-                hint="to deploy a separate stack, add `name: NAME` to the file, or use `--project-name NAME`",
+            hazards[stack.name] = Hazard(
+                code="apply.other_repository",
+                subject=stack.name,
+                message=f"this would replace the stack {stack.name} of another repository ({stack.repositories[0]}), and take "
+                "over its volumes: the name comes only from the file's path",
+                choices=(
+                    "to deploy a separate stack, add `name: NAME` to the file",
+                    "if it is the same project, run `stackd apply` once with `--adopt`",
+                ),
             )
-    return warnings
+    return hazards

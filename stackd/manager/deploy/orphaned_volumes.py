@@ -25,6 +25,7 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes, writable_folders
 from stackd.engine.state.volumes.slot_volumes import is_slot_of, kept_copies
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.spec.hazards import Hazard
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.stack import TaskSpec
 
@@ -69,6 +70,8 @@ class OrphanedVolume(NamedTuple):
     remedy: str = ""
     change: str = ""
     """For a finding of `data_paths`, the digest of the change that causes it."""
+    is_in_use: bool = True
+    """False if a recent revision has already stopped mounting it."""
 
 
 def orphaned_volumes(view: View, prepared: PreparedStacks, removed: Collection[str] = ()) -> list[OrphanedVolume]:
@@ -90,7 +93,7 @@ def orphaned_volumes(view: View, prepared: PreparedStacks, removed: Collection[s
     for use in (use for source in sources for use in _recently_dropped(view, source, present)):
         if use.volume not in mounted and any(_is_successor(use, new) for new in empty):
             left[use.volume].append(use)
-    return [_orphan(view, left[name], empty) for name in sorted(left)]
+    return [_orphan(view, left[name], empty)._replace(is_in_use=name in known) for name in sorted(left)]
 
 
 def with_path_losses(orphans: Collection[OrphanedVolume], losses: Iterable[OrphanedVolume]) -> list[OrphanedVolume]:
@@ -122,15 +125,37 @@ def contested_volumes(view: View, prepared: PreparedStacks, lingering: Collectio
     return [(held[use.volume], use) for use in new if use.volume in held]
 
 
+def replacement_hazards(orphans: Iterable[OrphanedVolume], source: str, abandoned: Collection[str]) -> dict[str, list[Hazard]]:
+    """Return a hazard for each volume that an empty one replaces, by stack, unless the user has `abandoned` it.
+
+    `source` is "" for an `apply`.
+    """
+    replaced = [(orphan, orphan.replacement) for orphan in orphans if orphan.replacement is not None]
+    abandon = _abandon_hint((orphan for orphan, _ in replaced), source)
+    hazards: dict[str, list[Hazard]] = {}
+    for orphan, new in replaced:
+        if orphan.old.volume not in abandoned:
+            hazard = Hazard(
+                code=ORPHANED,
+                subject=orphan.old.volume,
+                message=orphan.description,
+                choices=(f"to keep the data, {orphan.remedy}", abandon),
+                key=f"services.{new.service.removeprefix(f'{new.stack}_')}.volumes",
+            )
+            hazards.setdefault(new.stack, []).append(hazard)
+    return hazards
+
+
 def orphan_refusal(orphans: Iterable[OrphanedVolume], source: str, abandoned: Collection[str]) -> Rejected | None:
-    """Return the refusal of a commit that replaces volumes with empty ones, or None if the user has `abandoned` them all."""
-    replaced = [one for one in orphans if one.replacement is not None]
-    if all(one.old.volume in abandoned for one in replaced):
+    """Return the refusal of a commit for its `replacement_hazards`, or None if it has none."""
+    hazards = [hazard for found in replacement_hazards(orphans, source, abandoned).values() for hazard in found]
+    if not hazards:
         return None
+    remedies = dict.fromkeys(hazard.choices[0] for hazard in hazards)
     return Rejected(
         code=ORPHANED,
-        message=f"the commit is waiting: {'; '.join(one.description for one in replaced)}",
-        hint=f"to keep the data, {'; '.join(dict.fromkeys(one.remedy for one in replaced))}; {_abandon_hint(replaced, source)}",
+        message=f"the commit is waiting: {'; '.join(hazard.message for hazard in hazards)}",
+        hint="; ".join((*remedies, hazards[0].choices[-1])),
     )
 
 
@@ -155,6 +180,8 @@ def skipped_stack_refusal(
 def _abandon_hint(orphans: Iterable[OrphanedVolume], source: str) -> str:
     names = dict.fromkeys(orphan.old.volume for orphan in orphans)
     options = " ".join(f"--abandon-volume {shlex.quote(name)}" for name in names)
+    if not source:
+        return f"to deploy without the old data, add `{options}` to `stackd apply`"
     return f"to deploy without the old data, run `stackd sync {source} {options}`"
 
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from stackd.spec.routing.rules import NO_RULES, Rules, rules_of
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, Route
 
-_PUBLIC_ENTRY_POINT = re.compile(r"(web|https?)([-_]?(secured?|https?|ssl|tls))?|.*(public|external).*")
+_PUBLIC_ENTRY_POINT = re.compile(r"(web|https?|(in)?secure)([-_]?((in)?secured?|https?|ssl|tls|80|443))?|.*(public|external).*")
 
 
 class PathMatch(enum.StrEnum):

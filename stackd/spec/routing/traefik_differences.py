@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 
-from stackd.spec.routing.router import Middleware, PathMatch, Router, Unsupported, is_public_entry_point
+from stackd.spec.routing.router import Middleware, PathMatch, Router, Unsupported
 
 
 def unenforced_rule(router: Router, middlewares: Sequence[Middleware], *, has_trusted_proxies: bool) -> Unsupported | None:
@@ -25,9 +25,6 @@ def unenforced_rule(router: Router, middlewares: Sequence[Middleware], *, has_tr
 
 def differences(router: Router, middlewares: Sequence[Middleware]) -> Iterator[Unsupported]:
     """Yield a warning for each way in which a router's requests are served differently."""
-    if router.entry_points and not any(map(is_public_entry_point, router.entry_points)):
-        message = f"{router.label} is served on all entry nodes, and not only on {', '.join(sorted(router.entry_points))}"
-        yield Unsupported(message, "remove the entrypoints label, and add an ipallowlist middleware if the route is internal")
     if any(_is_reordered(*pair) for pair in combinations(middlewares, 2)):
         hint = "use each type once, in the order ratelimit, redirect, authentication, stripprefix, addprefix, request headers"
         yield Unsupported(f"the middlewares of {router.label} are applied in stackd's order", hint)

@@ -19,13 +19,14 @@ from stackd.base.errors import Problem, Refused, StackdError
 from stackd.base.formatting import format_short_duration
 from stackd.base.time import Duration
 from stackd.base.waiting import LOSS_APPROVAL
+from stackd.cli.apply.origins import ALLOW_OLDER_COMMIT, allows_older_commit
 from stackd.cli.apply.preparation import prepare
 from stackd.cli.apply.workflow import ApplyOptions, ApplyWorkflow
 from stackd.cli.ci_job import ci_job
 from stackd.cli.commands.stacks.plan import plan as plan_command
 from stackd.cli.commands.stacks.preview import preview_line, preview_option, previews_of
 from stackd.cli.commands.takeover.in_place import InPlaceTakeover
-from stackd.cli.core.confirm import ask, confirm
+from stackd.cli.core.confirm import ask
 from stackd.cli.core.errors import RolloutFailed
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import (
@@ -63,7 +64,21 @@ from stackd.cli.wait.verdict import RolloutExpectation
 @path_arguments
 @file_options
 @click.option(
-    "--adopt", is_flag=True, help="Take over stacks that a git source manages, or that belong to another environment."
+    "--adopt",
+    is_flag=True,
+    help="Take over stacks that a git source manages, or that belong to another environment or repository.",
+)
+@click.option(
+    "--abandon-volume",
+    "abandoned",
+    multiple=True,
+    metavar="VOLUME",
+    help="Deploy even though a service gets empty storage in place of this volume or host folder. Can be repeated.",
+)
+@click.option(
+    "--allow-older-commit",
+    is_flag=True,
+    help=f"Deploy even from an ancestor of the deployed commit. {ALLOW_OLDER_COMMIT}=1 does the same.",
 )
 @click.option(
     "--build", is_flag=True, help="Build the services that have a build section with the local Docker, and push the images."
@@ -103,6 +118,8 @@ def apply(
     invocation: Invocation,
     selection: StackSelection,
     adopt: bool,
+    abandoned: tuple[str, ...],
+    allow_older_commit: bool,
     build: bool,
     in_place: bool,
     on_failure: str,
@@ -121,7 +138,8 @@ def apply(
     """Deploy stack files and wait for them to converge.
 
     Asks for confirmation only before removing services or taking over stacks. Exit codes: 4 if the wait timed out; 5 if the
-    rollout is paused or failed, or a task can't run; 6 if it was rolled back; 7 if another change superseded it.
+    rollout is paused or failed, or a task can't run; 6 if it was rolled back; 7 if another change superseded it, or a
+    newer commit is deployed.
     """
     if preview and (adopt or in_place):
         raise click.UsageError("--preview cannot be combined with --adopt or --in-place")
@@ -139,7 +157,9 @@ def apply(
             raise click.UsageError("--dry-run cannot be combined with --build or --resolve-image never")
         shared = {"adopt": adopt, "in_place": in_place, "preview": preview, "accepted_variables": variables}
         images = {"refreshes_images": refreshes_images, "follows_tags": follows_tags}
-        click.get_current_context().invoke(plan_command, **asdict(selection), **shared, **images, show_values=show_values)
+        consents = {"abandoned_volumes": abandoned, "allow_older_commit": allow_older_commit}
+        context = click.get_current_context()
+        context.invoke(plan_command, **asdict(selection), **shared, **images, **consents, show_values=show_values)
         return
     is_chosen = click.get_current_context().get_parameter_source("on_failure") is ParameterSource.COMMANDLINE
     job = ci_job(invocation.environment)
@@ -157,6 +177,8 @@ def apply(
         fails_fast=fail_fast,
         retries=retry,
         accepted_variables=variables,
+        abandoned_volumes=abandoned,
+        allows_older_commit=allow_older_commit or allows_older_commit(invocation.environment),
         asks=not yes,
         waits=not detach,
         author=job.actor,
@@ -203,9 +225,6 @@ class _Terminal:
         self.warnings.extend(warnings)
         for line in warning_lines(warnings):
             self.note(line)
-
-    def offer_to_stop(self, question: str) -> None:
-        confirm(self.invocation, question, yes=False)
 
     def require_consent(self, effects: str) -> None:
         if not self.invocation.interactive:

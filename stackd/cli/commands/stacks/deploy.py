@@ -36,4 +36,4 @@ def deploy(ctx: click.Context, /, name: str, paths: tuple[str, ...], **options: 
 
     Equivalent to `stackd apply -p NAME -f PATH`.
     """
-    ctx.invoke(apply, paths=paths, project_name=name, preview=Duration(0), variables=(), **options)
+    ctx.invoke(apply, paths=paths, project_name=name, preview=Duration(0), variables=(), abandoned=(), **options)

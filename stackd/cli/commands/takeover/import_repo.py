@@ -58,7 +58,7 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
     No daemon is needed.
     """
     from stackd.cli.checkout import checkout_tree, dotenv_variables, ignored_variables, path_in_repository  # lazy: 0.1 s
-    from stackd.cli.commands.takeover.production_advice import production_advice
+    from stackd.cli.commands.takeover.production_advice import cluster_choices, production_advice
     from stackd.gitops.layout.environments import as_overlay
     from stackd.gitops.onboarding.checkout_differences import with_differences
     from stackd.gitops.onboarding.proposed_settings import dialects_of, propose_settings, settings_document
@@ -105,6 +105,7 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
     skipped |= left_out
     steps = list(_steps(folder, stacks, settings.environment)) if stacks else []
     advice = list(production_advice(folder, tree, found.files, stacks))
+    choices = list(cluster_choices(stacks))
     if invocation.as_json:
         report = {
             "settings": proposal,
@@ -112,12 +113,12 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
             "stacks": [_record(one, dialects[one.file]) for one in stacks],
             "doubtful": [{"path": path, "reason": reason} for path, reason in doubtful.items()],
             "skipped": [{"path": path, "reason": reason} for path, reason in skipped.items()],
-            "findings": advice,
+            "findings": [*choices, *advice],
             "commands": [command for _, commands in steps for command in commands],
         }
         click.echo(document("RepositoryImport", report))
         return
-    for line in (*_stack_lines(stacks, dialects), *_left_out_lines(skipped, doubtful), *_advice_lines(advice)):
+    for line in (*_stack_lines(stacks, dialects), *_left_out_lines(skipped, doubtful), *_advice_lines(choices, advice)):
         click.echo(line)
     if not exists and not dry_run:
         click.echo(f"\nWrote {path} for {count(len(stacks), 'stack')}.")
@@ -204,7 +205,10 @@ def _left_out_lines(skipped: Mapping[str, str], doubtful: Mapping[str, str]) -> 
         yield "For a single stack, remove .stackd.yaml instead, and add `-f BASE -f OVERLAY` to this command."
 
 
-def _advice_lines(advice: Sequence[Advice]) -> Iterator[str]:
+def _advice_lines(choices: Sequence[Advice], advice: Sequence[Advice]) -> Iterator[str]:
+    if choices:
+        yield "\nOn a cluster with an entry node or a public address, these stop a stack until you choose."
+        yield from (f"  {item.text}" for item in choices)
     if advice:
         yield "\nFor production, consider these changes. `stackd launch` makes them for one application, in a file of its own."
         yield from (f"  {item.stack}: {item.text}" for item in advice)

@@ -1,4 +1,4 @@
-"""The findings of `stackd launch`, as `stackd import repo` prints them."""
+"""The findings of `stackd launch`, and the hazards that a cluster may find, as `stackd import repo` prints them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from stackd.gitops.trees.git_tree import GitTree
 from stackd.launch.advice import advice_for
 from stackd.launch.production import with_values
 from stackd.launch.repository import Repository
+from stackd.manager.views.hazards.foreseen import foreseen_hazards
+from stackd.manager.views.hazards.routes import NO_CERTIFICATE
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.hazards import distinct
 from stackd.spec.load_context import COMPOSE_DIALECT
 from stackd.util.input_files import read_path
 
@@ -26,6 +29,18 @@ class Advice:
     stack: str
     key: str
     text: str
+
+
+def cluster_choices(stacks: Sequence[StackNeeds]) -> Iterator[Advice]:
+    """Yield the hazards that depend on the cluster. One command settles all missing certificates, so only the first counts."""
+    has_named_certificates = False
+    for stack in stacks:
+        for hazard in distinct(foreseen_hazards(stack.spec)) if stack.has_loaded else ():
+            if hazard.code == NO_CERTIFICATE:
+                if has_named_certificates:
+                    continue
+                has_named_certificates = True
+            yield Advice(stack.spec.name, hazard.code, f"{hazard.message}: {hazard.hint}")
 
 
 def production_advice(

@@ -43,8 +43,12 @@ class AppliedCommit(Record):
     known_since: Instant = Instant(0)
     replaced: str = ""
 
+    def is_ancestor_of(self, other: AppliedCommit) -> bool:
+        """Return True if the known history of `other` has this commit."""
+        return self.id != other.id and self.id in other.ancestors
+
     def precedes(self, other: AppliedCommit) -> bool:
         """Return True if this is an ancestor of `other`. Where that one's history is unknown, the dates decide."""
         if self.id == other.id or other.id in self.ancestors:
             return False
-        return self.id in other.ancestors or self.committed_at < other.known_since
+        return self.is_ancestor_of(other) or self.committed_at < other.known_since

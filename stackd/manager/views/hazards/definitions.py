@@ -27,6 +27,7 @@ class Definition(NamedTuple):
     stack: str
     source: str
     services: tuple[DefinedService, ...]
+    has_public_ports: bool = False
 
 
 def definition_of(view: View, manifest: StackManifest, new_specs: Mapping[SpecDigest, SpecRow]) -> Definition:
@@ -47,4 +48,6 @@ def running_definition(view: View, name: str) -> Definition:
         if row is not None and not service.removing:
             services.append(DefinedService(service.name.removeprefix(scoped(name, "")), row.spec, service.submitted.settings))
     stack = view.stacks.get(name)
-    return Definition(name, stack.owner.source if stack is not None else "", tuple(services))
+    if stack is None:
+        return Definition(name, "", tuple(services))
+    return Definition(name, stack.owner.source, tuple(services), stack.has_public_ports)

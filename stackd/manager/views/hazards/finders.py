@@ -11,12 +11,17 @@ from collections.abc import Callable, Iterable, Iterator
 from stackd.api.views import KNOW, ProblemView, WarningView
 from stackd.engine.state.view import View
 from stackd.manager.views.hazards.definitions import Definition, running_definition
+from stackd.manager.views.hazards.folders import folder_hazards
+from stackd.manager.views.hazards.routes import route_hazards
 from stackd.spec.hazards import Hazard, distinct
 
 Finder = Callable[[View, Definition], Iterable[Hazard]]
 """A pure function of the present state and one version of a stack."""
 
-FINDERS: tuple[Finder, ...] = ()
+FINDERS: tuple[Finder, ...] = (
+    folder_hazards,
+    route_hazards,
+)
 
 
 def hazards_of(view: View, definition: Definition) -> list[Hazard]:

@@ -41,3 +41,17 @@ def test_previous_leader_may_not_replace_a_task_only_for_new_defaults():
 )
 def test_other_changes_are_planned(fields, level):
     assert plan_with(fields, level).changes
+
+
+@pytest.mark.parametrize(
+    ("found", "consent"),
+    [
+        ({"replaced_volumes": ("shop_data",)}, {"abandoned_volumes": ("shop_data",)}),
+        ({"foreign_stacks": ("shop",)}, {"adopt": True}),
+    ],
+)
+def test_loss_of_which_the_previous_leader_only_warns_needs_its_option(found, consent):
+    cluster = SimpleNamespace(call=lambda method, request: a_plan(known_level=FEATURE_LEVEL - 1, **found))
+    with pytest.raises(Refused, match="this would"):
+        request_plan(cluster, PlanRequest(stacks=(), files=()))
+    request_plan(cluster, PlanRequest(stacks=(), files=(), **consent))

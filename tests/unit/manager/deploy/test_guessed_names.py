@@ -1,4 +1,4 @@
-"""`apply` warns before a name that comes from a folder replaces another repository's stack."""
+"""`apply` stops before a name that comes from a folder replaces another repository's stack."""
 
 import subprocess
 from types import SimpleNamespace
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.needs("git")
 
 SHOP = "https://ci:to@ken@git.example/team/shop.git"
 BLOG = "https://git.example/team/blog"
-WARNING = "of another repository (git.example/team/shop)"
+STOP = "of another repository (git.example/team/shop)"
 
 
 def init_repository(top, remote):
@@ -39,37 +39,30 @@ def apply(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("folder", "remote", "options", "head", "warns"),
+    ("folder", "remote", "options", "head", "stops"),
     [
         ("second", BLOG, (), "", True),
         ("second", "", (), "", True),
         ("first", BLOG, (), "", True),
+        ("second", BLOG, ("--yes",), "", True),
+        ("second", BLOG, ("--dry-run",), "", True),
+        ("second", BLOG, ("--adopt",), "", False),
         ("second", "git@git.example:team/shop", (), "", False),
         ("second", BLOG, ("-p", "deploy"), "", False),
         ("second", BLOG, ("-n", "deploy"), "", False),
         ("second", BLOG, (), "name: deploy", False),
     ],
 )
-def test_only_a_guessed_name_from_another_repository_warns_and_only_once(apply, folder, remote, options, head, warns):
+def test_only_a_guessed_name_from_another_repository_stops_until_it_is_adopted(apply, folder, remote, options, head, stops):
     async def story(live):
         await live.submit(RaiseLevel(level=FEATURE_LEVEL))
         await apply(live, "first", SHOP)
+        before = live.service("deploy_web").submitted.spec
         second = await apply(live, folder, remote, *options, head=head)
-        assert (second.exit_code, WARNING in second.output) == (0, warns), second.output
-        assert "another repository" not in (await apply(live, folder, remote)).output
-
-    play(story)
-
-
-def test_user_at_a_terminal_can_decline(apply, monkeypatch):
-    monkeypatch.setattr("stackd.cli.core.confirm.will_ask", lambda *_, **__: True)
-    monkeypatch.setattr("click.confirm", lambda *_, **__: False)
-
-    async def story(live):
-        await live.submit(RaiseLevel(level=FEATURE_LEVEL))
-        await apply(live, "first", SHOP)
-        before = live.service("deploy_web").spec
-        assert "nothing was changed" in (await apply(live, "second", BLOG)).output
-        assert live.service("deploy_web").spec == before
+        assert (second.exit_code, STOP in " ".join(second.output.split())) == (3 if stops else 0, stops), second.output
+        if stops:
+            assert live.service("deploy_web").submitted.spec == before
+            assert (await apply(live, folder, remote, "--adopt")).exit_code == 0
+        assert (await apply(live, folder, remote)).exit_code == 0
 
     play(story)

@@ -145,11 +145,11 @@ def test_stack_rename_is_not_deployed_while_the_removal_of_the_old_stack_is_pend
     with_database(story)
 
 
-def test_plan_warns_of_a_replaced_volume_and_of_one_that_is_only_dropped():
+def test_plan_refuses_a_replaced_volume_and_warns_of_one_that_is_only_dropped():
     async def story(manager):
         plan = await manager.plan(a_stack(volume="pgdata").spec)
-        assert plan.replaced_volumes == ("shop_data",)
-        assert plan.warnings[0].message.startswith("shop_db would start with the empty volume shop_pgdata")
+        assert plan.refused.startswith("shop_db would start with the empty volume shop_pgdata")
+        assert plan.refused_hint.endswith("run `stackd sync main --abandon-volume shop_data`")
         plan = await manager.plan(a_stack(volume="").spec)
         assert (plan.replaced_volumes, "left behind" in plan.warnings[0].message) == ((), True)
 

@@ -8,12 +8,14 @@ from msgspec.structs import replace
 from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.engine.admit.inputs import PutCertificates, RaiseLevel
 from stackd.engine.state.model import Certificate
+from stackd.manager.views.hazards.finders import hazard_problems
 from stackd.manager.views.routes.ingress import name_problems, name_views
 from stackd.spec.stack import Route
 from tests.support.builders.manager import NOW
 from tests.support.builders.routes import RoutedCluster, labelled, routed
 
 HOST = "a.example.com"
+NO_CERTIFICATE = f"shop: {HOST} of shop_web needs HTTPS, but can get no certificate"
 STRICT = Route(host=HOST, port=80, hsts=True)
 WEB = f"~routers.web.rule=Host(`{HOST}`)\n~services.web.loadbalancer.server.port=80\n"
 SECURE = f"{WEB}~routers.web.entrypoints=websecure\n"
@@ -29,7 +31,7 @@ def cluster_at(level):
 
 
 def problems(shop):
-    return [problem.what for problem in name_problems(shop.view)]
+    return [problem.what for problem in (*name_problems(shop.view), *hazard_problems(shop.view))]
 
 
 @pytest.mark.parametrize(
@@ -58,12 +60,14 @@ def test_route_is_https_only_unless_it_is_also_meant_for_plain_http(service, is_
     shop = cluster_at(FEATURE_LEVEL)
     shop.put_secret("admins", b"ann:hunter2")
     assert shop.deploy(web=service)[HOST].is_https_only is is_https_only
+    has_secret = any(route.tls == "bought" for route in service.routes)
+    assert (NO_CERTIFICATE in problems(shop)) is (is_https_only and not has_secret)
 
 
 def test_status_reports_a_refusing_route_only_if_no_certificate_is_on_its_way():
     shop = cluster_at(FEATURE_LEVEL)
     shop.deploy(web=routed(STRICT, replace(STRICT, host="a.test")))
-    assert problems(shop) == [f"{HOST} of shop_web needs HTTPS, has no certificate, and refuses plain HTTP"]
+    assert problems(shop) == [NO_CERTIFICATE]
     assert name_views(shop.view)[0].message.startswith("plain HTTP is refused: run `stackd cluster update --acme-email")
 
 
@@ -72,7 +76,7 @@ def test_upgrade_keeps_a_route_in_clear_text_until_its_certificate_comes_but_no_
     assert not shop.deploy(web=routed(STRICT))[HOST].is_https_only
     shop.cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     assert not shop.routes()[HOST].is_https_only
-    assert problems(shop) == [f"{HOST} of shop_web needs HTTPS, has no certificate, and is served in clear text"]
+    assert problems(shop) == [NO_CERTIFICATE]
 
     routes = shop.deploy(web=routed(replace(STRICT, compress=True), replace(STRICT, path="/admin")))
     assert [routes[name].is_https_only for name in (HOST, f"{HOST}/admin")] == [False, True]

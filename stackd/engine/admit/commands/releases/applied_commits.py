@@ -1,7 +1,8 @@
 """Records the git commit from whose checkout `stackd apply` has deployed a stack. `deploy.apply_stacks` is the caller.
 
-An `apply` from an outdated checkout undoes newer changes. `AppliedCommit.replaced` records that case, for the notice
-`older-commit`. The stack also stores its commit's ancestors, because an outdated checkout may not know the newer commit.
+An `apply` from an outdated checkout undoes newer changes, so it is refused. If a user allows it, or only the dates suggest it,
+`AppliedCommit.replaced` records it for the notice `older-commit`. The stack also stores its commit's ancestors, because an
+outdated checkout may not know the newer commit.
 """
 
 from __future__ import annotations
@@ -11,8 +12,9 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from stackd.base.errors import OUTDATED
 from stackd.base.ids import COMMIT_DIGITS
-from stackd.engine.admit.inputs import ApplyStacks
+from stackd.engine.admit.inputs import ApplyStacks, Violation
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Stack
@@ -35,8 +37,23 @@ def record_applied_commits(draft: Draft, given: ApplyStacks, before: Mapping[str
         commit = replace(commit, ancestors=commit.ancestors[:ANCESTORS_KEPT], replaced="")
         if former is not None and former.applied_commit is not None:
             has_changed = stack.revision != former.revision and _has_new_content(draft, stack)
+            is_refusable = has_changed and stack.preview is None and not given.allows_older_commit
+            if is_refusable and commit.is_ancestor_of(former.applied_commit):
+                violation = outdated_violation(name, commit, former.applied_commit)
+                raise Refusal(violation.code, violation.message, violation.hint, (violation,))
             commit = _commit_to_store(former.applied_commit, commit, has_changed=has_changed)
         draft.put(replace(stack, applied_commit=commit))
+
+
+def outdated_violation(stack: str, commit: AppliedCommit, deployed: AppliedCommit) -> Violation:
+    return Violation(
+        code=OUTDATED,
+        message=f"{stack} runs the commit {deployed.id}, and would go back to its ancestor {commit.id}",
+        hint=f"to undo a release, run `stackd rollback {stack}`; or to deploy the older commit, add `--allow-older-commit` to "
+        "`stackd apply`, or set STACKD_ALLOW_OLDER_COMMIT=1",
+        stack=stack,
+        key="",
+    )
 
 
 def _has_new_content(draft: Draft, stack: Stack) -> bool:
