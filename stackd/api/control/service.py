@@ -98,6 +98,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     file_hazards: dict[str, tuple[Hazard, ...]] = msgspec.field(default_factory=dict)
     abandoned_volumes: tuple[str, ...] = ()
     allows_older_commit: bool = False
+    needs: tuple[tuple[str, str], ...] | None = None
+    """Each stack with each that it needs, or None to keep what is stored. The client keeps the order."""
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):

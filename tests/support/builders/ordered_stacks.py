@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 
 from stackd.api.rpc.router import RpcRouter, handlers_of
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import MINUTE
+from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.sources.handlers.commit_results import CommitHandlers
 from stackd.manager.sources.handlers.plans import PlanHandlers
@@ -99,5 +101,17 @@ def with_ordered_environments(story, settings) -> None:
             await story(teams)
         finally:
             polling.cancel()
+
+    play(main, FaultyNode())
+
+
+def with_applying_team(story) -> None:
+    """Play a story of a team that has no source."""
+
+    async def main(manager):
+        team = OrderedTeam()
+        team.manager, team.calls = manager, manager.calls
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await story(team)
 
     play(main, FaultyNode())
