@@ -274,6 +274,8 @@ class Shape:
             web["x-stackd"]["volumes"] = {"when_missing": "restore"}
         if self.when_lost:
             web["x-stackd"].setdefault("volumes", {})["when_lost"] = self.when_lost
+        if self.has_data and self.data_mount == NAMED and not self.members:  # the witness gives each replica its own copy
+            web["x-stackd"].setdefault("volumes", {})["per_node"] = ["/srv"]
         if self.migrates_rows:
             web["x-stackd"]["backup"]["before_update"] = True
             services["migrate"] = program("migrate", build) | job | {"depends_on": {"web": {"condition": "service_healthy"}}}

@@ -40,6 +40,7 @@ from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes.data_guard import nodes_with_later_data
 from stackd.engine.slots.volumes.locations import hold_volumes, leave_disposable_volumes, nodes_with_stale_copies
+from stackd.engine.slots.volumes.shared_files import binding_volumes, copies_with_files
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.faults import Guard
@@ -182,7 +183,17 @@ def _by_data(
             parts.setdefault(pinning_data(view, service, spec, task.slot), []).append(task)
         # Replicas that are pinned go first, so that a new one doesn't take their place.
         held = {names: any(copy.holders for name in names for copy in view.copies_of(name)) for names in parts}
-        yield from sorted(parts.items(), key=lambda part: (not held[part[0]], -len(part[0])))
+        for names, tasks in sorted(parts.items(), key=lambda part: (not held[part[0]], -len(part[0]))):
+            if len(tasks) > 1 and _needs_first_copy(view, service, spec):
+                yield names, tasks[:1]
+                yield names, tasks[1:]
+            else:
+                yield names, tasks
+
+
+def _needs_first_copy(view: View, service: Service, spec: TaskSpec) -> bool:
+    """Return True if replicas share a volume that has no node yet. The first one's node then pins the others."""
+    return any(not copies_with_files(view, service, name) for name in binding_volumes(view, service, spec).values())
 
 
 def _batches(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator[list[Task]]:

@@ -122,7 +122,10 @@ def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: Pla
         if not is_outside_cluster(draft, copy):
             choices.insert(0, f"bring {where} back")
     else:
-        return replace(failure, message=f"{describe_data(copy)} is on {where}: {failure.message}")
+        message = f"{describe_data(copy)} is on {where}: {failure.message}"
+        if affinity.joins_at:
+            message += f"; if replicas may have separate files, set `x-stackd.volumes.per_node: [{affinity.joins_at}]`"
+        return replace(failure, message=message)
     return PlacementFailure(VOLUME_ELSEWHERE, "; ".join(filter(None, (why, ", or ".join(choices)))), lacks_room=False)
 
 

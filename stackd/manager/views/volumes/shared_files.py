@@ -22,19 +22,15 @@ SEVERAL_NODES_HINT = "to use several nodes, keep the files in object storage or 
 def split_file_problems(view: View, services: Iterable[Service]) -> Iterator[ProblemView]:
     """Yield a warning for each shared mount at which the replicas of a service see different files."""
     for service in services:
-        if not service.settings.shared_mounts:
+        if service.settings.replicas < 2 or service.removing or (row := view.specs.get(service.spec)) is None:
             continue
-        targets = shared_targets(service.settings)
-        if not targets or service.removing or (row := view.specs.get(service.spec)) is None:
-            continue
-        for target, name in shared_files(service.settings, row.spec).items():
+        for target, name in shared_files(view, service, row.spec).items():
             nodes = {copy.node_id for copy in view.copies_of(name) if _is_used_by(copy, service)}
             if len(nodes) > 1:
                 why = f"each node has its own copy of {name} ({_list_nodes(view, nodes)})"
                 yield _split_problem(service, target, why, "merge the copies into object storage or onto a file server")
-        anonymous = [copy.target for copy in kept_copies(view, service, row.spec)]
-        for target in targets:
-            if anonymous.count(target) > 1:
+        for target in shared_targets(service.settings):
+            if sum(copy.target == target for copy in kept_copies(view, service, row.spec)) > 1:
                 yield _split_problem(service, target, "each has its own anonymous volume", "merge them into a named volume")
 
 
@@ -87,14 +83,13 @@ def _one_node_warnings(view: View, service: Service, earlier: ServiceSettings | 
     if row is None or len(view.nodes) < 2 or not _shares_more(service.settings, earlier):
         return
     names = files_to_stay_with(view, service, row.spec)
-    nodes = {node for name in names for node in nodes_with_files(view, name)}
+    nodes = {node for name in names.values() for node in nodes_with_files(view, service, name)}
     if not names or len(nodes) > 1:
         return
-    targets = [target for target, name in shared_files(service.settings, row.spec).items() if name in names]
-    files = " and ".join(f"the {'host folder' if is_folder(name) else 'volume'} {name}" for name in names)
+    files = " and ".join(f"the {'host folder' if is_folder(name) else 'volume'} {name}" for name in names.values())
     yield WarningView(
         message=f"the replicas of {service.name} run on {_list_nodes(view, nodes) or 'one node'}, because they share {files}",
-        hint=f"{SEVERAL_NODES_HINT}; {_per_node_setting(service, targets)} lets new replicas have their own copies",
+        hint=f"{SEVERAL_NODES_HINT}; {_per_node_setting(service, names)} lets new replicas have their own copies",
     )
 
 

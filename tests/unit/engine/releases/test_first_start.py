@@ -15,7 +15,7 @@ VOLUME = {"mounts": (Mount(type=MountType.VOLUME, source="data", target="/data")
 
 def play(steps, nodes=3, **update):
     """Play the steps on three replicas. With three nodes, each has its own copy of the volume."""
-    site = Site(container=VOLUME, nodes=nodes, **update)
+    site = Site(container=VOLUME, nodes=nodes, per_node_mounts=("/data",), **update)
     for step in steps.split():
         if step in ("stop", "start"):
             site.set_stopped(step == "stop")

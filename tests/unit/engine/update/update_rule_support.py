@@ -14,9 +14,10 @@ class Site(ToyCluster):
     ready, and every task takes `stop_seconds` to stop.
     """
 
-    def __init__(self, replicas=3, *, container=None, nodes=2, **update):
+    def __init__(self, replicas=3, *, container=None, nodes=2, per_node_mounts=(), **update):
         super().__init__(nodes)
-        self.container, self.wanted = container or {}, settings(replicas, update=UpdateConfig(**update))
+        self.container = container or {}
+        self.wanted = settings(replicas, update=UpdateConfig(**update), per_node_mounts=per_node_mounts)
         self.stop_seconds, self._stopping = 0, {}
         self.release("v1")
         self.wait(9)

@@ -9,7 +9,7 @@ from tests.unit.engine.update.update_rule_support import Site
 
 def a_site(source="data", replicas=1, **update):
     mounts = (Mount(type=MountType.VOLUME, source=source, target="/data"),)
-    return Site(replicas, container={"mounts": mounts}, **update)
+    return Site(replicas, container={"mounts": mounts}, per_node_mounts=("/data",), **update)
 
 
 def first_spec(site):

@@ -96,11 +96,12 @@ def test_update_of_a_task_with_a_volume_is_always_stop_first_on_the_same_node() 
 
 
 def test_each_slot_with_a_volume_stays_on_its_node_through_updates() -> None:
-    cluster = a_running_database(settings(3))
+    apart = settings(3, per_node_mounts=("/data",))
+    cluster = a_running_database(apart)
     homes = {task.slot: task.node_id for task in cluster.running()}
     assert len(set(homes.values())) == 3
     for image in ("v2", "v3"):
-        cluster.run(a_database(image), settings(3))
+        cluster.run(a_database(image), apart)
         cluster.settle()
         assert {task.slot: task.node_id for task in cluster.running()} == homes
 
@@ -257,7 +258,7 @@ def test_pending_task_names_the_node_that_another_service_has_just_pinned_their_
 @pytest.mark.parametrize("name", ["shop_data", "shop_data-{{.Task.Slot}}"])
 @pytest.mark.parametrize("others", ["running", "scaled to 0", "drained"])
 def test_release_of_a_lost_copy_leaves_the_copies_on_connected_nodes_to_their_replicas(name, others) -> None:
-    cluster, member = ToyCluster(nodes=3), a_database("v1", a_volume(name))
+    cluster, member = ToyCluster(nodes=3), a_database("v1", a_volume(name), placement=Placement(max_per_node=1))
     cluster.run(member, settings(3))
     cluster.settle()
     before = {copy.key: copy for copy in cluster.view.volumes.values()}
