@@ -89,7 +89,7 @@ def holders(cluster):
 
 def test_volumes_of_running_tasks_are_recorded_even_if_the_stack_is_removed_at_once():
     cluster = ToyCluster(2)
-    cluster.run(with_volume("data"), settings(2))
+    cluster.run(with_volume("data"), settings(2, per_node_mounts=("/d",)))
     cluster.settle()
     age(cluster, 1)
     cluster.convert()
