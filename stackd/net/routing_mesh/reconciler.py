@@ -227,6 +227,9 @@ class RoutingMeshReconciler:
             self._load(hosts, self._without_conflicts(desired), desired.here, count_repairs=False)
             return
         self._routed = None
+        if self._routes.has_lost(desired.here):
+            self._clear()
+            return  # other nodes would send their replies to the lost address
         if not has_device:
             had_device = bool(self._loaded)
             if not had_device:  # other hosts may send clients as soon as the device exists, so marks and zones must be ready

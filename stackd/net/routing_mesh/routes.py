@@ -36,6 +36,17 @@ class MeshRoutes(VxlanNetlink):
     def device(self) -> Link | None:
         return next((link for link in self.links() if link.name == DEVICE), None)
 
+    def has_lost(self, here: str) -> bool:
+        """Return True if the host is on the subnet of its advertised address `here`, but has another address there.
+
+        The mesh's device must not get such an address, because the host would answer ARP for its next owner. The address of a
+        NAT router is on no subnet of the host.
+        """
+        device = self.device()
+        address = IPv4Address(here)
+        others = [own for index, own in self.addresses() if device is None or index != device.index]
+        return all(own.ip != address for own in others) and any(address in own.network for own in others)
+
     def add_device(self, here: str, mtu: int, alias: str) -> None:
         """Create the routing mesh's VXLAN device and bring it up. It gets this host's address `here`, so that packets sent
         through it have a source address.

@@ -248,3 +248,13 @@ def test_routing_mesh_gives_up_the_former_address_of_its_host(testbed: MeshTestb
         return host.run("ip", "-4", "-brief", "address", "show", "stackd-mesh").split()[2:]
 
     until(lambda: addresses() == ["240.83.0.1/32"], "the device has only the new address")
+
+
+def test_routing_mesh_claims_no_address_that_its_host_has_lost_to_a_neighbour(testbed: MeshTestbed) -> None:
+    testbed.mesh({1: 1})
+    host, other = testbed.hosts[:2]
+    lost = f"{host.address.rpartition('.')[0]}.99"
+    testbed.send(0, json.dumps({"here": lost, "hosts": [lost, other.address], "ports": {"8080": {other.address: 1}}}))
+    until(lambda: "stackd-mesh" not in host.run("ip", "link"), "the host has left the mesh")
+    testbed.send(0, testbed.message(host, {1: 1}))
+    until(lambda: "stackd-mesh" in host.run("ip", "link"), "the host is back with an address of its own")
