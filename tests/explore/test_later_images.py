@@ -8,12 +8,14 @@ import pytest
 
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
+from tests.explore.operations import commit
 from tests.explore.run import Step
 from tests.explore.search import replay, simulation
-from tests.explore.shapes import ANONYMOUS, DATABASE, FOLDER, SHAPES, STACK, WEB
+from tests.explore.shapes import ANONYMOUS, DATABASE, FOLDER, SHAPES, SOURCE, STACK, WEB, Build
 from tests.explore.terminal import enter
 
 LATER_DATA = "volume.later_data"
+SUPERSEDED = 7
 MOUNTS = [DATABASE, FOLDER, ANONYMOUS]
 
 
@@ -48,9 +50,101 @@ class Story:
 
 
 @contextmanager
-def story_of(shape, **fields):
-    with simulation(replace(SHAPES[shape], **fields), seed=1, checks=()) as (run, advance):
+def story_of(name, **fields):
+    shape = replace(SHAPES[name], triples=(*SHAPES[name].triples, "update-good"), **fields)
+    with simulation(shape, seed=1, checks=()) as (run, advance):
         yield Story(run, advance)
+
+
+@pytest.mark.parametrize(
+    ("mount", "options", "exit_code"),
+    [(DATABASE, "", 0), (FOLDER, "--wait", 0), (ANONYMOUS, f"--wait --stack {STACK}", SUPERSEDED)],
+)
+def test_a_sync_keeps_the_image_that_has_opened_the_data_and_says_so(mount, options, exit_code):
+    with story_of("database", data_mount=mount, dialect="compose") as story:
+        story.step("update-good")
+        command = story.enter(f"sync {SOURCE} {options}")
+        assert command.exit_code == exit_code
+        assert f"a sync doesn't return {WEB}" in " ".join(command.output.split())
+        assert story.started() == [0, 1]
+        story.take_way_back()
+        assert story.running() == [0]
+        assert story.problems() == []
+
+
+def test_a_sync_undoes_any_other_change_to_a_database():
+    with story_of("database") as story:
+        deployed = story.run.world.definitions[WEB]
+        story.enter(f"service update {WEB} --env-add LOG=debug --override")
+        assert story.run.world.definitions[WEB] != deployed
+        assert story.problems() == []
+        story.enter(f"sync {SOURCE} --wait")
+        assert story.run.world.definitions[WEB] == deployed
+
+
+def test_a_sync_ends_a_rollback_by_hand():
+    with story_of("database") as story:
+        story.step("good")
+        story.enter(f"service rollback {WEB} --override")
+        story.enter(f"sync {SOURCE} --wait")
+        assert story.started() == [0, 1, 0, 1]
+
+
+def test_a_sync_undoes_an_image_that_has_only_opened_logs():
+    with story_of("database", data_mount="/srv/logs:/var/log/nginx") as story:
+        story.step("update-good")
+        story.enter(f"sync {SOURCE} --wait")
+        assert story.running() == [0]
+
+
+def test_a_commit_that_names_another_image_is_deployed():
+    with story_of("database") as story:
+        story.step("update-good")
+        story.step("good")
+        assert story.running() == [2]
+        assert story.problems() == []
+
+
+def test_a_commit_to_another_service_is_deployed_and_keeps_the_image():
+    with story_of("database", has_worker=True) as story:
+        story.step("update-good")
+        story.advance(commit(story.run, story.run.release._replace(worker=Build(5))))
+        command = story.enter(f"sync {SOURCE} --wait --commit {story.run.newest_commit}")
+        assert command.exit_code == SUPERSEDED, command.output
+        assert f"a sync doesn't return {WEB}" in " ".join(command.output.split())
+        assert story.started() == [0, 1]
+        assert [process.build.number for process in story.run.running("worker")] == [5]
+
+
+def test_a_failed_commit_to_another_service_is_reverted_and_keeps_the_image():
+    with story_of("database", has_worker=True) as story:
+        story.step("update-good")
+        story.advance(commit(story.run, story.run.release._replace(worker=Build(5, "crash"))))
+        story.advance(story.run.wait(90))
+        assert story.started() == [0, 1]
+        assert [process.build.number for process in story.run.running("worker")] == [0]
+        story.enter(f"sync {SOURCE} --wait")
+        assert story.started() == [0, 1]
+
+
+def test_a_commit_that_changes_the_service_but_not_its_image_is_held():
+    with story_of("database") as story:
+        story.step("update-good")
+        story.advance(commit(story.run, story.run.release._replace(has_long_grace=True)))
+        command = story.enter(f"sync {SOURCE} --wait")
+        assert command.exit_code != 0
+        assert "set `image: web:v1-good-8000`" in " ".join(command.output.split())
+        assert story.started() == [0, 1]
+
+
+def test_a_sync_does_not_bring_back_a_removed_service_on_later_data():
+    with story_of("database", has_worker=True) as story:
+        story.step("update-good")
+        assert story.enter(f"service rm {WEB} --override").exit_code == 0
+        assert story.enter(f"sync {SOURCE} --wait").exit_code == 0
+        assert story.running() == []
+        story.take_way_back()
+        assert story.running() == [0]
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from stackd.api.views import KNOW, ProblemView, WarningView
 from stackd.engine.state.view import View
 from stackd.manager.views.hazards.definitions import Definition, running_definition
 from stackd.manager.views.hazards.folders import folder_hazards
+from stackd.manager.views.hazards.later_images import find_outdated_images
 from stackd.manager.views.hazards.routes import route_hazards
 from stackd.spec.hazards import Hazard, distinct
 
@@ -21,6 +22,7 @@ Finder = Callable[[View, Definition], Iterable[Hazard]]
 FINDERS: tuple[Finder, ...] = (
     folder_hazards,
     route_hazards,
+    find_outdated_images,
 )
 
 

@@ -18,6 +18,7 @@ from stackd.engine.state.releases.expired import history_around
 from stackd.engine.state.values import FailureEvidence, RevisionState
 from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
+from stackd.manager.views.volumes.later_images import explain_kept_images
 
 
 class Finding(NamedTuple):
@@ -85,7 +86,12 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
     if state is RevisionState.CONVERGED:
         return CONVERGED
     if state is RevisionState.SUPERSEDED:
-        return OVERTAKEN if wanted.replaced_at else Finding(CommitState.SUPERSEDED, f"{wanted.stack} was changed by hand")
+        if wanted.replaced_at:
+            return OVERTAKEN
+        message = f"{wanted.stack} was changed by hand"
+        if kept := explain_kept_images(view, wanted.stack):
+            message += f": {kept}"
+        return Finding(CommitState.SUPERSEDED, message)
     if state is RevisionState.ROLLING:
         return progress(view, (wanted.stack,))
     failing = (cause.service,) if cause is not None and not wanted.replaced_at else ()

@@ -5,10 +5,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator
 
-from stackd.api.views import ACT, ProblemView
+from stackd.api.views import ACT, KNOW, ProblemView
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.slots.volumes.data_guard import describe_later_images, later_images
+from stackd.engine.slots.volumes.data_guard import describe_later_images, later_images, returning_service
 from stackd.engine.state.model import Service
+from stackd.engine.state.releases.history import current_manifest, current_release
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import awaits_request
@@ -29,6 +30,8 @@ def later_image_problem(view: View, stack: str, name: str) -> ProblemView | None
     service = view.service_named(name)
     if service is not None and awaits_request(view, service):
         return _restored_problem(view, service)
+    if (service is None or service.override) and source_of(view, stack):
+        return _drift_problem(view, stack, name)
     return None
 
 
@@ -54,7 +57,46 @@ def _restored_problem(view: View, service: Service) -> ProblemView | None:
     )
 
 
+def _drift_problem(view: View, stack: str, name: str) -> ProblemView | None:
+    manifest = current_manifest(view, stack)
+    release = current_release(view, stack)
+    if manifest is None or release is None:
+        return None
+    wanted = next((wanted for wanted in manifest.services if view.full_service_name(stack, wanted.name) == name), None)
+    if wanted is None:
+        return None
+    service = returning_service(view, stack, wanted)
+    spec = spec_of(view, wanted.spec)
+    writes = later_images(view, service, spec)
+    if not writes:
+        return None
+    back = way_back(view, service, spec.container.image)
+    if service.removing:
+        back = f"to start {spec.container.image} on that data, run `stackd rollback {stack} --to {release.number}`"
+    return ProblemView(
+        level=KNOW,
+        kind="by-hand",
+        code=LATER_DATA,
+        subject=name,
+        stack=stack,
+        source=manifest.owner.source,
+        what=f"{name} was changed by hand",
+        why=f"a sync doesn't return {name} to {spec.container.image}, because {describe_later_images(writes)}",
+        next=f"to go on with the later image, put it into {manifest.owner.file}; {back}",
+        expected=True,
+    )
+
+
 def way_back(view: View, service: Service, image: str) -> str:
     """Return the way to ask for an image although later code has opened the data."""
     override = " --override" if source_of(view, service.stack) else ""
     return f"to start {image} on that data, run `stackd service update {service.name} --image {shlex.quote(image)}{override}`"
+
+
+def explain_kept_images(view: View, stack: str) -> str:
+    """Return why a sync leaves services of a stack as they are, with the ways out, or ""."""
+    manifest = current_manifest(view, stack)
+    if manifest is None:
+        return ""
+    problems = (later_image_problem(view, stack, view.full_service_name(stack, wanted.name)) for wanted in manifest.services)
+    return "; ".join(f"{problem.why}; {problem.next}" for problem in problems if problem is not None)
