@@ -12,8 +12,9 @@ from msgspec.structs import replace
 from stackd.base.errors import Problem
 from stackd.base.records import Pairs
 from stackd.engine.admit.commands.releases.holds import without_held_stacks
-from stackd.engine.admit.commands.services.stack_objects import find_object, listed_names
+from stackd.engine.admit.commands.services.stack_objects import listed_names
 from stackd.engine.admit.inputs import DeployCommit
+from stackd.engine.admit.references import find_object
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.model.releases import StackHold
 from stackd.engine.state.releases.stack_needs import dependent_stacks, is_settled
