@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
-from tests.integration.node.conftest import IMAGE
+from tests.integration.node.conftest import DOCKER, IMAGE, PROCESS
 from tests.integration.node.test_compose_repositories import run, running
 from tests.support.builders.sources import Repository
 
@@ -43,6 +45,28 @@ def follow(node, text):
 
 def seen(node):
     return run(node, "shop_app", "cat /data/a /data/sub/note").split()
+
+
+@pytest.mark.parametrize("idle_node", [PROCESS, pytest.param("docker", marks=[*DOCKER.marks, pytest.mark.long])], indirect=True)
+def test_commits_arrive_conflicts_wait_and_a_rollback_restores_the_files(idle_node):
+    node = idle_node
+    push = follow(node, compose())
+    run(node, "shop_app", "echo mine >> /data/sub/note")
+    assert (push({"shop/data/a": "2\n"}).code, seen(node)) == (0, ["2", "1", "mine"])
+
+    held = push({"shop/data/a": "3\n", "shop/data/sub/note": "3\n"})
+    assert (held.code != 0, seen(node)) == (True, ["2", "1", "mine"])
+    choice = 'x-stackd: {volumes: {prefer_git: ["/data/sub/note"]}}'
+    assert "./data/sub/note" in held.err
+    assert choice in held.err
+
+    assert (push({"shop/compose.yaml": compose(choice)}).code, seen(node)) == (0, ["3", "3"])
+    copies = Path(held.err.partition("the copy goes to ")[2].partition(")")[0])
+    assert [path.read_text() for path in copies.glob("*/sub/note")] == ["1\nmine\n"]
+    run(node, "shop_app", ": >> /data/sub/note")  # it still belongs to the user
+
+    done = node.cli("rollback", "shop", "--yes", seconds=120)
+    assert (done.code, seen(node)) == (0, ["2", "1", "mine"]), done.err
 
 
 @pytest.mark.long
