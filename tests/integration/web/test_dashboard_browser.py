@@ -310,3 +310,18 @@ def test_dashboard_shows_the_runs_of_a_job_and_a_canary(browser: Browser) -> Non
         browser.wait_for("No run yet. Next run: by hand")
         browser.wait_for("running beside a canary")
         assert browser.console == []
+
+
+def test_dashboard_links_the_stacks_that_need_each_other(browser: Browser) -> None:
+    cluster = a_recent_cluster(1)
+    for stack in ("platform", "shop"):
+        cluster.deploy(("web", a_spec("web:1"), settings()), stack=stack)
+    cluster.rounds(30)
+    cluster.put(msgspec.structs.replace(cluster.view.stacks["shop"], needs=("platform",)))
+    with running_dashboard(cluster) as server:
+        browser.open(server.link(), "Applications")
+        browser.run("location.hash = '#/stack/shop'")
+        browser.wait_for("Needs platform")
+        browser.run("document.querySelector('.needs a').click()")
+        browser.wait_for("Needed by shop")
+        assert browser.console == []
