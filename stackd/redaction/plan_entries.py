@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from os.path import commonprefix
 
 from msgspec.structs import replace
@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from stackd.api.control.revisions import RevisionChangeView
 from stackd.api.views import ChangeView, ServicePlanView
 from stackd.base.control_characters import escape_line
-from stackd.base.errors import Position
 from stackd.redaction.plan_words import key_in_words, values_in_words
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.diff.changes import file_key, format_change
 from stackd.spec.diff.entry_changes import entry_changes
 
@@ -26,17 +26,24 @@ def as_written(service: ServicePlanView) -> ServicePlanView:
     return replace(service, changes=tuple(map(_translated, service.changes)), entries=entries)
 
 
-def located(service: ServicePlanView, position: Callable[[str], Position | None]) -> ServicePlanView:
-    """Add its file and line to each translated change. `position` looks up a key path in the service's stack."""
+def located(service: ServicePlanView, sources: SourceMap) -> ServicePlanView:
+    """Add to each translated change its file and line in `sources`, and the shared env files that its value draws on."""
     name = service.name.removeprefix(f"{service.stack}_")
 
     def locate(change: ChangeView) -> ChangeView:
-        found = position(f"services.{name}.{change.field}")
+        key = f"services.{name}.{change.field}"
+        found = sources.position(key)
         if found is None:
             return change
-        return replace(change, file=found.file, line=found.line, column=found.column)
+        return replace(change, file=found.file, line=found.line, column=found.column, variable_files=sources.shared_files(key))
 
     return replace(service, changes=tuple(map(locate, service.changes)), entries=tuple(map(locate, service.entries)))
+
+
+def format_place(change: ChangeView) -> str:
+    """Format where a changed value is written, as in `shop.yaml:6, with common.env`."""
+    place = f"{change.file}:{change.line}" if change.file else ""
+    return f"{place}, with {' and '.join(change.variable_files)}" if change.variable_files else place
 
 
 def format_values(change: ChangeView, width: int | None) -> str:

@@ -17,6 +17,8 @@ class ChangeView(View, frozen=True, kw_only=True):
     file: str = ""
     line: int = 0
     column: int = 0
+    variable_files: tuple[str, ...] = ()
+    """The shared env files from which the value takes a variable."""
 
 
 class PlanStepView(View, frozen=True, kw_only=True):

@@ -21,7 +21,7 @@ from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import warning_lines
 from stackd.cli.render.humanize import count, format_times
 from stackd.cli.stack_loading import StackFile
-from stackd.redaction.plan_entries import as_written, format_values, located
+from stackd.redaction.plan_entries import as_written, format_place, format_values, located
 from stackd.redaction.plan_facts import entry_lines, heading, listed_services, object_lines, rollout_notes, task_effect
 from stackd.redaction.plan_values import hide_values, mask_variables
 from stackd.redaction.plan_words import key_in_words, reason_in_words
@@ -57,7 +57,7 @@ def locate_plan(plan: PlanView, files: Iterable[StackFile]) -> PlanView:
     """
     by_stack = {file.spec.name: file for file in files}
     services = tuple(
-        located(service, by_stack[service.stack].position) if service.stack in by_stack else service
+        located(service, by_stack[service.stack].loaded.sources) if service.stack in by_stack else service
         for service in plan.services
     )
     violations = tuple(_annotated_violation(one, by_stack.get(one.stack)) for one in plan.violations)
@@ -204,7 +204,7 @@ def _change_lines(changes: tuple[ChangeView, ...], width: int | None) -> list[st
         (
             escape_line(key_in_words(change.field)),
             format_values(change, width),
-            f"{change.file}:{change.line}" if change.file else "",
+            escape_line(format_place(change)),
         )
         for change in changes
     ]

@@ -40,6 +40,7 @@ def definition_files(root: str, stacks: Sequence[LoadedStack]) -> Iterator[str]:
     for stack in stacks:
         folder = posixpath.join(root, posixpath.dirname(stack.file))
         yield posixpath.join(root, stack.file)
+        yield from (posixpath.join(root, file.path) for file in stack.shared_files)
         for name in (*stack.side_files, *stack.env_files):
             yield posixpath.normpath(posixpath.join(folder, name))
 

@@ -208,6 +208,7 @@ def settings_document(settings: SourceSettings) -> dict[str, Any]:
     """Return the content of the `.stackd.yaml` for proposed settings."""
     document = {
         **_rules_document(settings.top),
+        "variables": list(settings.top.variables or ()),
         "overrides": "merge" if settings.merges_overrides else "",
         "include": list(settings.include),
         "exclude": list(settings.exclude),

@@ -15,13 +15,13 @@ from stackd.spec.files import Files
 from stackd.spec.load import parse
 from stackd.spec.nodes import plain
 
-_ESSENTIAL = re.compile(rb"dialect|\bfiles['\"]?\s*:")
+_ESSENTIAL = re.compile(rb"dialect|\b(?:files|variables)['\"]?\s*:")
 
 
 def load_valid_settings(files: Files) -> tuple[SourceSettings, tuple[Problem, ...]]:
     """Load `.stackd.yaml` without its invalid keys, so that a typo in one doesn't switch off the others.
 
-    The mistakes are returned as warnings. They are errors if `dialect` or a list of `files` is lost, because that
+    The mistakes are returned as warnings. They are errors if `dialect`, `files` or `variables` is lost, because that
     would change what runs, or what happens to its data.
     """
     settings, problems = load_settings(files)

@@ -23,7 +23,7 @@ from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.values import FileKey, PrincipalKind, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
-from stackd.manager.deploy.variable_values import VariableValues
+from stackd.manager.deploy.variable_values import OpenedFiles, VariableValues
 from stackd.security.keys import Purpose
 from stackd.spec.env.encrypted import VARIABLE_TEMPLATE, split_key
 from stackd.spec.load_context import COMPOSE_FORMAT
@@ -72,15 +72,16 @@ class SopsDecryptor:
     def decrypt(self, stacks: Iterable[StackSpec], who: KeyUser) -> tuple[StackSpec, ...]:
         """Return the stacks with all secrets decrypted. Raises SpecErrors that lists every failure."""
         problems: list[Problem] = []
-        found = tuple(self._stack(stack, who, problems) for stack in stacks)
+        opened: OpenedFiles = {}
+        found = tuple(self._stack(stack, who, opened, problems) for stack in stacks)
         if problems:
             raise SpecErrors(dict.fromkeys(problems))
         return found
 
-    def _stack(self, stack: StackSpec, who: KeyUser, problems: list[Problem]) -> StackSpec:
+    def _stack(self, stack: StackSpec, who: KeyUser, opened: OpenedFiles, problems: list[Problem]) -> StackSpec:
         if not stack.variable_files and not any(secret.encrypted for secret in stack.secrets):
             return stack
-        variables = VariableValues(stack.variable_files, partial(self._decrypt_cached, who, single_lines=True))
+        variables = VariableValues(stack.variable_files, partial(self._decrypt_cached, who, single_lines=True), opened)
         env_files = {name for service in stack.services for name in env_file_secrets(service.task.container)}
         secrets = []
         try:

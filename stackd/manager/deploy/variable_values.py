@@ -6,6 +6,8 @@ import re
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from stackd.base.errors import Position, StackdError
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.env import dotenv
@@ -17,11 +19,16 @@ from stackd.spec.stack.objects import VariableFile
 MAX_DEPTH = 16
 """Maximum length of a chain of files in which each refers to a variable of the next."""
 
+OpenedFiles = dict[tuple[VariableFile, ...], Mapping[str, str]]
+"""The values of the files that one request has decrypted, so that stacks share that work. A key ends with the file, after the
+earlier ones to which it may refer."""
+
 
 class VariableValues:
     """Fills in the placeholders of one stack. A file is decrypted only if one of its encrypted values is needed."""
 
-    def __init__(self, files: Sequence[VariableFile], decrypt: Callable[[bytes, str], bytes]) -> None:
+    def __init__(self, files: Sequence[VariableFile], decrypt: Callable[[bytes, str], bytes], opened: OpenedFiles) -> None:
+        self._opened = opened
         self._files = {file.label: file for file in files}
         self._decrypt = decrypt
         self._values: dict[str, Mapping[str, str]] = {}
@@ -57,13 +64,20 @@ class VariableValues:
             return self._values[file.label]
         if depth > MAX_DEPTH:
             raise _error(file, f"variables refer to each other through more than {MAX_DEPTH} files", "write out the values")
+        labels = list(self._files)
+        key = tuple(replace(self._files[label], not_empty=()) for label in labels[: labels.index(file.label) + 1])
+        if key not in self._opened:
+            self._opened[key] = self._open(file, depth)
+        self._values[file.label] = self._opened[key]
+        return self._opened[key]
+
+    def _open(self, file: VariableFile, depth: int) -> Mapping[str, str]:
         problems = Problems()
         outer = _Filled(dict(file.outer), lambda text: self.fill(text, depth + 1))
         values = dotenv.parse(FileText(self._decrypt(file.data, file.path), file.path), outer, problems, as_compose=True)
         for problem in problems.errors():
             line = problem.position.line if problem.position else 0
             raise _error(file, f"Compose could not read the decrypted line ({problem.code})", "correct the line", line)
-        self._values[file.label] = values
         return values
 
 

@@ -14,7 +14,7 @@ from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import BuildDocument, FileObjectDocument, StackDocument
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.variables import Variables
-from stackd.spec.load_context import LoadContext
+from stackd.spec.load_context import LoadContext, layered
 from stackd.spec.nodes import shortened
 from stackd.spec.resolve.built_images import keys_used_by_builds
 from stackd.spec.resolve.contents import Contents
@@ -44,7 +44,7 @@ class SecretOrigin(Record):
 def find_origins(document: StackDocument, context: LoadContext, variables: Variables) -> dict[str, SecretOrigin]:
     """Return the stack's own secrets that its builds name, by key."""
     problems = Problems()
-    environment = variables if context.builds else variables.own  # a source's build gets nothing of the daemon
+    environment = variables if context.builds else variables.in_files  # a source's build gets nothing of the daemon
     contents = Contents(context.files, environment, PathProblems(problems, SourceMap()), may_be_empty=True)
     origins = {}
     for key in sorted(keys_used_by_builds(document) & document.secrets.keys()):
@@ -67,7 +67,7 @@ def find_origins(document: StackDocument, context: LoadContext, variables: Varia
 
 def _file_of(item: FileObjectDocument, context: LoadContext, variables: Variables) -> str:
     if item.environment:
-        return variables.origins.get(item.environment) or context.shown(VARIABLES_FILE)
+        return layered(variables.origins, variables.shared_origins).get(item.environment) or context.shown(VARIABLES_FILE)
     return context.shown(item.file) if item.file else ""
 
 

@@ -79,6 +79,10 @@ class Problems:
     ) -> None:
         self._add(Problem(code, message, position, hint, severity="warning", key=key, subject=subject))
 
+    def add(self, problem: Problem) -> None:
+        """Record a problem that was found elsewhere."""
+        self._add(problem)
+
     def caught(self, error: StackdError, position: Position | None) -> None:
         """Add an error raised by a value parser, using `position` if the error has none."""
         self.error(error.code, error.message, error.position or position, error.hint)

@@ -6,12 +6,18 @@ merges and through aliases.
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator
+
 import msgspec
 
 from stackd.base.errors import Position
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence, SourceText
 
 _INDEX_DIGITS = 7
+
+_VARIABLE = re.compile(r"\$\$|(?:\$\{?|^(?=\w+$))(\w+)")
+"""Finds the names of variables in a value. A name alone passes its variable on, as in `environment: [TZ]`."""
 
 
 class _Match(msgspec.Struct, frozen=True):
@@ -41,6 +47,8 @@ class SourceMap:
 
     def __init__(self, *roots: Node) -> None:
         self._layers = [("", root) for root in roots]
+        self.shared_variables: dict[str, str] = {}
+        """The file of each variable that the stack takes from its source's `variables`."""
 
     def add_root(self, root: Node) -> None:
         """Add a stack file's YAML tree to those searched for the position of a key. It takes precedence over the files added
@@ -60,6 +68,14 @@ class SourceMap:
         """
         found = self._lookup(path)
         return None if found is None or found.node in self.roots() else found.position()
+
+    def shared_files(self, path: str) -> tuple[str, ...]:
+        """Return the shared env files from which the value at a key path takes a variable."""
+        found = self._lookup(path) if self.shared_variables else None
+        if found is None:
+            return ()
+        names = (name for text in _texts(found.node, found.key) for name in _VARIABLE.findall(text))
+        return tuple(dict.fromkeys(filter(None, map(self.shared_variables.get, names))))
 
     def scalar(self, path: str) -> Scalar | None:
         """Return the scalar that is written at exactly this key path, if there is one."""
@@ -105,6 +121,19 @@ class SourceMap:
                 if best is None or found.unused <= best.unused:
                     best = found
         return best
+
+
+def _texts(node: Node, key: Scalar | None) -> Iterator[str]:
+    """Yield the values below a node as they are written, and the key of an empty one."""
+    match node:
+        case Scalar():
+            yield key.written if key is not None and node.value is None else node.written
+        case Mapping():
+            for entry in node.entries.values():
+                yield from _texts(entry.value, entry.key)
+        case Sequence():
+            for item in node.items:
+                yield from _texts(item, None)
 
 
 def _walk(start: _Match, path: str) -> _Match:

@@ -72,10 +72,11 @@ def warn_of_inherited_values(stack: StackSpec, around: LoadContext, overrides: S
     if environment:
         hint = f"give {environment} its own with {_edit_command(_own_file(around))}; "
         hint += "for an env_file or a secret, name another file in its overlay"
+    listed_for_it = {file.content.file for file in around.shared_files if file.is_for_environment}
     for path, names in encrypted_names(stack).items():
         written = _in_project(path, around).removesuffix(ENCRYPTED_SUFFIX)
         is_chosen = written != VARIABLES_FILE and any(_mentions(overlay, written) for overlay in overlays)
-        if not (_is_own(path, around) or is_chosen):
+        if not (_is_own(path, around) or is_chosen or path in listed_for_it):
             problems.warning(INHERITED, inheritance_message(stack.name, path, names), Position(path), hint)
 
 

@@ -34,7 +34,7 @@ def decrypted(data: bytes, path: str) -> bytes:
 
 def started(stack: StackSpec) -> ContainerSpec:
     """Return the container of a stack's first service, after the leader and the node have filled in its variables."""
-    values = VariableValues(stack.variable_files, decrypted)
+    values = VariableValues(stack.variable_files, decrypted, {})
     values.check_not_empty()
     files = {BlobDigest(secret.name): values.fill(secret.data.decode()).encode() for secret in stack.secrets}
     container = stack.services[0].task.container

@@ -32,6 +32,8 @@ def env_file_problems(reading: CheckoutReading) -> list[Problem]:
         problems += _unset_variables(reading, stack, ignored.get(os.path.dirname(stack.file), {}))
         problems += _ignored_files(reading, stack)
         problems += _plain_passwords(reading, stack)
+    for path in dict.fromkeys(file.path for stack in reading.found.stacks for file in stack.shared_files):
+        problems += _shared_passwords(reading, path)
     return list(dict.fromkeys(problems))  # stacks may share a file
 
 
@@ -95,18 +97,30 @@ def _plain_passwords(reading: CheckoutReading, stack: LoadedStack) -> Iterator[P
     """Yield a warning for each of the stack's env files that would be committed with a readable password."""
     for written in sorted(stack.env_files):
         path = _from_root(stack, written)
-        lines = (_read(reading, path) or b"").split(b"\n")
-        plain = b"\n".join(line for line in lines if not is_encrypted(line) and not line.startswith(b"sops_"))
-        values = dotenv.parse(FileText(plain, path), {}, Problems(), as_compose=True)
-        names = [name for name, value in values.items() if passwords_in(name, value) and not value.startswith(("/", "{{"))]
-        if names:
-            message = f"{path} is not ignored by git, and has what looks like a plain password in {', '.join(names)}"
+        if message := _describe_passwords(reading, path):
             command = _encrypt_command(reading, stack, written, stack.own_env_files.get(os.path.normpath(written), written))
             remedy = f"take the file out of git, run `{command}`"
             if path.endswith(ENCRYPTED_SUFFIX):
                 remedy = "encrypt its values into a new file that doesn't leave these names plain"
             hint = f"{remedy}, and change any password that was pushed"
             yield Problem("spec.env_file.secret", message, Position(path), hint, severity="warning")
+
+
+def _shared_passwords(reading: CheckoutReading, path: str) -> Iterator[Problem]:
+    if message := _describe_passwords(reading, path):
+        hint = "move such values to an encrypted file under `variables`, and change any password that was pushed"
+        yield Problem("spec.env_file.secret", message, Position(path), hint, severity="warning")
+
+
+def _describe_passwords(reading: CheckoutReading, path: str) -> str:
+    """Name the variables of an env file that seem to be readable passwords, or return ""."""
+    lines = (_read(reading, path) or b"").split(b"\n")
+    plain = b"\n".join(line for line in lines if not is_encrypted(line) and not line.startswith(b"sops_"))
+    values = dotenv.parse(FileText(plain, path), {}, Problems(), as_compose=True)
+    names = [name for name, value in values.items() if passwords_in(name, value) and not value.startswith(("/", "{{"))]
+    if not names:
+        return ""
+    return f"{path} is not ignored by git, and has what looks like a plain password in {', '.join(names)}"
 
 
 def _encrypt_command(reading: CheckoutReading, stack: LoadedStack, plain: str, own: str) -> str:

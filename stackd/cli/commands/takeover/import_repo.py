@@ -26,8 +26,10 @@ from stackd.spec.yaml.writer import yaml_text
 
 if TYPE_CHECKING:
     from stackd.cli.commands.takeover.production_advice import Advice
+    from stackd.cli.commands.takeover.shared_step import SharedStep
     from stackd.gitops.onboarding.dialects import DialectChoice
     from stackd.gitops.onboarding.stack_needs import SeededVolume, StackNeeds
+    from stackd.gitops.settings.file import SourceSettings
 
 
 @click.command(
@@ -59,6 +61,7 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
     """
     from stackd.cli.checkout import checkout_tree, dotenv_variables, ignored_variables, path_in_repository  # lazy: 0.1 s
     from stackd.cli.commands.takeover.production_advice import cluster_choices, production_advice
+    from stackd.cli.commands.takeover.shared_step import find_shared_step
     from stackd.gitops.layout.environments import as_overlay
     from stackd.gitops.onboarding.checkout_differences import with_differences
     from stackd.gitops.onboarding.proposed_settings import dialects_of, propose_settings, settings_document
@@ -95,17 +98,27 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
         )
     dialects = dialects_of(tree, found.files, inputs, doubtful) if exists else proposed.dialects
     stacks = needs_of_stacks(found.files, tree, settings, ignored_variables(folder, tree, found.files))
-    stacks = _with_refusals(with_differences(folder, tree, found.files, stacks), invocation.now())
+    stacks = with_differences(folder, tree, found.files, stacks)
+    shared = find_shared_step(folder, stacks, settings)
+    if shared is not None:
+        stacks = list(map(shared.without_guesses, stacks))
+    stacks = _with_refusals(stacks, invocation.now())
     stacks = [_with_wrong_dialect(one, dialects[one.file]) for one in stacks]
+    if shared is not None and not exists:
+        proposal["variables"] = list(shared.files)
+    elif settings.top.variables:
+        proposal["variables"] = list(settings.top.variables)
     if not exists and not dry_run:
         write_new_file(path, yaml_text(proposal).encode(), mode=0o644)
     without_exclude = StackReader({}, settings=replace(settings, exclude=())).read(tree, name)
     skipped = {path: without_exclude.skipped.get(path, reason) for path, reason in found.skipped.items()}  # the real reasons
     skipped |= {path: why for path, why in doubtful.items() if path in skipped}
     skipped |= left_out
-    steps = list(_steps(folder, stacks, settings.environment)) if stacks else []
-    advice = list(production_advice(folder, tree, found.files, stacks))
-    choices = list(cluster_choices(stacks))
+    steps = list(_steps(folder, stacks, settings, shared, is_new=not exists)) if stacks else []
+    waiting = [one.spec.name for one in stacks if shared is not None and one.file in shared.stacks]
+    checked = [one for one in stacks if one.spec.name not in waiting]
+    advice = [item for item in production_advice(folder, tree, found.files, stacks) if item.stack not in waiting]
+    choices = list(cluster_choices(checked))
     if invocation.as_json:
         report = {
             "settings": proposal,
@@ -118,7 +131,12 @@ def repo(invocation: Invocation, folder: Path, files: tuple[str, ...], dry_run: 
         }
         click.echo(document("RepositoryImport", report))
         return
-    for line in (*_stack_lines(stacks, dialects), *_left_out_lines(skipped, doubtful), *_advice_lines(choices, advice)):
+    for line in (
+        *_stack_lines(checked, dialects),
+        *_waiting_lines(waiting),
+        *_left_out_lines(skipped, doubtful),
+        *_advice_lines(choices, advice),
+    ):
         click.echo(line)
     if not exists and not dry_run:
         click.echo(f"\nWrote {path} for {count(len(stacks), 'stack')}.")
@@ -196,6 +214,14 @@ def _stack_lines(stacks: Iterable[StackNeeds], dialects: Mapping[str, DialectCho
         yield from (f"  {volume.path} is writable, so it becomes the volume {volume.name}" for volume in one.volumes)
 
 
+def _waiting_lines(names: Sequence[str]) -> Iterator[str]:
+    from stackd.cli.commands.takeover.shared_step import wrapped
+
+    if names:
+        yield f"To check {count(len(names), 'more stack')}, set the variables below, and run this command again:"
+        yield from wrapped(names)
+
+
 def _left_out_lines(skipped: Mapping[str, str], doubtful: Mapping[str, str]) -> Iterator[str]:
     yield from (f"skipped {path}: {reason}" for path, reason in skipped.items() if path not in doubtful)
     if doubtful:
@@ -214,7 +240,9 @@ def _advice_lines(choices: Sequence[Advice], advice: Sequence[Advice]) -> Iterat
         yield from (f"  {item.stack}: {item.text}" for item in advice)
 
 
-def _steps(folder: Path, stacks: Sequence[StackNeeds], environment: NamedEnvironment) -> Iterator[tuple[str, list[str]]]:
+def _steps(
+    folder: Path, stacks: Sequence[StackNeeds], settings: SourceSettings, shared: SharedStep | None, *, is_new: bool
+) -> Iterator[tuple[str, list[str]]]:
     """Yield each remaining step that the user must take to deploy the repository from git, with its shell commands."""
     from stackd.cli.commands.takeover.variable_steps import encryptions_in_place, files_to_add, variable_step
     from stackd.engine.state.host_policy import HOST, HOST_GRANTS, cluster_allow_command, outermost
@@ -223,10 +251,15 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds], environment: NamedEnviron
     def shown(path: str) -> str:
         return shlex.quote(str(folder / path))
 
+    shared_step = {}
+    if shared is not None:
+        stacks = [replace(one, variables=()) if one.file in shared.stacks else one for one in stacks]
+        shared_step[shared.title(shared.files if is_new else settings.variable_files(()))] = list(shared.commands(folder))
     entries = outermost(entry for one in stacks for entry in one.host_access)
-    variables_title, encryptions = variable_step(folder, stacks, environment)
+    variables_title, encryptions = variable_step(folder, stacks, settings.environment)
     files = files_to_add(stacks)
     secret_files = {path for one in stacks for path in one.secret_files}
+    needs_key = secret_files or encryptions or (shared is not None and shared.secret)
     has_builds = any(stack.stack.source_builds for stack in stacks)
     git = f"git -C {shlex.quote(str(folder))}"
     deploy_title = "Deploy."
@@ -247,7 +280,8 @@ def _steps(folder: Path, stacks: Sequence[StackNeeds], environment: NamedEnviron
         "Load Traefik's dynamic configuration. Routes answer 503 while their middlewares are unknown.": (
             ["stackd cluster update --middlewares FILE"] if any(one.file_middlewares() for one in stacks) else []
         ),
-        "Create the cluster's key for encrypted files.": ["stackd secret keygen"] if secret_files or encryptions else [],
+        "Create the cluster's key for encrypted files.": ["stackd secret keygen"] if needs_key else [],
+        **shared_step,
         variables_title: encryptions,
         "Add the files that git doesn't have. Those with secrets are encrypted in place first, so keep a copy for Compose.": [
             *encryptions_in_place(folder, stacks),

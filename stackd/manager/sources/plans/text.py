@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 
 from msgspec.structs import replace
 
@@ -12,9 +11,10 @@ from stackd.base.control_characters import escape_line
 from stackd.base.errors import Position
 from stackd.base.waiting import describe_deferrals
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.redaction.plan_entries import as_written, format_values, located
+from stackd.redaction.plan_entries import as_written, format_place, format_values, located
 from stackd.redaction.plan_facts import entry_lines, heading, listed_services, object_lines, rollout_notes, task_effect
 from stackd.redaction.plan_words import key_in_words
+from stackd.spec.diagnostics.source_map import SourceMap
 
 MAX_VALUE_LENGTH = 120
 
@@ -28,7 +28,7 @@ def with_positions(plan: PlanView, snapshot: SourceSnapshot) -> PlanView:
 
     return replace(
         plan,
-        services=tuple(located(as_written(service), partial(position, service.stack)) for service in plan.services),
+        services=tuple(located(as_written(service), sources.get(service.stack, SourceMap())) for service in plan.services),
         violations=tuple(_at(one, position(one.stack, one.key)) for one in plan.violations),
     )
 
@@ -61,7 +61,7 @@ def outline(plan: PlanView, stack: str = "") -> Iterator[str]:
 def _service_lines(service: ServicePlanView) -> Iterator[str]:
     yield heading(service)
     for entry in service.entries:
-        place = f"  ({entry.file}:{entry.line})" if entry.file else ""
+        place = f"  ({format_place(entry)})" if entry.file else ""
         yield f"    {key_in_words(entry.field)}: {format_values(entry, MAX_VALUE_LENGTH)}{place}"
     for file in service.files:
         yield f"    {file.path}: {file.summary}"

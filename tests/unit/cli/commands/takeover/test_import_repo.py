@@ -7,7 +7,7 @@ import shlex
 
 import pytest
 
-from tests.support.builders.variables import RECIPIENT
+from tests.support.builders.variables import RECIPIENT, encrypted
 from tests.support.stack_files.repositories import STACK, Layout
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("git")]
@@ -399,3 +399,19 @@ def test_env_file_of_any_name_supplies_its_values_after_the_printed_steps(stackd
     assert "+GREETING=ENC[" in staged
     assert "hunter2" not in staged
     assert ("hunter2" in (checkout.path / name).read_text()) != is_mounted
+
+
+def test_import_repo_asks_once_for_the_variables_that_stacks_share(stackd, tmp_path):
+    uses = "services: {app: {image: 'app:${TAG}', volumes: ['${DATA}:/data'], environment: ['KEY=${API_TOKEN}']}}"
+    files = {".gitignore": ".env\n", "own/.env": "TAG=1\nDATA=/srv/own\nAPI_TOKEN=x\n"}
+    checkout = Layout(files | {f"{name}/compose.yaml": uses for name in ("a", "b", "c", "own")}, ()).create(tmp_path / "repo")
+    said = stackd("import", "repo", str(checkout.path)).out
+    assert "variables:\n  - common.env\n  - secrets.env.enc\n" in (checkout.path / ".stackd.yaml").read_text()
+    assert "In common.env:\n#   DATA, TAG\n# In secrets.env.enc:\n#   API_TOKEN\n" in said
+    assert ("own/.env.enc" in said, "a/.env" in said, "a/compose.yaml" in said) == (True, False, False)
+
+    (checkout.path / "common.env").write_text("TAG=1\nDATA=/srv/data\n")
+    said = stackd("import", "repo", str(checkout.path)).out
+    assert ("In common.env" in said, "In secrets.env.enc" in said) == (False, True)
+    (checkout.path / "secrets.env.enc").write_bytes(encrypted("API_TOKEN=secret\n"))
+    assert "a (a/compose.yaml): ready" in stackd("import", "repo", str(checkout.path)).out
