@@ -35,7 +35,7 @@ from stackd.engine.schedule.volume_affinity import (
     release_lost_volumes,
     volume_affinities,
 )
-from stackd.engine.schedule.writer_gate import hold_second_databases
+from stackd.engine.schedule.writer_gate import blocked_by_lost_writers, hold_second_databases
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes.data_guard import nodes_with_later_data
@@ -124,6 +124,7 @@ def _assign_group(
         discounts = {task.id: found for task in batch if (found := reusable_resources(draft, service, task)) is not None}
         affinities = volume_affinities(draft, service, batch, volumes)
         blocked = blocked_by_silent_hosts(draft, service, batch) | blocked_by_volumes(draft, batch, affinities, volumes)
+        blocked |= blocked_by_lost_writers(draft, service, batch)
         pinned = [pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked]
         narrowed, pinned = beside_network_users(draft, service, spec, pinned)
         shared = find_network_owners(draft, service, spec, pinned)

@@ -1,15 +1,17 @@
-"""Holds back a new replica of a database that would start on another replica's data directory."""
+"""Holds back a database that would start on the data directory of another replica, or of its own lost predecessor."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from stackd.base.ids import NodeId
+from stackd.base.ids import NodeId, TaskId
 from stackd.engine.schedule.placement import PlacementFailure, Placements
+from stackd.engine.slots.lost_writers import awaits_writers, describe_writer_wait
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes.locations import was_placed
 from stackd.engine.slots.volumes.reported_data import shared_folders
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.services.task_waits import WRITER_LOST
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.task_data import holder_of
 from stackd.engine.state.volumes.written_directories import SHARING_HINT, Directory, written_directories
@@ -17,6 +19,16 @@ from stackd.spec.stack import ServiceMode, TaskSpec
 from stackd.spec.volumes.mount_targets import is_database_directory
 
 VOLUME_SHARED = "schedule.volume_shared"
+
+
+def blocked_by_lost_writers(view: View, service: Service, tasks: Sequence[Task]) -> dict[TaskId, PlacementFailure]:
+    """Return the tasks whose predecessor may still be writing. They get no node, so that it is adopted if its node returns."""
+    if not awaits_writers(view, service):
+        return {}
+    waits = {old.slot: why for old in view.each_task_of_service(service.id) if (why := describe_writer_wait(view, old))}
+    if waits and service.settings.replicas == 1:  # scaling to 0 and back may have changed the slot
+        waits = {task.slot: min(waits.values()) for task in tasks}
+    return {task.id: PlacementFailure(WRITER_LOST, waits[task.slot], lacks_room=False) for task in tasks if task.slot in waits}
 
 
 def hold_second_databases(view: View, service: Service, spec: TaskSpec, tasks: Sequence[Task], placements: Placements) -> None:

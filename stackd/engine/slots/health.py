@@ -21,6 +21,7 @@ from stackd.base.waiting import AFTER_FAULT
 from stackd.engine.slots.canary_state import stable_version, unfinished_canary
 from stackd.engine.slots.crash_loops import find_crash_loop
 from stackd.engine.slots.jobs.runs import is_complete, runs_of, wanted_completions
+from stackd.engine.slots.lost_writers import describe_writer_wait
 from stackd.engine.slots.ordering.members import describe_override, describe_wait
 from stackd.engine.slots.ordering.start_order import startup_wait_reason
 from stackd.engine.slots.ordering.update_order import update_blockers
@@ -365,9 +366,8 @@ def _slot_condition(view: View, service: Service, wanted: DesiredSpec, slot: Slo
     if failed is not None and wanted.is_up_to_date(failed) and not _has_recovered(view, slot, failed):
         return _degraded_by(view, service, failed)
     task = clean[0] if clean else live[0]
-    health, kind = (
-        (DEGRADED, ConditionKind.WAITING) if view.status_of(task.id).reason else (PROGRESSING, ConditionKind.UNDERWAY)
-    )
+    is_blocked = view.status_of(task.id).reason or _writer_wait(view, task)
+    health, kind = (DEGRADED, ConditionKind.WAITING) if is_blocked else (PROGRESSING, ConditionKind.UNDERWAY)
     return _LazyCondition(health, lambda: task_name(service, task), kind, task, lambda: explain_task(view, task))
 
 
@@ -435,4 +435,12 @@ def _explain_hold(view: View, task: Task) -> str:
         return "prepared, waiting for its turn in the update"
     if gate.not_before > view.now:
         return "prepared, waiting for the restart delay"
-    return f"prepared, waiting for task {gate.after} to stop" if gate.after else "prepared, about to start"
+    if not gate.after:
+        return "prepared, about to start"
+    return _writer_wait(view, task) or f"prepared, waiting for task {gate.after} to stop"
+
+
+def _writer_wait(view: View, task: Task) -> str:
+    """Return why a prepared task waits for a database whose node went down while it was being replaced, or ""."""
+    old = view.tasks.get(task.gate.after) if task.gate is not None else None
+    return describe_writer_wait(view, old) if old is not None else ""

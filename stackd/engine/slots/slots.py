@@ -12,6 +12,7 @@ from operator import attrgetter
 from stackd.base.ids import NodeId, SpecDigest
 from stackd.engine.slots.capacity import still_fits
 from stackd.engine.slots.fence import fence_end
+from stackd.engine.slots.lost_writers import open_database
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
@@ -142,12 +143,13 @@ def is_down(view: View, task: Task) -> bool:
     """Return True if the task can be treated as stopped: it has ended, was stopped before it was assigned, or is on a node that
     is down or removed.
 
-    If the task must never run twice at once, an unreachable node must also have had time to stop it.
+    If the task must never run twice at once, an unreachable node must also have had time to stop it. A database on a
+    file server needs its node's word, or a user's (`lost_writers`).
     """
     state = view.status_of(task.id).state
     if state < TaskState.ASSIGNED and not is_live(task):
         return True
-    if not is_terminal(state) and not is_lost(view, task):
+    if not is_terminal(state) and (not is_lost(view, task) or open_database(view, task) is not None):
         return False
     return view.has_passed(fence_end(view, task))
 

@@ -31,7 +31,8 @@ EXTENSION_KEYS = (
         "fence",
         kinds.FLAG,
         "With `true`, a node that loses contact with the managers stops the service's tasks, so that [no task runs beside"
-        " its replacement](../specification/semantics.md#17-agent).",
+        " its replacement](../specification/semantics.md#17-agent). Without the key, a [database on a file"
+        " server](../specification/volumes.md#databases-on-a-file-server) waits for its node. Either value lets it fail over.",
         Stored("fence", record=TaskSpec, shown_as="fence"),
         scope=Scope.BOTH,
         default_text="`true` for a service with data and `when_lost: restore`",

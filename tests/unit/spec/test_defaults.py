@@ -255,3 +255,17 @@ def test_only_the_pins_that_the_file_omits_are_loose():
 )
 def test_requests_get_a_minute_with_start_first_unless_the_file_sets_a_time(settings, expected):
     assert web(settings).settings.finish_time_ns == expected
+
+
+@pytest.mark.parametrize(
+    ("keys", "waits"),
+    [
+        ("volumes: [/nfs/db:/var/lib/mysql/]", True),
+        ("volumes: [/nfs/db:/pg]\nenvironment: {PGDATA: /pg}", True),
+        ("volumes: [/nfs/db:/var/lib/mysql]\nx-stackd: {fence: false}", False),
+        ("volumes: [/nfs/db:/var/lib/mysql:ro]", False),
+        ("volumes: [/nfs/db:/uploads]", False),
+    ],
+)
+def test_only_a_database_without_fence_waits_for_its_old_task(keys, waits):
+    assert ("default_fence" in web(keys).loose_pins) is waits

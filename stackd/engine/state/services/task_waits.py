@@ -21,6 +21,9 @@ VOLUME_UNCHECKED = "schedule.volume_unchecked"
 VOLUME_MISSING = "schedule.volume_missing"
 """Reason code of a task whose external volume no node has. Unlike the waits for data, it fails the deployment."""
 
+WRITER_LOST = "schedule.writer_lost"
+"""Reason code of a database whose previous task may still be writing to a file server."""
+
 NODE_AWAITED = "schedule.node_awaited"
 """Reason code of a task that may fit on a declared node which hasn't joined yet."""
 

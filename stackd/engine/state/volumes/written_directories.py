@@ -65,5 +65,8 @@ def _is_per_replica(name: str) -> bool:
 
 def _is_same_on_all_nodes(mount: Mount) -> bool:
     """Return True if a volume is on a file server, at a path that no template varies."""
-    options = dict(mount.driver_options)
-    return options.get("type") in _FILE_SERVERS and "{{" not in options.get("device", "")
+    return is_on_file_server(mount) and "{{" not in dict(mount.driver_options).get("device", "")
+
+
+def is_on_file_server(mount: Mount) -> bool:
+    return dict(mount.driver_options).get("type") in _FILE_SERVERS

@@ -20,7 +20,7 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.outcomes import CauseKind
 from stackd.engine.state.releases.holds import hold_of
-from stackd.engine.state.services.task_waits import VOLUME_UNCHECKED
+from stackd.engine.state.services.task_waits import VOLUME_UNCHECKED, WRITER_LOST
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RevisionState
@@ -225,7 +225,8 @@ def _stuck_task(view: View, service: Service) -> ServiceCondition | None:
 def _summary(view: View, service: Service, trouble: ServiceCondition) -> str:
     """Return the headline of a service's problem report, prefixed with the service name unless it already names a task."""
     if trouble.kind is ConditionKind.WAITING:
-        if trouble.task is not None and view.status_of(trouble.task.id).reason == VOLUME_UNCHECKED:
+        # A task that has a node and no reason waits for a lost writer too.
+        if trouble.task is not None and view.status_of(trouble.task.id).reason in (VOLUME_UNCHECKED, WRITER_LOST, ""):
             return f"{trouble.what} is waiting for its volume"
         return f"{trouble.what} can't be placed"
     names_task = trouble.task is not None and trouble.kind is not ConditionKind.PAUSED
