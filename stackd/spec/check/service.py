@@ -8,7 +8,6 @@ from stackd.base.errors import StackdError
 from stackd.base.time import MILLISECOND
 from stackd.spec import templating
 from stackd.spec.check.template import check_template
-from stackd.spec.compose.implied_jobs import mode_of_single_run
 from stackd.spec.deploy import GLOBAL_MODES, JOB_MODES, limits_of, mode_of, reservations_of, service_nano_cpus, settings_of
 from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import (
@@ -18,7 +17,6 @@ from stackd.spec.document import (
     Located,
     PlacementDocument,
     ServiceDocument,
-    StackDocument,
 )
 from stackd.spec.nodes import shortened
 from stackd.spec.plain.table import unconfirmed_keys
@@ -27,13 +25,11 @@ from stackd.spec.syntax import constraints, mounts
 from stackd.spec.syntax.constraints import Attribute
 
 
-def check_service(service: ServiceDocument, problems: PathProblems, stack: StackDocument | None = None) -> None:
-    """Check the keys of one service. Only its `stack` shows whether others await it as a job."""
+def check_service(service: ServiceDocument, problems: PathProblems) -> None:
+    """Check the keys of one service."""
     checker = _Checker(service, problems)
     checker.check_image()
     checker.check_mode()
-    if stack is None or mode_of_single_run(service, stack) is None:
-        checker.check_restart()
     checker.check_update()
     checker.check_max_replicas_per_node()
     checker.check_resources()
@@ -90,18 +86,6 @@ class _Checker:
             message = f"{path} has no effect: the service is not a job"
             self._problems.key_warning(
                 "spec.key.ignored", message, path, "remove x-stackd.run, or set deploy.mode: replicated-job"
-            )
-
-    def check_restart(self) -> None:
-        """Warn about `restart: "no"`, which the Docker CLI treats as unset, so tasks are still restarted."""
-        if (
-            self._service.restart == "no"
-            and self._service.deploy.restart_policy is None
-            and not self._service.extension.trigger
-        ):
-            path, hint = f"{self._path}.restart", "use deploy.restart_policy.condition: none, or x-stackd.dialect: compose"
-            self._problems.warning(
-                "spec.value.ignored", f'{path}: "no" has no effect in a stack; tasks are still restarted', path, hint
             )
 
     def check_update(self) -> None:

@@ -28,7 +28,7 @@ def check(document: StackDocument, stack: str, problems: PathProblems, suffix: s
         _report_no_services(document, problems)
     for service in document.services.values():
         _check_scoped_name(stack, service.name, document.services, suffix, problems)
-        check_service(service, problems, document)
+        check_service(service, problems)
         check_ready(service, problems)
     check_ports(document.services.values(), problems)
     check_routes(document.services.values(), problems)

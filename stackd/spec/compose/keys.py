@@ -15,7 +15,17 @@ from msgspec.structs import replace
 
 from stackd.spec.extension.confirm import NAMESPACE_KEYS
 from stackd.spec.names import PREDEFINED_NETWORKS
-from stackd.spec.stack import ComposeKey, Dependency, KeyEffect, NetworkAttachment, ServiceSettings, ServiceSpec, TaskSpec
+from stackd.spec.stack import (
+    ComposeKey,
+    Dependency,
+    KeyEffect,
+    NetworkAttachment,
+    RestartCondition,
+    RestartPolicy,
+    ServiceSettings,
+    ServiceSpec,
+    TaskSpec,
+)
 
 MAC_ADDRESS = re.compile(r"[0-9a-f][02468ace](:[0-9a-f]{2}){5}")
 """Matches a unicast MAC address in its canonical form."""
@@ -23,6 +33,9 @@ MAC_ADDRESS = re.compile(r"[0-9a-f][02468ace](:[0-9a-f]{2}){5}")
 SERVICE_PREFIX = "service:"
 
 UNSUPPORTED = "spec.key.unsupported"
+
+RESTART_NO = ComposeKey(name="restart", value="no", effect=KeyEffect.REACH, network="none")
+"""A 1.6 manager takes a key that it doesn't know for an alias on the key's network. On `none`, that changes nothing."""
 
 
 def with_keys(task: TaskSpec, settings: ServiceSettings, keys: Iterable[ComposeKey]) -> tuple[TaskSpec, ServiceSettings]:
@@ -65,6 +78,8 @@ def _with_key(task: TaskSpec, key: ComposeKey) -> TaskSpec:
     if key.name in NAMESPACE_KEYS:
         shared = tuple(sorted({*task.container.host_namespaces, NAMESPACE_KEYS[key.name]}))
         return replace(task, container=replace(task.container, host_namespaces=shared))
+    if key.name == RESTART_NO.name:  # it speaks of a program that exits, and not of a node that is drained or lost
+        return replace(task, restart=RestartPolicy(condition=RestartCondition.NONE, fails_over=True))
     if key.name == "domainname":
         return replace(task, container=replace(task.container, domainname=key.value))
     if key.name == "network_mode":

@@ -7,5 +7,15 @@ NAMESPACE_KEYS = {"pid": "pid", "ipc": "ipc", "cgroupns_mode": "cgroup", "userns
 
 ADDRESS_KEYS = ("ipv4_address", "ipv6_address", "mac_address")
 
-CONFIRMABLE = ("container_name", "domainname", "expose", *ADDRESS_KEYS, "links", "network_mode", *NAMESPACE_KEYS, *OPT_IN_KEYS)
+CONFIRMABLE = (
+    "container_name",
+    "domainname",
+    "expose",
+    *ADDRESS_KEYS,
+    "links",
+    "network_mode",
+    "restart",
+    *NAMESPACE_KEYS,
+    *OPT_IN_KEYS,
+)
 """The Compose keys that earlier releases ignored, and that a service can enable by listing them in `x-stackd.confirm`."""

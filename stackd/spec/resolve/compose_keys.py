@@ -12,7 +12,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from stackd.spec.compose.keys import MAC_ADDRESS, SERVICE_PREFIX
+from stackd.spec.compose.implied_jobs import mode_of_single_run
+from stackd.spec.compose.keys import MAC_ADDRESS, RESTART_NO, SERVICE_PREFIX
 from stackd.spec.deploy import GLOBAL_MODES, settings_of
 from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import NetworkDocument, ServiceDocument, StackDocument
@@ -69,6 +70,15 @@ def _own_keys(service: ServiceDocument, document: StackDocument, stack: str) -> 
             yield _unsupported("external_links", link, f'give the other service the network alias "{shortened(alias)}" instead')
     if _ALIAS.fullmatch(service.domainname):
         yield ComposeKey(name="domainname", value=service.domainname, effect=KeyEffect.NAMES)
+    if _needs_restart_no(service, document):
+        yield RESTART_NO
+
+
+def _needs_restart_no(service: ServiceDocument, document: StackDocument) -> bool:
+    """Return True if a service has `restart: "no"`, and nothing else has decided about its restarts."""
+    if service.restart != "no" or service.deploy.restart_policy is not None:
+        return False
+    return service.extension.trigger is None and mode_of_single_run(service, document) is None
 
 
 def _unsupported(name: str, value: str, reason: str, path: str = "") -> ComposeKey:

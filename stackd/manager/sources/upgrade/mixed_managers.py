@@ -9,6 +9,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.state.values import Role
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
+from stackd.spec.compose.keys import RESTART_NO
 from stackd.spec.load import LoadedStack
 
 _SAFE_LINE = "1.3"
@@ -22,7 +23,11 @@ def may_get_older_leader(view: View) -> bool:
 
 def stacks_read_alike(snapshot: SourceSnapshot) -> set[str]:
     """Return the stacks of a commit that both releases read in the same way."""
-    return {stack.spec.name for stack in snapshot.stacks if _has_safe_line(snapshot, stack)}
+    return {stack.spec.name for stack in snapshot.stacks if _has_safe_line(snapshot, stack) and not _has_restart_no(stack)}
+
+
+def _has_restart_no(stack: LoadedStack) -> bool:
+    return any(key.name == RESTART_NO.name for service in stack.spec.services for key in service.compose_keys)
 
 
 def _has_safe_line(snapshot: SourceSnapshot, stack: LoadedStack) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import SpecErrors
+from stackd.spec.compose.keys import effective_task
 from stackd.spec.files import DictFiles
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import FileText, LoadContext
@@ -77,9 +78,10 @@ def test_service_that_others_wait_to_complete_becomes_a_job_only_in_compose_mode
     assert {one.settings.mode for one in load(text, syntax="docker").services} == {ServiceMode.REPLICATED}
 
 
-@pytest.mark.parametrize(("syntax", "expected"), [("compose", RestartCondition.NONE), ("docker", RestartCondition.ANY)])
-def test_restart_no_takes_effect_only_in_compose_mode(syntax, expected):
-    assert load("services: {app: {image: app, restart: 'no'}}", syntax=syntax).services[0].task.restart.condition is expected
+@pytest.mark.parametrize("syntax", ["compose", "docker"])
+def test_restart_no_takes_effect_in_both_modes(syntax):
+    (service,) = load("services: {app: {image: app, restart: 'no'}}", syntax=syntax).services
+    assert effective_task(service).restart.condition is RestartCondition.NONE
 
 
 def test_only_the_extended_services_of_a_base_file_are_checked():

@@ -6,6 +6,7 @@ import pytest
 from msgspec import structs
 
 from stackd.base.time import MINUTE, SECOND
+from stackd.spec.compose.keys import effective_task
 from stackd.spec.stack import (
     ConfigSpec,
     ContainerSpec,
@@ -317,10 +318,11 @@ def test_deploy_restart_policy_overrides_the_restart_key() -> None:
     assert service.task.restart.condition is RestartCondition.NONE
 
 
-def test_restart_no_still_restarts_like_the_docker_cli_and_warns() -> None:
+def test_restart_no_is_obeyed_unless_a_restart_policy_says_otherwise() -> None:
     loaded = load(service_file("restart: no"))
-    assert loaded.spec.services[0].task.restart == RestartPolicy()
-    assert [warning.code for warning in loaded.warnings] == ["spec.value.ignored"]
+    assert effective_task(loaded.spec.services[0]).restart == RestartPolicy(condition=RestartCondition.NONE, fails_over=True)
+    assert loaded.warnings == ()
+    assert effective_task(a_service("restart: no\ndeploy: {restart_policy: {condition: any}}")).restart == RestartPolicy()
 
 
 def test_update_monitor_of_zero_selects_the_default() -> None:
