@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from stackd.api.views import KNOW, ProblemView, WarningView
 from stackd.engine.state.view import View
+from stackd.manager.views.hazards.database_ports import database_port_hazards
 from stackd.manager.views.hazards.definitions import Definition, running_definition
 from stackd.manager.views.hazards.folders import folder_hazards
 from stackd.manager.views.hazards.later_images import find_outdated_images
@@ -20,6 +21,7 @@ Finder = Callable[[View, Definition], Iterable[Hazard]]
 """A pure function of the present state and one version of a stack."""
 
 FINDERS: tuple[Finder, ...] = (
+    database_port_hazards,
     folder_hazards,
     route_hazards,
     find_outdated_images,

@@ -184,9 +184,11 @@ def _certificate_hazard(view: View, definition: Definition, service: DefinedServ
         plain = f"give {router.label} only the entry point `web`, and no `tls` labels"
     else:
         plain = f"write the site as `http://{route.host}`"
+    # A poll tries a skipped change again only after a commit.
+    then = f", and then `stackd sync {definition.source}`" if definition.source else ""
     choices = [
-        f"run `stackd cluster update {' '.join(options)}`",
-        "if a proxy in front ends TLS, run `stackd cluster update --trusted-proxy-add CIDR`",
+        f"run `stackd cluster update {' '.join(options)}`{then}",
+        f"if a proxy in front ends TLS, run `stackd cluster update --trusted-proxy-add CIDR`{then}",
     ]
     if not route.users:  # the loader refuses passwords in clear text
         choices.append(f"to serve it in clear text, {plain}")

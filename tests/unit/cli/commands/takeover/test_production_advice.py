@@ -30,6 +30,21 @@ def test_findings_come_with_their_remedies(imported):
     assert "passwords:.env" not in findings
 
 
+def test_hazards_that_a_public_cluster_would_find_are_listed_once(imported):
+    def routed(name, entry):
+        router = f"traefik.http.routers.{name}"
+        return {
+            "image": "web:1",
+            "labels": [f"{router}.rule=Host(`{name}.example.org`)", f"{router}.entrypoints={entry}"],
+        }
+
+    services = {"a": routed("a", "websecure"), "b": routed("b", "websecure"), "c": routed("c", "lan")}
+    services["db"] = {"image": "postgres:16", "ports": ["5432:5432"]}
+    keys = [finding["key"] for finding in imported({"compose.yaml": json.dumps({"services": services})})["findings"]]
+    hazards = [key for key in keys if key.startswith("deploy.")]
+    assert hazards == ["deploy.port.database", "deploy.route.no_certificate", "deploy.route.entry_point"]
+
+
 def test_profiles_arguments_and_paths_of_an_ignored_env_file_count(imported):
     service = "{profiles: [web], build: {context: ., args: [MODE, A=$NPM_TOKEN]}, volumes: ['${DATA:-./data}:/data']}"
     variables = "COMPOSE_PROFILES=web\nMODE=fast\nDATA=./data\nNPM_TOKEN=x\n"

@@ -1,0 +1,276 @@
+"""The hazards of ports, routes and host folders stop `plan`, `apply` and a source alike. Their harmless twins don't."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.base.errors import StackdError
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.base.records import pairs
+from stackd.engine.admit.inputs import IngressChanges, RaiseLevel, ReportTasks, UpdateCluster, UpdateNode
+from stackd.engine.state.model import ENTRY_LABEL
+from stackd.engine.state.values import SYSTEM, Acme
+from stackd.engine.state.values.data_identity import DataMount
+from stackd.manager.views.hazards.finders import hazard_problems
+from tests.support.builders.live_manager import NODE, play
+from tests.support.builders.managed_cluster import ManagedCluster
+from tests.support.builders.planned_source import PlannedSource
+from tests.support.builders.spec import load
+
+PUBLIC = "203.0.113.7"
+HOST = "admin.example.org"
+DATABASE = {"image": "postgres:16", "ports": ["5432:5432"]}
+ACME = UpdateCluster(acme=Acme(email="ops@example.org"), principal=SYSTEM)
+PROXY = UpdateCluster(ingress=IngressChanges(trust=("10.0.0.0/8",)), principal=SYSTEM)
+
+
+def stack(service, name="shop", **top):
+    return json.dumps({"name": name, "services": {"web": {"image": "web:1", **service}}, **top})
+
+
+def traefik(lines, host=HOST):
+    """Return a service with the router `a`, and further labels without their `traefik.http.`."""
+    labels = f"routers.a.rule=Host(`{host}`) services.a.loadbalancer.server.port=80 {lines}".split()
+    return {"labels": [f"traefik.http.{label}" for label in labels]}
+
+
+def route(*routes):
+    return {"x-stackd": {"route": [{"host": HOST, "port": 80, **keys} for keys in routes]}}
+
+
+async def set_up(manager, address=PUBLIC, entry="on"):
+    await manager.submit(RaiseLevel(level=FEATURE_LEVEL), replace(manager.registration(), address=address))
+    await manager.submit(UpdateNode(id=NODE, labels=pairs({ENTRY_LABEL: entry}), principal=SYSTEM))
+
+
+async def stops_of(manager, text):
+    """Return the codes for which a stack is stopped. If there are none, it is deployed, and has no hazard in `status`."""
+    spec = load(text).spec
+    plan = await manager.plan(spec)
+    if plan.refused:
+        with pytest.raises(StackdError) as refusal:
+            await manager.apply(spec)
+        assert refusal.value.message == plan.refused
+        return [violation.code for violation in plan.violations] or [plan.refused]
+    await manager.apply(spec)
+    assert not list(hazard_problems(manager.view))
+    return []
+
+
+def stops_on_new_cluster(text, *inputs, **cluster):
+    async def story(manager):
+        await set_up(manager, **cluster)
+        await manager.submit(*inputs)
+        return await stops_of(manager, text)
+
+    return play(story)
+
+
+@pytest.mark.parametrize(
+    ("service", "stops"),
+    [
+        (DATABASE, True),
+        ({"image": "docker.io/bitnami/redis:7", "ports": ["6380"]}, True),
+        ({"image": "mcr.microsoft.com/mssql/server", "ports": [{"target": 1433, "published": 1433, "mode": "host"}]}, True),
+        (DATABASE | {"ports": ["127.0.0.1:5432:5432"]}, False),
+        (DATABASE | {"ports": ["0.0.0.0:5432:5432"]}, False),
+        ({"image": "redis", "ports": ["127.0.0.1::6379"]}, False),
+        ({"image": "mongo-express", "ports": ["8081:8081"]}, False),
+        ({"image": "prometheuscommunity/postgres-exporter", "ports": ["9187:9187"]}, False),
+        ({"image": "eclipse-mosquitto", "ports": ["1883:1883"]}, False),
+        ({"image": "shop:postgres", "ports": ["5432:5432"]}, False),
+    ],
+)
+def test_port_of_a_database_needs_an_address(service, stops):
+    assert stops_on_new_cluster(stack(service)) == ["deploy.port.database"] * stops
+
+
+def test_port_of_a_database_needs_none_in_a_private_cluster():
+    assert stops_on_new_cluster(stack(DATABASE), address="192.168.1.7") == []
+
+
+def test_listed_port_is_chosen_and_a_file_that_stops_listing_it_opens_nothing():
+    async def story(manager):
+        await set_up(manager)
+        assert await stops_of(manager, stack(DATABASE, **{"x-stackd": {"public_ports": ["web:5432"]}})) == []
+        await manager.apply(load(stack(DATABASE)).spec)
+        assert [problem.code for problem in hazard_problems(manager.view)] == ["deploy.port.database"]
+
+    play(story)
+
+
+def test_port_that_is_open_already_blocks_no_other_change():
+    async def story(manager):
+        await manager.apply(load(stack(DATABASE)).spec)
+        await set_up(manager)
+        assert (await manager.apply(load(stack(DATABASE | {"image": "postgres:16.1"})).spec)).changed
+
+    play(story)
+
+
+INTERNAL = "routers.a.entrypoints=internal"
+TWIN = f"routers.b.rule=Host(`{HOST}`) routers.b.entrypoints=web"
+REDIRECT = "routers.b.middlewares=up middlewares.up.redirectscheme.scheme=https"
+OFFICE = "middlewares.office.ipallowlist.sourcerange=10.0.0.0/8"
+
+
+@pytest.mark.parametrize(
+    ("labels", "stops"),
+    [
+        (INTERNAL, True),
+        (f"{INTERNAL} routers.a.middlewares=undefined", True),
+        (f"{INTERNAL} {TWIN} {REDIRECT}", True),
+        (f"{INTERNAL} routers.b.rule=Host(`{HOST}`)&&PathPrefix(`/api`)", True),
+        ("", False),
+        ("routers.a.entrypoints=internal,websecure", False),
+        ("routers.a.entrypoints=web-insecure", False),
+        (f"{INTERNAL} routers.a.middlewares=office {OFFICE}", False),
+        (f"{INTERNAL} routers.a.middlewares=all middlewares.all.chain.middlewares=office {OFFICE}", False),
+        (f"{INTERNAL} {TWIN}", False),
+    ],
+)
+def test_router_for_an_unknown_entry_point_stops_unless_it_is_restricted_or_public_anyway(labels, stops):
+    assert stops_on_new_cluster(stack(traefik(labels)), ACME) == ["deploy.route.entry_point"] * stops
+
+
+def test_allowlist_of_another_stack_restricts_a_router():
+    async def story(manager):
+        await set_up(manager)
+        await manager.apply(load(stack({"labels": [f"traefik.http.{OFFICE}"]}, "edge")).spec)
+        assert await stops_of(manager, stack(traefik(f"{INTERNAL} routers.a.middlewares=office@docker"))) == []
+
+    play(story)
+
+
+SECURE = "routers.a.entrypoints=websecure"
+
+
+@pytest.mark.parametrize(
+    ("service", "inputs", "stops"),
+    [
+        (route({"hsts": True}), (), True),
+        (traefik(SECURE), (), True),
+        (traefik(f"{SECURE} {TWIN} {REDIRECT}"), (), True),
+        (route({"hsts": True, "host": "*.example.org"}), (ACME,), True),
+        (route({"hsts": True}), (ACME,), False),
+        (route({"hsts": True}), (PROXY,), False),
+        (route({}), (), False),
+        (route({"forward_auth": "http://sso:9091/check", "tls": "off"}), (), False),
+        (route({"tls": "own"}, {"path": "/admin", "hsts": True}), (), False),
+        (traefik(SECURE, "admin.localhost"), (), False),
+        (traefik(f"{SECURE} {TWIN}"), (), False),
+    ],
+)
+def test_https_only_route_stops_if_it_can_get_no_certificate(service, inputs, stops):
+    assert stops_on_new_cluster(stack(service), *inputs) == ["deploy.route.no_certificate"] * stops
+
+
+def test_labels_for_the_users_own_proxy_stop_nothing():
+    assert stops_on_new_cluster(stack(traefik(f"{INTERNAL} routers.a.tls=true")), entry="off") == []
+
+
+def test_source_names_all_hazards_of_a_stack_at_once():
+    async def story(manager):
+        await set_up(manager)
+        source = await PlannedSource(manager).add()
+        await source.push({"shop.yaml": stack({"volumes": ["data:/data"]}, volumes={"data": {}})})
+        service = DATABASE | traefik(f"{INTERNAL} routers.a.tls=true") | {"volumes": ["orders:/data"]}
+        with pytest.raises(StackdError) as refusal:
+            await source.push({"shop.yaml": stack(service, volumes={"orders": {}})})
+        for words in ("is a database", "entry point internal", "no certificate", "empty volume"):
+            assert words in refusal.value.message
+        assert source.images() == {"shop": "web:1"}
+
+    play(story)
+
+
+def test_source_deploys_a_stopped_route_after_the_commands_of_the_hint():
+    async def story(manager):
+        await set_up(manager)
+        source = await PlannedSource(manager).add()
+        await source.push({"shop.yaml": stack({})})
+        with pytest.raises(StackdError) as refusal:
+            await source.push({"shop.yaml": stack(route({"hsts": True}) | {"image": "web:2"})})
+        assert "--acme-email ADDRESS`, and then `stackd sync main`" in f"{refusal.value} {refusal.value.hint}"
+        await manager.submit(ACME)
+        await source.sync(force=True)
+        assert source.images() == {"shop": "web:2"}
+
+    play(story)
+
+
+def test_commit_may_bring_a_route_together_with_the_means_to_certify_it():
+    async def story(manager):
+        await set_up(manager)
+        source = await ManagedCluster(manager).add("https://git.test/ops.git", manages_cluster=True, needs_approval=True)
+        settings = "settings: {ingress: {trusted_proxies: [10.0.0.0/8]}}"
+        source.commit(
+            {"shop.yaml": stack(route({"hsts": True})), ".stackd-cluster.yaml": "settings: {ingress: {access_log: true}}"}
+        )
+        assert "no certificate" in repr(await source.plan())
+        source.commit({".stackd-cluster.yaml": settings})
+        plan = await source.plan()
+        assert (plan.refused, plan.skipped, [service.action for service in plan.services]) == ("", (), ["create"])
+
+    play(story)
+
+
+WRITER = {"volumes": ["/srv/db:/data"]}
+SHARES = {"x-stackd": {"volumes": {"shared": ["/data"]}}}
+
+
+async def first_writer(manager, service=WRITER, *, is_folder=True):
+    source = await PlannedSource(manager, "first").add()
+    await source.push({"shop.yaml": stack(service)})
+    if is_folder:
+        (task,) = manager.tasks()
+        status = replace(manager.view.status_of(task.id), data=(DataMount(name="/srv/db", target="/data"),))
+        await manager.submit(ReportTasks(node_id=NODE, statuses=(status,)))
+        assert manager.view.copies_of("/srv/db")
+    return source
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "stops"),
+    [
+        (WRITER, WRITER, True),
+        (WRITER, {"volumes": ["/srv//db/:/files"]}, True),
+        (WRITER | SHARES, WRITER, True),
+        (WRITER, WRITER | SHARES, False),
+        (WRITER, {"volumes": ["/srv/db:/data:ro"]}, False),
+        (WRITER, {"volumes": ["/srv:/data"]}, False),
+        (WRITER, WRITER | {"deploy": {"placement": {"constraints": ["node.hostname == host2"]}}}, False),
+    ],
+)
+def test_folder_that_another_source_writes_stops_a_second_writer(first, second, stops):
+    async def story(manager):
+        await first_writer(manager, first)
+        source = await PlannedSource(manager, "second").add("y")
+        source.commit({"blog.yaml": stack(second, "blog")})
+        if stops:
+            with pytest.raises(StackdError, match='/srv/db writable, although source "first" keeps data in it'):
+                await source.sync()
+        else:
+            await source.sync()
+        assert bool(source.images()) != stops
+        assert not list(hazard_problems(manager.view))
+
+    play(story)
+
+
+def test_file_and_a_folder_of_the_same_source_stop_nothing():
+    async def of_same_source(manager):
+        source = await first_writer(manager)
+        assert await stops_of(manager, stack(WRITER, "wiki")) == ["volume.other_source"]
+        await source.push({"blog.yaml": stack(WRITER, "blog")})
+        assert source.images().keys() == {"shop", "blog"}
+
+    async def with_file(manager):
+        await first_writer(manager, is_folder=False)
+        assert await stops_of(manager, stack(WRITER, "wiki")) == []
+
+    play(of_same_source)
+    play(with_file)
