@@ -17,7 +17,7 @@ from stackd.spec.load_context import SWARM_DIALECT
 def with_builds(
     settings: SourceSettings, tree: SourceTree, root_name: str, variables_in: Callable[[str], Mapping[str, str]]
 ) -> SourceSettings:
-    """Return proposed settings with `build: true` if a stack needs that, and with `build: false` for the exceptions."""
+    """Return proposed settings with `build: true` if a stack needs that, and with `build: false` for the others."""
     if not _mentions_builds(tree):
         return settings
     building = replace(settings, top=replace(settings.top, builds=True))
@@ -25,8 +25,10 @@ def with_builds(
     variables = {file.folder: variables_in(file.folder) for file in files}
     stacks = [stack for stack in needs_of_stacks(files, tree, building, variables) if stack.stack.builds]
     exceptions = [stack.spec.name for stack in stacks if stack.build_errors or _has_pipeline(stack)]
-    if len(exceptions) == len(stacks):
+    if not stacks:
         return settings
+    if len(exceptions) == len(stacks):
+        return replace(settings, top=replace(settings.top, builds=False))
     rules = {name: replace(settings.stacks.get(name, DeployRules()), builds=False) for name in exceptions}
     return replace(building, stacks={**settings.stacks, **rules})
 

@@ -207,7 +207,6 @@ def _excluding_others(
 def settings_document(settings: SourceSettings) -> dict[str, Any]:
     """Return the content of the `.stackd.yaml` for proposed settings."""
     document = {
-        **_rules_document(settings.top),
         "variables": list(settings.top.variables or ()),
         "overrides": "merge" if settings.merges_overrides else "",
         "include": list(settings.include),
@@ -215,7 +214,7 @@ def settings_document(settings: SourceSettings) -> dict[str, Any]:
         "names": dict(settings.names),
         "stacks": {name: _rules_document(one) for name, one in settings.stacks.items()},
     }
-    return {key: value for key, value in document.items() if value}
+    return _rules_document(settings.top) | {key: value for key, value in document.items() if value}
 
 
 def _rules_document(rules: DeployRules) -> dict[str, Any]:

@@ -251,15 +251,7 @@ class GitSource:
                 trees[missing] = await self._git.tree_id(self._wanted, missing)
             return bool(trees[other]) and trees[other] == trees[commit.id]
 
-        changes: dict[str, Sequence[ChangedCode]] = {}
-
-        async def code_changed_since(other: str) -> Sequence[ChangedCode]:
-            if other not in changes:  # a client that waits for the result asks again and again
-                changes[other] = await self._changed_code(other, entries, snapshot.stacks)
-            return changes[other]
-
-        has_builds = any(stack.builds and not stack.source_builds for stack in snapshot.stacks)
-        return replace(snapshot, has_files_of=has_files_of, code_changed_since=code_changed_since if has_builds else None)
+        return replace(snapshot, has_files_of=has_files_of)
 
     async def _changed_code(
         self, earlier: str, entries: Mapping[str, TreeEntry], stacks: Sequence[LoadedStack]
@@ -281,8 +273,16 @@ class GitSource:
                 kept[name, before, after] = await self._keeps_change(entries, stack, before, after)
             return kept[name, before, after]
 
+        changes: dict[str, Sequence[ChangedCode]] = {}
+
+        async def code_changed_since(other: str) -> Sequence[ChangedCode]:
+            if other not in changes:  # a commit that waits is asked about at every poll
+                changes[other] = await self._changed_code(other, entries, reading.stacks)
+            return changes[other]
+
         snapshot = replace(
             reading.snapshot(commit.id),
+            code_changed_since=code_changed_since,
             keeps_change=has_change,
             warnings=warnings,
             stacks_of=partial(self._stacks_of, entries),

@@ -139,7 +139,7 @@ class Control(DaemonHandlers):
             ActionHandlers(writer, plans, planner, sources, revisions, tags),
             DriftHandlers(writer, sealer, planner, off_loop),
             RebuildHandlers(writer, sealer, planner, off_loop, backups),
-            CommitHandlers(writer, planner, last_snapshot),
+            CommitHandlers(writer, planner),
             BuildHandlers(writer, record_image, last_snapshot),
             BuildLogHandlers(view, session_of),
             BuilderHandlers(view, session_of, builds, sources.sources_in_grace),

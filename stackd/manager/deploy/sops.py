@@ -78,10 +78,13 @@ class SopsDecryptor:
             raise SpecErrors(dict.fromkeys(problems))
         return found
 
+    def variables_of(self, stack: StackSpec, who: KeyUser, opened: OpenedFiles) -> VariableValues:
+        return VariableValues(stack.variable_files, partial(self._decrypt_cached, who, single_lines=True), opened)
+
     def _stack(self, stack: StackSpec, who: KeyUser, opened: OpenedFiles, problems: list[Problem]) -> StackSpec:
         if not stack.variable_files and not any(secret.encrypted for secret in stack.secrets):
             return stack
-        variables = VariableValues(stack.variable_files, partial(self._decrypt_cached, who, single_lines=True), opened)
+        variables = self.variables_of(stack, who, opened)
         env_files = {name for service in stack.services for name in env_file_secrets(service.task.container)}
         secrets = []
         try:
@@ -140,16 +143,17 @@ def encrypted_env_warnings(stacks: Iterable[StackSpec], decrypted: Iterable[Stac
     from stackd.security.sops.env_warnings import env_file_warnings
 
     for stack, plain in zip(stacks, decrypted, strict=True):
-        used = {
-            name
-            for service in stack.services
-            for name in env_file_secrets(service.task.container)
-            if not _reads_as_compose(service.task.container)
-        }
+        used = literal_env_files(stack)
         for secret, opened in zip(stack.secrets, plain.secrets, strict=True):
             if secret.encrypted and secret.name in used:
                 for one in env_file_warnings(opened.data, secret.encrypted):
                     yield WarningView(message=f"{one.position}: {one.message}", hint=one.hint or "")
+
+
+def literal_env_files(stack: StackSpec) -> set[str]:
+    """Return the names of the secrets that hold encrypted env files with Swarm's syntax."""
+    containers = (service.task.container for service in stack.services)
+    return {name for container in containers if not _reads_as_compose(container) for name in env_file_secrets(container)}
 
 
 def _reads_as_compose(container: ContainerSpec) -> bool:

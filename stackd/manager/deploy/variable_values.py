@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from stackd.base.errors import Position, StackdError
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.env import dotenv
-from stackd.spec.env.placeholders import fill
+from stackd.spec.env.placeholders import PLACEHOLDER, fill
 from stackd.spec.load_context import FileText
 from stackd.spec.resolve.contents import MAX_TOTAL_BYTES
 from stackd.spec.stack.objects import VariableFile
@@ -19,7 +20,15 @@ from stackd.spec.stack.objects import VariableFile
 MAX_DEPTH = 16
 """Maximum length of a chain of files in which each refers to a variable of the next."""
 
-OpenedFiles = dict[tuple[VariableFile, ...], Mapping[str, str]]
+
+class OpenedFile(NamedTuple):
+    """The variables of a decrypted file. Those in `incomplete` use an unset one."""
+
+    values: Mapping[str, str]
+    incomplete: frozenset[str]
+
+
+OpenedFiles = dict[tuple[VariableFile, ...], OpenedFile]
 """The values of the files that one request has decrypted, so that stacks share that work. A key ends with the file, after the
 earlier ones to which it may refer."""
 
@@ -31,7 +40,7 @@ class VariableValues:
         self._opened = opened
         self._files = {file.label: file for file in files}
         self._decrypt = decrypt
-        self._values: dict[str, Mapping[str, str]] = {}
+        self._values: dict[str, OpenedFile] = {}
         self._characters_left = MAX_TOTAL_BYTES
 
     def fill(self, text: str, depth: int = 0) -> str:
@@ -42,11 +51,18 @@ class VariableValues:
             raise StackdError("spec.limit.files", f"the stack's encrypted variables exceed {MAX_TOTAL_BYTES} characters in all")
         return filled
 
+    def incomplete_in(self, text: str) -> Iterator[tuple[str, str]]:
+        """Yield the file and name of each variable in `text` whose own value uses an unset one. Raises StackdError."""
+        for found in PLACEHOLDER.finditer(text):
+            file = self._files.get(found["label"])
+            if file is not None and found["name"] in self._values_of(file, 0).incomplete:
+                yield file.path, found["name"]
+
     def check_not_empty(self) -> None:
         """Raise StackdError if the stack was loaded as if an empty variable had content."""
         for file in self._files.values():
             for name in file.not_empty:
-                if not self._values_of(file, 0).get(name):
+                if not self._values_of(file, 0).values.get(name):
                     message = f"the encrypted value of {name} is empty, which `${{{name}:...}}` cannot tell without the key"
                     raise _error(file, message, f"give it a value, or write `{name}=` without quotes")
 
@@ -54,12 +70,12 @@ class VariableValues:
         file = self._files.get(found["label"])
         if file is None:
             return None
-        value = self._values_of(file, depth).get(found["name"])
+        value = self._values_of(file, depth).values.get(found["name"])
         if value is None:
             raise _error(file, f"the decrypted file doesn't set {found['name']}", "check the quotes on the lines above it")
         return value
 
-    def _values_of(self, file: VariableFile, depth: int) -> Mapping[str, str]:
+    def _values_of(self, file: VariableFile, depth: int) -> OpenedFile:
         if file.label in self._values:
             return self._values[file.label]
         if depth > MAX_DEPTH:
@@ -71,14 +87,15 @@ class VariableValues:
         self._values[file.label] = self._opened[key]
         return self._opened[key]
 
-    def _open(self, file: VariableFile, depth: int) -> Mapping[str, str]:
+    def _open(self, file: VariableFile, depth: int) -> OpenedFile:
         problems = Problems()
         outer = _Filled(dict(file.outer), lambda text: self.fill(text, depth + 1))
         values = dotenv.parse(FileText(self._decrypt(file.data, file.path), file.path), outer, problems, as_compose=True)
         for problem in problems.errors():
             line = problem.position.line if problem.position else 0
             raise _error(file, f"Compose could not read the decrypted line ({problem.code})", "correct the line", line)
-        return values
+        incomplete = frozenset(name for name, value in problems.assigned_hazards if values.get(name) == value)
+        return OpenedFile(values, incomplete)
 
 
 class _Filled(Mapping[str, str]):

@@ -100,6 +100,9 @@ def _source_gaps(live: View, trial: RebuildTrial, snapshots: Snapshots) -> Itera
         why = f"{stacks or 'it'} would not be deployed: {f'{error.position}: ' if error.position else ''}{error.message}"
         lacks_key = error.code == "secret.file.no_key"
         yield _gap(GapKind.SOURCE, name, why, EXPORT if lacks_key else error.hint or "correct it in the repository")
+    for name in sorted(trial.hazards):
+        for stop in trial.hazards[name]:
+            yield _gap(GapKind.STACK, stop.stack, f"it would be stopped: {stop.message}", stop.hint)
     for name, snapshot in snapshots.items():
         if isinstance(snapshot, SourceSnapshot) and (used := sorted(key for key, value in snapshot.variables.items() if value)):
             why = f"it takes {', '.join(used)} from the environment of the leader's daemon"

@@ -59,6 +59,7 @@ def _unset_variables(reading: CheckoutReading, stack: LoadedStack, ignored: Mapp
             message = f"${{{name}}} would be empty, because {path} doesn't set it"
             hint = f"add it with `{_edit_command(reading, path)}`, as `{name}=` if it is meant to be empty"
             yield replace(warning, code=UNAVAILABLE, message=message, hint=hint, severity="error")
+    emptied = {hazard.subject for hazard in stack.hazards}
     has_own_values = own != dotenv.VARIABLES_FILE and _has_version(reading, stack, own)
     for name in sorted(lost):
         may_be_meant = has_own_values and name not in empty  # a laptop's DEBUG is often left to its default
@@ -67,7 +68,7 @@ def _unset_variables(reading: CheckoutReading, stack: LoadedStack, ignored: Mapp
             f"${{{name}}} would be empty or its default, because git ignores the .env that sets it",
             Position(stack.file),
             f"run `{_encrypt_command(reading, stack, dotenv.VARIABLES_FILE, own)}`, and commit the result",
-            severity="error" if stack.dialect == COMPOSE_DIALECT and not may_be_meant else "warning",
+            severity="error" if name in emptied or (stack.dialect == COMPOSE_DIALECT and not may_be_meant) else "warning",
             subject=name,
         )
 

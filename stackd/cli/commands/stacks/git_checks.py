@@ -94,13 +94,14 @@ def _deployment_problems(reading: CheckoutReading, now: Instant) -> Iterator[Pro
     problems = (
         *(with_ignored_copy(reading, error) for error in errors),
         *_refusals(reading.tree, stacks, reading.environment, now),
-        *(error for stack in stacks for error in stack.hazard_errors()),
         *without_warnings_of(_hazards(reading), warnings),
         *(warning for stack in stacks for warning in missing_secret_warnings(stack)),
         *(warning for stack in stacks for warning in _host_access(stack)),
     )
-    yield from map(reading.located, problems)
-    yield from (relative_to_root(reading.folder, problem) for problem in env_file_problems(reading))
+    of_env_files = env_file_problems(reading)
+    explained = {problem.subject for problem in of_env_files if problem.code == UNAVAILABLE}  # with the file that lacks it
+    yield from (reading.located(problem) for problem in problems if problem.code != UNSET or problem.subject not in explained)
+    yield from (relative_to_root(reading.folder, problem) for problem in of_env_files)
 
 
 def _refusals(tree: GitTree, stacks: Sequence[LoadedStack], environment: NamedEnvironment, now: Instant) -> Iterator[Problem]:
@@ -113,6 +114,7 @@ def _refusals(tree: GitTree, stacks: Sequence[LoadedStack], environment: NamedEn
     conflicts = list(conflicts_between(stacks))  # admission would name only a stack's first one, and no line
     yield from (problem for _, problem in conflicts)
     yield from (problem for stack in stacks for problem in stack.unsupported_keys())
+    yield from (problem for stack in stacks for problem in cluster.hazard_errors(stack))
     reported = {name for name, _ in conflicts}
     yield from cluster.refusals([one for one in stacks if one.spec.name not in reported], environment).values()
 

@@ -113,7 +113,7 @@ def _stack_problems(stacks: Sequence[LoadedStack], environment: NamedEnvironment
     cluster = EmptyCluster(now)
     for stack in stacks:
         yield from stack.unsupported_keys()
-        yield from stack.hazard_errors()
+        yield from cluster.hazard_errors(stack)
         yield from cluster.refusals([stack], environment).values()
     yield from stack_editor_warnings(stacks)
 

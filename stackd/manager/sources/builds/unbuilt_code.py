@@ -1,96 +1,66 @@
-"""Warns that a commit has changed the code of a service, but not its image, because builds are off."""
+"""Finds the services whose code a commit changes, while nothing builds it and the commit names no other image."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 
-from stackd.api.views import WarningView
-from stackd.engine.slots.slots import is_live
-from stackd.engine.state.model import Revision, Service
+from stackd.engine.state.model import Revision
 from stackd.engine.state.sources.promotion import revisions_of
-from stackd.engine.state.values import PushedImage
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import ChangedCode, SourceSnapshot
-from stackd.images.reference import normalize_image_name
-from stackd.spec.stack import TaskSpec
-from stackd.spec.stack.image_pin import pin_of
+from stackd.spec.hazards import Hazard
+from stackd.spec.load import LoadedStack
+
+UNBUILT = "source.code.unbuilt"
 
 
-async def unbuilt_code_warnings(view: View, source: str, snapshot: SourceSnapshot, stacks: Container[str]) -> list[WarningView]:
-    """Return a warning for each image in `stacks` whose code has changed since the source's previous commit, while its services
-    still run the same build. There is none until the commit of `snapshot` is deployed.
-    """
-    if snapshot.code_changed_since is None:
-        return []
-    history = [row for row in revisions_of(view, source) if row.kind.moves_source]
-    labels = [row.label for row in history]
-    place = labels.index(snapshot.label) if snapshot.label in labels else 0
-    if place == 0:
-        return []
-    previous = history[place - 1]
-    own = history[place]
-    unbuilt: dict[str, dict[str, ChangedCode]] = defaultdict(dict)
-    for change in await snapshot.code_changed_since(previous.label):
-        if change.stack not in stacks or change.stack in own.left:
+async def unbuilt_code_hazards(view: View, source: str, snapshot: SourceSnapshot) -> dict[str, list[Hazard]]:
+    """Return the hazards by stack. Each stack is compared with the last commit that it has got, so a stop lasts."""
+    hazards: dict[str, list[Hazard]] = defaultdict(list)
+    undecided = [stack for stack in snapshot.stacks if stack.builds and _is_undecided(stack, snapshot)]
+    if not undecided or snapshot.code_changed_since is None:
+        return hazards
+    newest_first = [revision for revision in reversed(revisions_of(view, source)) if revision.kind.moves_source]
+    for stack in undecided:
+        name = stack.spec.name
+        deployed = next((revision for revision in newest_first if name not in revision.left), None)
+        if deployed is None or deployed.label == snapshot.label:
             continue
-        service = view.service_named(f"{change.stack}_{change.service}")
-        before = _spec_in(view, previous, change)
-        if service is not None and before is not None and _runs_same_build(view, service, before, own):
-            unbuilt[before.container.image][service.name] = change
-    return [_warning(view, image, changes) for image, changes in unbuilt.items()]
+        images = {service.name: service.task.container.image for service in stack.spec.services}
+        for change in await snapshot.code_changed_since(deployed.label):
+            if change.stack == name and images.get(change.service) == _image_in(view, deployed, change):
+                hazards[name].append(_hazard(change))
+    return hazards
 
 
-def _spec_in(view: View, revision: Revision, change: ChangedCode) -> TaskSpec | None:
+def _is_undecided(stack: LoadedStack, snapshot: SourceSnapshot) -> bool:
+    return snapshot.settings.rules_for(stack.spec.name, stack.file).builds is None
+
+
+def _image_in(view: View, revision: Revision, change: ChangedCode) -> str:
+    """Return the image that a service has in a revision, or "" if it isn't there."""
     for manifest in filter(None, map(view.manifests.get, revision.manifests)):
+        if manifest.stack.name != change.stack:
+            continue
         for service in manifest.stack.services:
-            if (manifest.stack.name, service.name) == (change.stack, change.service):
-                row = view.specs.get(service.spec)
-                return row.spec if row is not None else None
-    return None
+            if service.name == change.service and (row := view.specs.get(service.spec)) is not None:
+                return row.spec.container.image
+    return ""
 
 
-def _runs_same_build(view: View, service: Service, before: TaskSpec, own: Revision) -> bool:
-    """Return True unless a service has got another build than that of `before`, with the revision `own` or since."""
-    row = view.specs.get(service.submitted.spec)
-    if row is None or row.spec.container.image != before.container.image:
-        return False
-    if pin_of(before).difference(pin_of(row.spec)) is not None:
-        return False
-    pushed = _pushed_image(view, before.container.image)
-    if pushed is None:
-        return True
-    tasks = list(view.each_task_of_service(service.id))
-    has_run_before = any(pushed.pushed_at <= task.created_at < own.created_at for task in tasks)
-    has_older_tasks = any(is_live(task) and task.created_at < pushed.pushed_at for task in tasks)
-    return has_run_before or has_older_tasks
-
-
-def _has_local_image(view: View, name: str) -> bool:
-    service = view.service_named(name)
-    row = view.specs.get(service.submitted.spec) if service is not None else None
-    return row is not None and bool(row.spec.container.local_ids)
-
-
-def _pushed_image(view: View, image: str) -> PushedImage | None:
-    images = view.cluster.images if view.cluster is not None else ()
-    return next((pushed for pushed in images if pushed.name == normalize_image_name(image)), None)
-
-
-def _warning(view: View, image: str, changes: dict[str, ChangedCode]) -> WarningView:
-    services = sorted(changes)
-    paths = sorted({path for change in changes.values() for path in change.paths})
-    message = (
-        f"the commit changes code of {', '.join(services)} ({_describe(paths)}), but {image} is still the earlier build: "
-        "builds are off for this stack"
+def _hazard(change: ChangedCode) -> Hazard:
+    return Hazard(
+        code=UNBUILT,
+        subject=change.service,
+        message=f"the commit changes code of {change.service} ({_describe(change.paths)}), but nothing builds it",
+        choices=(
+            "write `build: true` in .stackd.yaml to build it",
+            "write `build: false` if something else builds it",
+            "commit a new tag with `stackd image set`",
+        ),
+        key=f"services.{change.service}.build",
     )
-    if _pushed_image(view, image) is not None:
-        hint = f"build the image, then run `stackd image push {image}` and `stackd restart {' '.join(services)}`"
-    elif _has_local_image(view, services[0]):
-        hint = f"build the image on its nodes, then run `stackd service update --override --image {image} {services[0]}`"
-    else:
-        hint = "build the image under a new tag, and commit that tag with `stackd image set`"
-    return WarningView(message=message, hint=f"set `build: true` in .stackd.yaml; or {hint}")
 
 
 def _describe(paths: Sequence[str]) -> str:

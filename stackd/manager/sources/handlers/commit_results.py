@@ -34,7 +34,6 @@ from stackd.gitops.sources.ancestry import Inheritance, descends_from, differing
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.retries import failed_services, retry_stacks
 from stackd.manager.sources.builds.bypassed_bases import bypass_warnings
-from stackd.manager.sources.builds.unbuilt_code import unbuilt_code_warnings
 from stackd.manager.sources.commit import deployable_part
 from stackd.manager.sources.handlers.retries import check_windows_open, stacks_to_retry
 from stackd.manager.sources.plans.planner import SourcePlanner
@@ -76,8 +75,7 @@ class _Search(NamedTuple):
 class CommitHandlers:
     """RPC handlers that report the result of one commit, and try it again."""
 
-    def __init__(self, writer: Writer, planner: SourcePlanner, last_snapshot: LastSnapshot = lambda _source: None) -> None:
-        self._last_snapshot = last_snapshot
+    def __init__(self, writer: Writer, planner: SourcePlanner) -> None:
         self._writer = writer
         self._planner = planner
         self._searches: dict[tuple[Source, str, tuple[str, ...]], _Search] = {}
@@ -101,8 +99,7 @@ class CommitHandlers:
             *_new_warnings(self._writer.view, source, result, caller.limit),
         ]
         bypassed = bypass_warnings(self._writer.view, source.name, result.included_in or result.commit, visible)
-        unbuilt = await self._unbuilt_warnings(source, result, request, caller)
-        result = replace(result, warnings=(*warnings, *bypassed, *unbuilt), remains=_remains(self._writer.view, result, caller))
+        result = replace(result, warnings=(*warnings, *bypassed), remains=_remains(self._writer.view, result, caller))
         if caller.limit is None:
             return result
         access = LimitedAccess(self._writer.view, caller.limit)  # the upstream's stacks may be outside the limit
@@ -118,17 +115,6 @@ class CommitHandlers:
             services=tuple(filter(access.owns_service, result.services)),
             service_results=tuple(service for service in result.service_results if caller.limit.covers(service.stack)),
         )
-
-    async def _unbuilt_warnings(
-        self, source: Source, result: CommitResultView, request: CommitResultRequest, caller: Caller
-    ) -> list[WarningView]:
-        snapshot = self._last_snapshot(source.name)
-        if snapshot is None or snapshot.label != (result.included_in or result.commit):
-            return []
-        stacks = set(request.stacks or snapshot.stack_names())
-        if caller.limit is not None:
-            stacks = set(filter(caller.limit.covers, stacks))
-        return await unbuilt_code_warnings(self._writer.view, source.name, snapshot, stacks)
 
     @handles(RETRY_COMMIT)
     async def retry(self, request: CommitResultRequest, caller: Caller) -> Retried:

@@ -29,8 +29,11 @@ from stackd.manager.deploy.environments import deploy_environment
 from stackd.manager.deploy.route_networks import with_route_networks
 from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
+from stackd.manager.views.hazards.definitions import written_definition
+from stackd.manager.views.hazards.finders import hazards_of
 from stackd.spec.cluster_file.read import ClusterFile
 from stackd.spec.env.encrypted import split_key
+from stackd.spec.hazards import distinct
 from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
 from stackd.spec.stack import External, ExternalKind, NetworkSpec, StackSpec
@@ -96,6 +99,11 @@ class EmptyCluster:
             if len(others) == len(entries):
                 return problems
             entries = others
+
+    def hazard_errors(self, stack: LoadedStack) -> list[Problem]:
+        """Return an error for each hazard that a stack has in any cluster."""
+        hazards = distinct((*stack.hazards, *hazards_of(self._store.view, written_definition(stack.spec, _SOURCE))))
+        return [stack.error_of(hazard) for hazard in hazards]
 
     def refusals(
         self,

@@ -9,8 +9,9 @@ from stackd.base.ids import SpecDigest
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.view import View
+from stackd.spec.compose.keys import effective_task
 from stackd.spec.names import scoped
-from stackd.spec.stack import ServiceSettings, TaskSpec
+from stackd.spec.stack import ServiceSettings, StackSpec, TaskSpec
 
 
 class DefinedService(NamedTuple):
@@ -38,6 +39,12 @@ def definition_of(view: View, manifest: StackManifest, new_specs: Mapping[SpecDi
         if row is not None:
             services.append(DefinedService(service.name, row.spec, service.settings))
     return Definition(manifest.name, manifest.owner.source, tuple(services))
+
+
+def written_definition(stack: StackSpec, source: str) -> Definition:
+    """Return the definition in a loaded stack file, for a caller that doesn't deploy it."""
+    services = tuple(DefinedService(service.name, effective_task(service), service.settings) for service in stack.services)
+    return Definition(stack.name, source, services, stack.has_public_ports)
 
 
 def running_definition(view: View, name: str) -> Definition:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from stackd.spec.hazards import distinct
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import FileText, LoadContext
 from tests.support.builders.spec import DictFiles, load
@@ -54,8 +55,8 @@ def test_each_user_of_an_anchor_has_the_hazard_but_it_is_reported_once():
     text = "name: shop\nx-env: &env {A: '${X}'}\nservices: {a: {image: a, environment: *env}, b: {image: b, environment: *env}}"
     loaded = load(text, files={}, environment={})
     assert [hazard.key for hazard in loaded.hazards] == ["services.a.environment.A", "services.b.environment.A"]
-    (error,) = loaded.hazard_errors()
-    assert "write ${X:-} if empty is meant" in error.hint
+    (reported,) = distinct(loaded.hazards)
+    assert "write ${X:-} if empty is meant" in reported.hint
 
 
 @pytest.mark.parametrize(

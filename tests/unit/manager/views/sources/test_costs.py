@@ -13,7 +13,7 @@ from tests.support.builders.planned_source import app
 from tests.support.builders.team import ROLLS_BACK
 from tests.unit.manager.auth.stack_limits_support import CI
 
-UNSET = "environment: {PASSWORD: '${ROOT_PASSWORD}'}"
+DESKTOP = "environment: {URL: 'http://host.docker.internal'}"
 WORKER = "  worker: {image: 'app:1'}\n"
 
 
@@ -41,15 +41,15 @@ def test_result_names_removed_stacks_and_services(tell):
 
 def test_warning_belongs_only_to_the_commit_that_has_brought_it(tell):
     async def story(team):
-        commit = await team.push(blog=app("app:2", UNSET))
-        assert (await team.run("sync main --wait", 0)).count('"ROOT_PASSWORD" is not set') == 1
+        commit = await team.push(blog=app("app:2", DESKTOP))
+        assert (await team.run("sync main --wait", 0)).count("uses host.docker.internal") == 1
         assert "new warnings" in status_text(team)
-        assert "ROOT_PASSWORD" not in status_text(team)
-        assert "ROOT_PASSWORD" not in await team.wait(commit, 0, user=CI)
-        later = await team.push(blog="# a comment moves the line\n" + app("app:3", UNSET))
+        assert "host.docker.internal" not in status_text(team)
+        assert "host.docker.internal" not in await team.wait(commit, 0, user=CI)
+        later = await team.push(blog="# a comment moves the line\n" + app("app:3", DESKTOP))
         assert "warning" not in await team.wait(later, 0)
         assert status_text(team) == "all services have converged"
-        assert "ROOT_PASSWORD" in await team.wait(commit, 0)
+        assert "host.docker.internal" in await team.wait(commit, 0)
 
     tell(story)
 
