@@ -22,7 +22,7 @@ def test_each_set_of_labels_routes_and_protects_the_service(tmp_path):
 
     with operator_of(tmp_path) as user:
         user.words.clear()
-        user.resolve("shop.example.org", "shop-web.example.org")
+        user.resolve("shop.example.org", "shop.test", "shop-web.example.org")
         user.image("web:1", f"mkdir -p /tmp/www/api; echo the api >/tmp/www/api/index.html; {serving('the root' * 500)}")
         user.type("stackd node update --entry on self")
 
@@ -39,9 +39,9 @@ def test_each_set_of_labels_routes_and_protects_the_service(tmp_path):
         expect("shop.example.org/api/", "the root")
         expect(f"{OUTSIDER} shop.example.org/api/", "http/1.1 403")
 
-        label(PAGE["caddy-docker-proxy"].yaml)
-        expect(f"{OUTSIDER} shop.example.org/", "the root")
-        expect("shop.example.org/", "content-encoding: gzip")
+        label(PAGE["caddy-docker-proxy"].yaml | {"caddy": "shop.test"})  # a name that the cluster can certify itself
+        expect(f"{OUTSIDER} -k https://shop.test/", "the root")
+        expect("-k https://shop.test/", "content-encoding: gzip")
 
         user.follow(PAGE["A default rule"])
         label({"traefik.http.services.web.loadbalancer.server.port": "8000"})

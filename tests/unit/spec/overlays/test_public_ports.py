@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.base.errors import SpecErrors
 from stackd.spec.files import DictFiles
@@ -40,12 +41,12 @@ def codes(stack):
 def test_port_is_closed_until_it_is_listed(port, closed):
     (service,) = load([port], "").spec.services
     assert (service.task.ports, service.settings.closed_ports) == ((), (closed,))
-    assert load([port], f"['app:{closed}']").spec == load([port]).spec
+    assert load([port], f"['app:{closed}']").spec == replace(load([port]).spec, has_public_ports=True)
 
 
 @pytest.mark.parametrize("address", ["127.0.0.1", "127.8.0.1", "[::1]"])
 def test_loopback_port_is_unaffected(address):
-    assert load([f"{address}:80:80"], "[]").spec == load([f"{address}:80:80"]).spec
+    assert load([f"{address}:80:80"], "[]").spec == replace(load([f"{address}:80:80"]).spec, has_public_ports=True)
 
 
 def test_entry_opens_only_its_own_service_protocol_and_numbers():
