@@ -601,6 +601,7 @@ SHAPES = {
             task_history=1,
             **_USUAL_DATABASE,
         ),
+        _small("database-by-hand", "update-good update-crash sync readme scale-by-hand", **_USUAL_DATABASE),
         _small(
             "restored",
             "restore-cluster unpullable kill-task new-leader",

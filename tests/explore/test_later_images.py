@@ -1,5 +1,6 @@
 """Undoing drift and restoring the cluster don't ask for an earlier image, so they don't start one on later data."""
 
+import json
 import re
 from contextlib import contextmanager
 from dataclasses import replace
@@ -11,7 +12,7 @@ from stackd.api.rpc.method import Empty
 from tests.explore.operations import commit
 from tests.explore.run import Step
 from tests.explore.search import replay, simulation
-from tests.explore.shapes import ANONYMOUS, DATABASE, FOLDER, SHAPES, SOURCE, STACK, WEB, Build
+from tests.explore.shapes import ANONYMOUS, DATABASE, FOLDER, NESTED, SHAPES, SOURCE, STACK, WEB, Build
 from tests.explore.terminal import enter
 
 LATER_DATA = "volume.later_data"
@@ -70,6 +71,14 @@ def test_a_sync_keeps_the_image_that_has_opened_the_data_and_says_so(mount, opti
         story.take_way_back()
         assert story.running() == [0]
         assert story.problems() == []
+
+
+def test_a_plan_shows_the_kept_image_as_a_difference():
+    with story_of("database") as story:
+        story.step("update-good")
+        output = " ".join(story.enter(f"plan --source {SOURCE}").output.split())
+        assert "the deployment leaves it as it is" in output
+        assert f"a sync doesn't return {WEB}" in output
 
 
 def test_a_sync_undoes_any_other_change_to_a_database():
@@ -210,6 +219,7 @@ def test_a_restored_cluster_starts_the_same_image_with_its_earlier_settings():
 @pytest.mark.parametrize(
     ("scenario", "check"),
     [
+        ("database-by-hand update-good sync", "stackd.engine.admit.commands.releases.kept_images.later_images"),
         ("restored good restore-cluster", "stackd.engine.admit.commands.volumes.data_reports.learn_last_writers"),
     ],
 )
@@ -217,3 +227,17 @@ def test_the_search_finds_old_code_on_newer_data_only_without_the_check(scenario
     assert replay(scenario, checks_invariants=False) == {}
     monkeypatch.setattr(check, lambda *_: [])
     assert any(rule.startswith("7: ") for rule in replay(scenario, checks_invariants=False))
+
+
+@pytest.mark.parametrize(
+    ("old_mount", "image", "is_held"), [(FOLDER, "web", True), (NESTED, "web", True), (FOLDER, "db", False)]
+)
+def test_a_renamed_stack_waits_while_the_same_program_still_runs_on_its_folder(old_mount, image, is_held):
+    with story_of("database", data_mount=old_mount) as story:
+        run = story.run
+        service = run.world.program(image, Build(1)) | {"volumes": [FOLDER]}
+        files = {"store/stack.yaml": json.dumps({"services": {"web": service}}), ".stackd.yaml": "prune_limit: 0"}
+        run.world.push(files)
+        command = story.enter(f"sync {SOURCE}")
+        assert ("would use folder /srv/db while app_web still runs on it" in " ".join(command.output.split())) is is_held
+        assert ("store_web" in run.world.definitions) is not is_held

@@ -17,12 +17,15 @@ from typing import NamedTuple
 from stackd.api.views import WarningView
 from stackd.base.ids import ManifestDigest
 from stackd.engine.admit.inputs import Rejected
+from stackd.engine.slots.slots import spec_of
+from stackd.engine.slots.volumes.data_guard import returning_service
 from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.releases.history import release_histories
 from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes, writable_folders
+from stackd.engine.state.volumes.service_data import Data, ServiceData
 from stackd.engine.state.volumes.slot_volumes import is_slot_of, kept_copies
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.hazards import Hazard
@@ -112,9 +115,9 @@ def changes_volumes(view: View, prepared: PreparedStacks) -> bool:
 
 
 def contested_volumes(view: View, prepared: PreparedStacks, lingering: Collection[str]) -> list[tuple[VolumeUse, VolumeUse]]:
-    """Return the (old, new) uses of each volume that `prepared` starts to mount while a stack in `lingering` still runs on it.
+    """Return the (old, new) uses of the data that `prepared` starts to mount while a stack in `lingering` still runs on it.
 
-    That happens if a renamed stack keeps its volume, but the removal of the old stack has to wait.
+    That happens if a renamed stack keeps its data, but the removal of the old stack has to wait.
     """
     if not lingering:
         return []
@@ -122,7 +125,30 @@ def contested_volumes(view: View, prepared: PreparedStacks, lingering: Collectio
     held = {use.volume: use for use in present if use.stack in lingering}
     known = {(use.service, use.volume) for use in present}
     new = (use for use in _wanted_uses(view, prepared) if (use.service, use.volume) not in known)
-    return [(held[use.volume], use) for use in new if use.volume in held]
+    return [*((held[use.volume], use) for use in new if use.volume in held), *_contested_folders(view, prepared, lingering)]
+
+
+def _contested_folders(
+    view: View, prepared: PreparedStacks, lingering: Collection[str]
+) -> Iterator[tuple[VolumeUse, VolumeUse]]:
+    """Yield the new services that would run a lingering one's program on its folder. Other programs may share a folder."""
+    services = (service for stack in lingering for service in view.services_of_stack(stack) if not service.removing)
+    held = [found for service in services for found in _folder_uses(view, service, spec_of(view, service.spec))]
+    specs = {row.digest: row for row in prepared.specs}
+    for stack in prepared.manifests if held else ():
+        for wanted in stack.services:
+            service = returning_service(view, stack.name, wanted)
+            row = specs.get(wanted.spec) or view.specs.get(wanted.spec)
+            if row is None or not service.removing:
+                continue
+            for new, data in _folder_uses(view, service, row.spec):
+                yield from ((old, new) for old, other in held if old.repository == new.repository and data.overlaps(other))
+
+
+def _folder_uses(view: View, service: Service, spec: TaskSpec) -> Iterator[tuple[VolumeUse, Data]]:
+    for data in ServiceData.of(view, service, spec).exclusive:
+        if data.path:
+            yield VolumeUse(data.path, data.path, data.mount.target, service.stack, service.name, repository_of(spec)), data
 
 
 def replacement_hazards(orphans: Iterable[OrphanedVolume], source: str, abandoned: Collection[str]) -> dict[str, list[Hazard]]:
@@ -189,9 +215,10 @@ def contest_refusal(old: VolumeUse, new: VolumeUse, source: str) -> Rejected:
     """Return the refusal of a commit whose service would mount a volume that is still used by a stack whose removal is waiting
     for approval.
     """
+    kind = "folder" if "/" in new.volume else "volume"
     return Rejected(
         code="volume.in_use",
-        message=f"the commit is waiting: {new.service} would use volume {new.volume} while {old.service} still runs on it",
+        message=f"the commit is waiting: {new.service} would use {kind} {new.volume} while {old.service} still runs on it",
         hint=f"run `stackd sync {source} --approve-prune` to remove the stack {old.stack} in the same deployment",
     )
 

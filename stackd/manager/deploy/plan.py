@@ -25,6 +25,7 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import drafting
 from stackd.engine.state.model import Service
+from stackd.engine.state.model.data_writers import DataWriters
 from stackd.engine.state.model.outcomes import Cause
 from stackd.engine.state.releases.base_version import base_version
 from stackd.engine.state.services.executor_choice import chosen_executor
@@ -61,6 +62,7 @@ from stackd.manager.views.services.runs import planned_times
 from stackd.manager.views.stacks.warnings import warnings_of
 from stackd.manager.views.volumes.data_warnings import planned_data_warnings
 from stackd.manager.views.volumes.host_groups import placement_warnings
+from stackd.manager.views.volumes.later_images import kept_image_problems
 from stackd.manager.views.volumes.layer_files import layer_warnings
 from stackd.manager.views.volumes.shared_files import planned_file_warnings
 from stackd.manager.views.volumes.volume_options import changed_option_warnings
@@ -152,6 +154,7 @@ def make_plan(
             *orphan_warnings(orphans),
             *hazard_warnings(after, (stack.name for stack in (touched if command.source else command.stacks))),
             *rejected_value_warnings(after, (stack.name for stack in touched), command.label),
+            *(WarningView(message=one.why, hint=one.next) for one in kept_image_problems(states.submitted, stacks)),
             *_rename_warnings(services),
             *kept_object_warnings(before, states.submitted, stacks),
             *planned_port_warnings(before, after, (stack.name for stack in touched)),
@@ -183,6 +186,9 @@ def _as_defined(submitted: Store, stage: StageContent, command: AnyDeployment) -
     with drafting(submitted.view, submitted.view.now, CountedEntropy(b"files")) as draft:
         effective = effective_deployment(draft, command)
         kept = {*effective.held, *effective.drifted}
+        for problem in kept_image_problems(submitted.view, command.stack_names):
+            draft.delete(DataWriters, problem.subject)  # without its record, the service gets the image of its file
+            kept.add(problem.stack)
         stacks = tuple(one for one in command.stacks if one.name in kept)
         if not stacks:
             return submitted.view

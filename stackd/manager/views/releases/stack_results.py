@@ -18,7 +18,7 @@ from stackd.engine.state.releases.expired import history_around
 from stackd.engine.state.values import FailureEvidence, RevisionState
 from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
-from stackd.manager.views.volumes.later_images import explain_kept_images
+from stackd.manager.views.volumes.later_images import kept_image_problems
 
 
 class Finding(NamedTuple):
@@ -89,8 +89,8 @@ def stack_result(view: View, stack: str, history: Sequence[Release], revision: R
         if wanted.replaced_at:
             return OVERTAKEN
         message = f"{wanted.stack} was changed by hand"
-        if kept := explain_kept_images(view, wanted.stack):
-            message += f": {kept}"
+        for problem in kept_image_problems(view, [wanted.stack]):
+            message += f"; {problem.why}; {problem.next}"
         return Finding(CommitState.SUPERSEDED, message)
     if state is RevisionState.ROLLING:
         return progress(view, (wanted.stack,))

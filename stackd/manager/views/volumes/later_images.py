@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from stackd.api.views import ACT, KNOW, ProblemView
 from stackd.engine.slots.slots import spec_of
@@ -21,6 +21,14 @@ def later_image_problems(view: View) -> Iterator[ProblemView]:
     for record in view.data_writers.values():
         if problem := later_image_problem(view, record.stack, record.service):
             yield problem
+
+
+def kept_image_problems(view: View, stacks: Collection[str]) -> list[ProblemView]:
+    """Return the problems of the services in `stacks` that a sync leaves as they are."""
+    wanted = set(stacks)
+    records = (record for record in view.data_writers.values() if record.stack in wanted)
+    problems = (later_image_problem(view, record.stack, record.service) for record in records)
+    return [problem for problem in problems if problem is not None and problem.kind == "by-hand"]
 
 
 def later_image_problem(view: View, stack: str, name: str) -> ProblemView | None:
@@ -91,12 +99,3 @@ def way_back(view: View, service: Service, image: str) -> str:
     """Return the way to ask for an image although later code has opened the data."""
     override = " --override" if source_of(view, service.stack) else ""
     return f"to start {image} on that data, run `stackd service update {service.name} --image {shlex.quote(image)}{override}`"
-
-
-def explain_kept_images(view: View, stack: str) -> str:
-    """Return why a sync leaves services of a stack as they are, with the ways out, or ""."""
-    manifest = current_manifest(view, stack)
-    if manifest is None:
-        return ""
-    problems = (later_image_problem(view, stack, view.full_service_name(stack, wanted.name)) for wanted in manifest.services)
-    return "; ".join(f"{problem.why}; {problem.next}" for problem in problems if problem is not None)
