@@ -14,6 +14,7 @@ SCENARIOS = (
     "needs partner-typo urgent +new-leader good",
     "needs-paused only-partner-crash new-leader git-revert",
     "group partner-typo new-leader both-good",
+    "group both-crash new-leader partner-typo",
 )
 
 BUGS = {

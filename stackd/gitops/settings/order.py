@@ -39,6 +39,7 @@ def order_changes(
     one needs goes first, and a need against a `given` edge delays nothing.
     """
     graph: defaultdict[str, list[str]] = defaultdict(list)
+    given = [edge for edge in given if edge.stack in ready]  # a stuck stack waits for something else first
     for edge in given:
         graph[edge.stack].append(edge.other)
     waits: dict[tuple[str, str], Edge] = {}
@@ -56,7 +57,7 @@ def order_changes(
     has_grown = True
     while has_grown:
         waiting = {stack for stack, _ in waits}.union(stuck)
-        following = [edge for edge in given if edge.stack in ready - waiting and edge.other in waiting]
+        following = [edge for edge in given if edge.stack not in waiting and edge.other in waiting]
         waits |= {(edge.stack, edge.other): edge for edge in following}
         has_grown = bool(following)
         for group in members:

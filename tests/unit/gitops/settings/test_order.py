@@ -24,9 +24,9 @@ def test_without_a_stuck_stack_every_change_gets_its_turn(edges, groups, uses):
         pending = waiting
 
 
-@given(needs, groups, stacks)
-def test_no_member_of_a_group_goes_while_another_is_stuck(edges, groups, stuck):
-    waiting = {wait.stack for wait in order_changes(STACKS - {stuck}, {stuck}, edges, groups)}
+@given(needs, groups, needs, stacks)
+def test_no_member_of_a_group_goes_while_another_is_stuck(edges, groups, uses, stuck):
+    waiting = {wait.stack for wait in order_changes(STACKS - {stuck}, {stuck}, edges, groups, uses)}
     assert all(group - {stuck} <= waiting for group in groups if stuck in group)
 
 
