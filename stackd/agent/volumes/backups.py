@@ -1,8 +1,9 @@
 """Backs up and restores the volumes of a node.
 
 A backup has two passes. The first reads the volume while it is in use, which may take hours. The second reads the changes while
-its tasks are paused or stopped, and is skipped if the first found no change since the last backup. A restore writes to a new
-directory and swaps it in atomically, so the volume is never half restored and its old content is kept.
+its tasks are paused or stopped, and is skipped if the first found no change since the last backup. Volumes that are backed up
+together share that pause. A restore writes to a new directory and swaps it in atomically, so the volume is never half restored
+and its old content is kept.
 """
 
 from __future__ import annotations
@@ -13,8 +14,8 @@ import os
 import shutil
 import stat
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, closing, contextmanager, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Protocol
@@ -94,39 +95,44 @@ class VolumeBackupRunner:
 
     async def back_up(self, restic: Restic, order: BackUp, report: ReportProgress) -> BackupResult:
         """Back up a volume or a host folder. Raises StackdError, also if the pre-backup command fails."""
-        async with self._opened(order) as folder:
-            tags = (f"{NODE_TAG_PREFIX}{self._hostname()}", *order.tags)
-            on_progress = _progress_callback(report, "reading the volume")
-            exclude = RESTORE_LEFTOVERS if is_folder(order.volume) else ""
-            read = partial(restic.back_up, folder, order.label, exclude=exclude)
-            if order.before:
+        (made,) = await self.back_up_together(restic, [order], report)
+        return made
+
+    async def back_up_together(
+        self, restic: Restic, orders: Sequence[BackUp], report: ReportProgress
+    ) -> tuple[BackupResult, ...]:
+        """Back up volumes and host folders in one pause, or after one pre-backup command. Raises StackdError."""
+        names = [order.volume for order in orders]
+        on_progress = _progress_callback(report, "reading the volume")
+        async with AsyncExitStack() as opened:
+            folders = {order.volume: await opened.enter_async_context(self._opened(order)) for order in orders}
+
+            async def read(order: BackUp, parent: str, *tags: str, is_held: bool = False) -> SnapshotResult:
+                all_tags = (f"{NODE_TAG_PREFIX}{self._hostname()}", *order.tags, *tags)
+                exclude = RESTORE_LEFTOVERS if is_folder(order.volume) else ""
+                copy = partial(restic.back_up, folders[order.volume], order.label, all_tags, parent, exclude=exclude)
+                return await copy() if is_held else await copy(low_priority=True, on_progress=on_progress)
+
+            if orders[0].before:
                 report("running the pre-backup command")
-                errors = await self._run_pre_backup_command(order)
-                await self._inventory.check([order.volume])  # its disk may have gone meanwhile
-                made = await read((*tags, CONSISTENT_TAG), order.parent, low_priority=True, on_progress=on_progress)
-                return replace(_result(made, 0, 0.0), before_errors=errors)
-            first = await read(tags, order.parent, low_priority=True, on_progress=on_progress)
-            if not first.changed:
-                return _result(first, 0, 0.0)
-            await self._inventory.check([order.volume])  # its disk may have gone meanwhile
+                errors = await self._run_pre_backup_command(orders)
+                await self._inventory.check(names)  # a disk may have gone meanwhile
+                dumps = [await read(order, order.parent, CONSISTENT_TAG) for order in orders]
+                return tuple(replace(_result(made, 0, 0.0), before_errors=errors) for made in dumps)
+            firsts = [(order, await read(order, order.parent)) for order in orders]
+            if not any(first.changed for _, first in firsts):
+                return tuple(_result(first, 0, 0.0) for _, first in firsts)
+            await self._inventory.check(names)  # a disk may have gone meanwhile
             begun = time.monotonic()
-            async with self._quiesced(order, report):
-                try:
-                    async with asyncio.timeout(FINAL_PASS_TIMEOUT_SECONDS):
-                        with restic.urgently():
-                            second = await read((*tags, CONSISTENT_TAG), first.snapshot)
-                except TimeoutError:
-                    reason = (
-                        f"copying the volume's last changes took longer than {FINAL_PASS_TIMEOUT_SECONDS:.0f} s, "
-                        "which is the longest that a backup may pause or stop tasks"
-                    )
-                    raise StackdError("backup.held_too_long", reason, retry=Retry.LATER) from None
+            async with self._quiesced(orders, report), _final_pass(restic):
+                seconds = [await read(order, first.snapshot, CONSISTENT_TAG, is_held=True) for order, first in firsts]
             held = time.monotonic() - begun
-            try:
-                await restic.forget(first.snapshot)
-            except StackdError as error:  # the incomplete snapshot is ignored, and pruned later
-                log.info("failed to remove a backup's preliminary snapshot: volume=%s error=%s", order.volume, error.message)
-            return _result(second, first.added_bytes, held)
+            for order, first in firsts:
+                try:
+                    await restic.forget(first.snapshot)
+                except StackdError as error:  # the incomplete snapshot is ignored, and pruned later
+                    log.info("failed to remove a preliminary snapshot: volume=%s error=%s", order.volume, error.message)
+            return tuple(_result(second, first.added_bytes, held) for (_, first), second in zip(firsts, seconds, strict=True))
 
     @asynccontextmanager
     async def back_up_for_move(self, restic: Restic, order: BackUp, report: ReportProgress) -> AsyncIterator[BackupResult]:
@@ -167,28 +173,40 @@ class VolumeBackupRunner:
         return folder
 
     @asynccontextmanager
-    async def _quiesced(self, order: BackUp, report: ReportProgress) -> AsyncIterator[None]:
-        """Pause or stop the tasks that use the volume, so that nothing writes to it inside the block."""
-        async with self._locks.lock_volume(order.volume, order.held_stacks):
-            if order.stops:
+    async def _quiesced(self, orders: Sequence[BackUp], report: ReportProgress) -> AsyncIterator[None]:
+        """Pause or stop the tasks that use the volumes, so that nothing writes to them inside the block."""
+        async with AsyncExitStack() as locks:
+            for order in orders:
+                await locks.enter_async_context(self._locks.lock_volume(order.volume, order.held_stacks))
+            if orders[0].stops:
                 report("waiting for the volume's tasks to stop", stops=True)
-                await self._locks.wait_unused(order.volume, order.held_stacks)
+                for order in orders:
+                    await self._locks.wait_unused(order.volume, order.held_stacks)
                 yield
                 return
-            users = self._locks.users_of(order.volume, order.held_stacks)
-            if any(runner.status.state is TaskState.STARTING for runner in users):
+            users = {
+                one.assignment.id: one for order in orders for one in self._locks.users_of(order.volume, order.held_stacks)
+            }
+            if any(runner.status.state is TaskState.STARTING for runner in users.values()):
                 reason = "a task that uses the volume is still starting"
                 raise StackdError("backup.volume.busy", reason, retry=Retry.LATER)
             report("reading recent changes while the volume's tasks are paused")
-            async with self._paused_tasks.paused([runner for runner in users if _runs(runner)]):
+            async with self._paused_tasks.paused([runner for runner in users.values() if _runs(runner)]):
                 yield
 
-    async def _run_pre_backup_command(self, order: BackUp) -> str:
+    def _task_for_command(self, orders: Sequence[BackUp]) -> TaskRunner | None:
+        """Return the running task that mounts most of the volumes. Jobs come last."""
+        users: list[TaskRunner] = []
+        for order in orders:
+            running = filter(_runs, self._locks.users_of(order.volume, order.held_stacks))
+            access = order.access  # other stacks may mount a host folder too
+            users += (runner for runner in running if access is None or runner.assignment.service_id == access.service)
+        return min(users, key=lambda one: (one.assignment.desired is TaskState.COMPLETE, -users.count(one)), default=None)
+
+    async def _run_pre_backup_command(self, orders: Sequence[BackUp]) -> str:
         """Run the command and return its error output, which is the only sign of a failure inside a pipe."""
-        users = filter(_runs, self._locks.users_of(order.volume, order.held_stacks))
-        if (access := order.access) is not None:  # other stacks may mount a host folder too
-            users = filter(lambda one: one.assignment.service_id == access.service, users)
-        runner = min(users, key=lambda one: one.assignment.desired is TaskState.COMPLETE, default=None)  # jobs last
+        command = orders[0].before
+        runner = self._task_for_command(orders)
         if runner is None:
             hint = "start the service, or remove the pre-backup command"
             raise StackdError(
@@ -196,9 +214,9 @@ class VolumeBackupRunner:
                 "cannot run the pre-backup command: no task that uses the volume is running on this node",
                 hint=hint,
             )
-        mask = output_mask(order.before, runner.spec.container.env, runner.secret_values())
+        mask = output_mask(command, runner.spec.container.env, runner.secret_values())
         output = {STDOUT: OutputTail(), STDERR: OutputTail()}
-        running = await runner.controller.run(ExecCommand(argv=("sh", "-c", order.before)))
+        running = await runner.controller.run(ExecCommand(argv=("sh", "-c", command)))
         try:
             async with asyncio.timeout(PRE_BACKUP_TIMEOUT_SECONDS):
                 async for stream, data in running.output():
@@ -321,6 +339,21 @@ class VolumeBackupRunner:
             yield
         finally:
             self._busy.discard(volume)
+
+
+@asynccontextmanager
+async def _final_pass(restic: Restic) -> AsyncIterator[None]:
+    """Hurry restic inside the block, and raise StackdError if that holds tasks for too long."""
+    try:
+        async with asyncio.timeout(FINAL_PASS_TIMEOUT_SECONDS):
+            with restic.urgently():
+                yield
+    except TimeoutError:
+        reason = (
+            f"copying the volume's last changes took longer than {FINAL_PASS_TIMEOUT_SECONDS:.0f} s, "
+            "which is the longest that a backup may pause or stop tasks"
+        )
+        raise StackdError("backup.held_too_long", reason, retry=Retry.LATER) from None
 
 
 def _runs(runner: TaskRunner) -> bool:

@@ -18,6 +18,7 @@ from stackd.api.agent.volumes import (
     AddPointer,
     BackUp,
     BackupResult,
+    BackUpTogether,
     ExpireSnapshots,
     ListSnapshots,
     OpenRepository,
@@ -103,6 +104,9 @@ class VolumeRequestHandler:
                     return VolumeReport(
                         number=number, is_over=True, made=await self._backups.back_up(restic, work, report_progress)
                     )
+                case BackUpTogether():
+                    results = await self._backups.back_up_together(restic, work.orders, report_progress)
+                    return VolumeReport(number=number, is_over=True, made_together=results)
                 case Restore():
                     size, kept = await self._backups.restore(restic, work, report_progress)
                     made = BackupResult(snapshot=work.snapshot, size_bytes=size, added_bytes=0, held_ns=Duration(0))

@@ -7,11 +7,15 @@ from stackd.backup.snapshots import Snapshot
 from stackd.base.ids import ServiceId
 from stackd.base.records import Record
 from stackd.base.time import Duration
+from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.values.data_identity import DataIdentity
 from stackd.spec.stack import Keep, Mount
 
 BACKUP_FEATURE = "backup:restic"
 """Feature flag by which a node tells managers that restic is installed, and that its agent can back up and restore volumes."""
+
+BACKS_UP_TOGETHER_FEATURE = SPEC_FEATURES[13]
+"""Feature flag of the nodes that know `BackUpTogether`."""
 
 
 class OpenRepository(Record, tag="open-repository"):
@@ -56,6 +60,12 @@ class BackUp(Record, tag="back-up"):
     access: FolderAccess | None = None
     held_stacks: tuple[str, ...] | None = None
     """If set, the tasks of other stacks are neither paused, nor awaited, nor kept from starting."""
+
+
+class BackUpTogether(Record, tag="back-up-together"):
+    """Request to back up several volumes at one moment. The orders agree in `before`, `stops` and `held_stacks`."""
+
+    orders: tuple[BackUp, ...]
 
 
 class Restore(Record, tag="restore"):
@@ -115,7 +125,7 @@ class VolumeRequest(Record, tag="volume-request"):
 
     number: int = 0
     repository: Repository | None = None
-    work: OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots | AddPointer | None = None
+    work: OpenRepository | ListSnapshots | BackUp | BackUpTogether | Restore | ExpireSnapshots | AddPointer | None = None
 
 
 class VolumeReport(Record, tag="volume-report"):
@@ -135,6 +145,8 @@ class VolumeReport(Record, tag="volume-report"):
     code: str = ""
     error: str = ""
     hint: str = ""
+    made_together: tuple[BackupResult, ...] = ()
+    """The results of `BackUpTogether`, in its order."""
 
 
 class RemoveVolumes(Record, tag="remove-volumes"):

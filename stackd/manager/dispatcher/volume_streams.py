@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Callable
 from stackd.api.agent.volumes import (
     AddPointer,
     BackUp,
+    BackUpTogether,
     ExpireSnapshots,
     ListSnapshots,
     OpenRepository,
@@ -18,7 +19,7 @@ from stackd.backup.repository import Repository
 from stackd.base.errors import StackdError
 from stackd.manager.dispatcher.requests import RequestTable
 
-VolumeOperation = OpenRepository | ListSnapshots | BackUp | Restore | ExpireSnapshots | AddPointer
+VolumeOperation = OpenRepository | ListSnapshots | BackUp | BackUpTogether | Restore | ExpireSnapshots | AddPointer
 
 
 class VolumeOperations(RequestTable[VolumeReport]):

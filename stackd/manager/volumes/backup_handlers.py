@@ -155,7 +155,7 @@ class BackupHandlers:
             await self._command(
                 RecordAction(kind="volume.command", subject=copy.name, message=text, principal=caller.principal)
             )
-        steps = self._backups.back_up(copy, target, caller.principal, before=before, stops=stops, manual=True)
+        steps = self._backups.back_up([copy], target, caller.principal, before=before, stops=stops, manual=True)
         async with aclosing(steps):
             async for step in steps:
                 if isinstance(step, str):

@@ -15,13 +15,14 @@ from stackd.engine.slots.volumes.data_waits import running_migration
 from stackd.engine.state.model import Stack
 from stackd.engine.state.model.data_operations import Checkpoint, RollbackPhase, SavedVolume
 from stackd.engine.state.status import Volume, VolumeBackup
-from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values import SYSTEM, BackupTarget
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import identity_of
 from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.engine.state.volumes.stack_data import active_rehearsal, active_rollback, copies_in_use, stack_data, volumes_of
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
+from stackd.manager.volumes.backup_groups import backup_groups
 from stackd.manager.volumes.backups import VolumeBackups, is_transient
 from stackd.manager.volumes.surveys import TargetSurveyor
 
@@ -65,7 +66,7 @@ class CheckpointTaker:
                 continue
             report = ReportCheckpoint(stack=stack, at=pending.at, volumes=pending.volumes)
             try:
-                saved = [await self._save(stack, copy) for copy in _copies_to_save(self._writer.view, stack, pending)]
+                saved = await self._save_all(stack, _copies_to_save(self._writer.view, stack, pending))
             except StackdError as error:
                 failing_since = failing_since or self._writer.now
                 if is_transient(error) and self._writer.now < failing_since + PATIENCE:
@@ -76,20 +77,34 @@ class CheckpointTaker:
             else:
                 await self._writer.execute(replace(report, saved=tuple(saved)))
 
-    async def _save(self, stack: str, copy: Volume) -> SavedVolume:
-        """Back up a copy while its tasks are held, even if the schedule uses a dump: the snapshot must start as it is."""
+    async def _save_all(self, stack: str, copies: list[Volume]) -> list[SavedVolume]:
+        terms = {copy: self._terms_of(stack, copy) for copy in copies}
+        saved = {}
+        for group in backup_groups(self._writer.view, terms):
+            target, stops = terms[group[0]]
+            saved.update(zip(group, await self._save(stack, group, target, stops=stops), strict=True))
+        return [saved[copy] for copy in copies]
+
+    def _terms_of(self, stack: str, copy: Volume) -> tuple[BackupTarget, bool]:
+        """Return a copy's target, and whether its tasks are stopped instead of paused."""
         view = self._writer.view
         users = (row.submitted for row in view.services_of_stack(stack) if copy.name in volumes_of(view, row))
         settings = next(filter(None, (row.settings.backup for row in users)), None)
-        target = self._backups.target(settings.to if settings else "", copy.backup)
-        self._backups.operations(copy.node_id)  # a node that is reconnecting is no failed backup
-        await self._surveyor.before_backup(copy, target)
-        steps = self._backups.back_up(
-            copy, target, SYSTEM, stops=bool(settings and settings.stops), occasion=BEFORE_UPDATE_TAG, stack=stack
-        )
-        (made,) = [step async for step in steps if isinstance(step, VolumeBackup)]
-        lineage = identity_of(copy).lineage
-        return SavedVolume(name=copy.name, lineage=lineage, target=target.name, snapshot=made.snapshot, at=made.at)
+        return self._backups.target(settings.to if settings else "", copy.backup), bool(settings and settings.stops)
+
+    async def _save(self, stack: str, copies: list[Volume], target: BackupTarget, *, stops: bool) -> list[SavedVolume]:
+        """Back up copies while their tasks are held, even if the schedule uses a dump: a snapshot must start as it is."""
+        self._backups.operations(copies[0].node_id)  # a node that is reconnecting is no failed backup
+        for copy in copies:
+            await self._surveyor.before_backup(copy, target)
+        steps = self._backups.back_up(copies, target, SYSTEM, stops=stops, occasion=BEFORE_UPDATE_TAG, stack=stack)
+        backups = [step async for step in steps if isinstance(step, VolumeBackup)]
+        return [
+            SavedVolume(
+                name=copy.name, lineage=identity_of(copy).lineage, target=target.name, snapshot=made.snapshot, at=made.at
+            )
+            for copy, made in zip(copies, backups, strict=True)
+        ]
 
 
 def _copies_to_save(view: View, stack: str, pending: Checkpoint) -> list[Volume]:

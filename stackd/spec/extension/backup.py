@@ -30,6 +30,7 @@ def read_backup(value: Value) -> BackupSettings | None:
         fields["hold"].meaning_error(
             "spec.backup.hold", "`hold: stop` cannot be combined with `before`", "remove either `hold` or `before`"
         )
+    folders = fields.read("folders", _paths, None)
     return BackupSettings(
         schedule=fields.read("schedule", lambda field: field.sound_text(parse_schedule), ""),
         time_zone=fields.read("time_zone", lambda field: field.sound_text(load_time_zone), "") or "UTC",
@@ -38,7 +39,8 @@ def read_backup(value: Value) -> BackupSettings | None:
         before=before,
         stops=stops,
         before_update=fields.read("before_update", Value.boolean, None),
-        folders=fields.read("folders", _paths, ()),
+        folders=folders or (),
+        skips_folders=folders == (),
     )
 
 

@@ -173,6 +173,8 @@ def _render_backup(backup: BackupSettings) -> dict[str, Any]:
         folders=list(backup.folders),
         before_update=backup.before_update,
     )
+    if backup.skips_folders:
+        rendered.setdefault("folders", [])
     if backup.stops:
         rendered["hold"] = "stop"
     if backup.time_zone != "UTC":

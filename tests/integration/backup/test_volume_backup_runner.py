@@ -12,6 +12,7 @@ import time
 from collections.abc import AsyncGenerator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -179,5 +180,26 @@ def test_tasks_continue_when_the_target_hangs_during_their_pause(tmp_path: Path,
         assert not node.is_paused
         (tmp_path / "key").rename(key)
         assert not restorable_snapshots(await restic.snapshots("data"))
+
+    run_scenario(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("before", ["", "dump"])
+def test_volumes_that_are_backed_up_together_share_one_pause_or_command(tmp_path: Path, before: str) -> None:
+    async def scenario(node: FakeNode, restic: Restic, folder: Path) -> None:
+        await restic.open()
+        (await node.volume_folder("log", make=True)).joinpath("entries").write_text("entry")
+        orders = [BackUp(volume=name, label=name, before=before) for name in ("data", "log")]
+        reads, back_up = [], restic.back_up
+
+        async def watched(folder, label, *more, **options):
+            reads.append((label, node.is_paused))
+            return await back_up(folder, label, *more, **options)
+
+        with patch.object(restic, "back_up", watched), patch.object(node, "run", wraps=node.run) as run:
+            made = await node.keeper.back_up_together(restic, orders, ignore_progress)
+        assert [one.size_bytes for one in made] == [len("one"), len("entry")]
+        assert (node.paused, run.call_count) == ((0, 1) if before else (1, 0))
+        assert reads == [("data", False), ("log", False), *([] if before else [("data", True), ("log", True)])]
 
     run_scenario(tmp_path, scenario)

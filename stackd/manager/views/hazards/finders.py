@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from stackd.api.views import KNOW, ProblemView, WarningView
 from stackd.engine.state.view import View
+from stackd.manager.views.hazards.backup_folders import find_unnamed_folders
 from stackd.manager.views.hazards.database_ports import database_port_hazards
 from stackd.manager.views.hazards.definitions import Definition, running_definition
 from stackd.manager.views.hazards.folders import folder_hazards
@@ -24,6 +25,7 @@ FINDERS: tuple[Finder, ...] = (
     database_port_hazards,
     folder_hazards,
     route_hazards,
+    find_unnamed_folders,
     find_outdated_images,
 )
 
