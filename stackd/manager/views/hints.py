@@ -64,6 +64,11 @@ ADVICE = (
         "push the image with `stackd image push`",
     ),
     _advice(
+        r", which had .*, is not mounted",
+        "mount it on {node}; the task then starts by itself",
+        "if that storage is gone for good, put a new file at the task's path",
+    ),
+    _advice(
         r"unhealthy container",
         "run `stackd logs {service}` to see the log",
         "if the program works, correct its `healthcheck`",
