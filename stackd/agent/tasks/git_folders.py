@@ -179,7 +179,7 @@ class GitFolders:
 
     async def _mount_points_in(self, volume: str) -> set[str]:
         """Return the paths in a volume that prepared and running tasks mount, or mount something on."""
-        paths = set()
+        paths: set[str] = set()
         for runner in [one for one in self._runners.values() if not is_terminal(one.status.state)]:
             container = runner.spec.container
             for mount in (one for one in container.mounts if one.seeded_from and one.source == volume):

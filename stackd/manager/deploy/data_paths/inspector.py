@@ -85,7 +85,7 @@ class PathInspector:
     async def find_file_conflicts(self, prepared: PreparedStacks) -> dict[str, list[Hazard]]:
         """Return by stack the files from git that a deployment changes, and that can't arrive in their volumes."""
         changes = list(changed_folders(self._view(), prepared))
-        hazards = defaultdict(list)
+        hazards: defaultdict[str, list[Hazard]] = defaultdict(list)
         for change, found in zip(changes, await asyncio.gather(*map(self._file_conflicts, changes)), strict=True):
             hazards[change.stack] += found
         return hazards
