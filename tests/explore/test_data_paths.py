@@ -229,8 +229,13 @@ def test_an_automatic_revert_returns_to_empty_storage():
 def test_a_change_of_dialect_does_not_drop_an_anonymous_volume():
     async def story(shop):
         shop.dialect = "swarm"
-        assert not await shop.release(db("store:1"))
-        assert "is waiting" in await shop.wait_message()
+        (before,) = (
+            container.volumes for container in shop.host.containers.values() if container.running and container.volumes
+        )
+        assert await shop.release(db("store:1"))
+        assert [
+            container.volumes for container in shop.host.containers.values() if container.running and container.volumes
+        ] == [before]
 
     play(story, db("store:1"))
 

@@ -287,6 +287,18 @@ class Controller(Protocol):
         """Return the paths at which the prepared task has kept anonymous volumes, also those of its image. Raises TaskFault."""
         ...
 
+    async def unkept_volumes(self) -> dict[str, Path]:
+        """Return the folder on this host of each other anonymous volume, by its path in the task. Raises TaskFault."""
+        ...
+
+    async def lacks_kept_volume(self) -> bool:
+        """Return True if the task would get a kept volume in place of one of those, if it were prepared now."""
+        ...
+
+    async def keep_volume(self, target: str, name: str) -> None:
+        """Make the unkept volume at `target` a named one, without disturbing the task. Raises TaskFault or OSError."""
+        ...
+
     async def log_files(self) -> LogFiles | None:
         """Return the files of the task's log, or None if only `logs` can read it. Raises TaskFault."""
         ...

@@ -1,17 +1,22 @@
-"""The part of Compose's life cycle that both executors share (design/stack-files). Pure.
-
-Kept anonymous volumes don't become named ones, because many are caches, and each would keep its task from leaving a lost node.
-"""
+"""The part of Compose's life cycle that both executors share (design/stack-files), and the choice of kept volumes."""
 
 from __future__ import annotations
 
+import logging
+import os
+import posixpath
 from collections.abc import Iterable
+from pathlib import Path
 
 from msgspec.structs import replace
 
 from stackd.agent.executor.base import TaskContext
+from stackd.engine.state.values.layers import is_in_any
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.spec.stack import Mount, MountType
+from stackd.spec.volumes.anonymous_volumes import Keeping, keeping_of
+
+log = logging.getLogger(__name__)
 
 
 def kills_unhealthy(context: TaskContext) -> bool:
@@ -27,21 +32,49 @@ def service_names(context: TaskContext) -> str:
     return f" {task.service.removeprefix(f'{task.stack}_')} {task.service}" if context.spec.lifecycle else ""
 
 
-def kept_volume(context: TaskContext, target: str) -> str:
-    """Return the name under which the anonymous volume at `target` outlives its task, or "" if it doesn't."""
+def may_keep_volumes(context: TaskContext, directory: Path | None) -> bool:
+    """Return False if a task gets no kept anonymous volume, whatever its image declares."""
     task = context.assignment
-    is_kept = context.spec.lifecycle and not task.is_canary
-    return kept_volume_name(task.service_id, task.service, task.slot, target) if is_kept else ""
+    if context.spec.lifecycle or task.is_single:
+        return True
+    return directory is not None and any(directory.glob(f"{task.service}.{task.slot}.*"))
 
 
-def anonymous_targets(context: TaskContext, mounts: Iterable[Mount]) -> tuple[str, ...]:
-    """Return the targets of those mounts that are kept anonymous volumes."""
-    targets = (one.target for one in mounts if one.type is MountType.VOLUME and not one.source)
-    return tuple(target for target in targets if kept_volume(context, target))
+def kept_volume(context: TaskContext, target: str, directory: Path | None) -> str:
+    """Return the name of the kept volume that a new task gets for its anonymous volume at `target`, or "" for a fresh one.
+
+    `directory` has the node's volumes. It is None if the daemon can't read them, and so can't tell whether one is written to.
+    """
+    task = context.assignment
+    spec = context.spec
+    if task.is_canary or (not spec.lifecycle and is_in_any(target, task.disposable_paths)):
+        return ""
+    name = kept_volume_name(task.service_id, task.service, task.slot, target)
+    keeping = keeping_of(spec, posixpath.normpath(target), is_single=task.is_single)
+    if keeping is Keeping.ALWAYS:
+        return name
+    if directory is None:
+        return name if spec.lifecycle or keeping is Keeping.ONCE_FILLED else ""
+    return name if os.path.lexists(directory / name) else ""
 
 
-def with_kept_volumes(context: TaskContext, mounts: Iterable[Mount]) -> tuple[Mount, ...]:
+def with_kept_volumes(context: TaskContext, mounts: Iterable[Mount], directory: Path) -> tuple[Mount, ...]:
     return tuple(
-        replace(one, source=kept_volume(context, one.target)) if one.type is MountType.VOLUME and not one.source else one
-        for one in mounts
+        replace(mount, source=kept_volume(context, mount.target, directory)) if is_anonymous(mount) else mount
+        for mount in mounts
     )
+
+
+def is_anonymous(mount: Mount) -> bool:
+    return mount.type is MountType.VOLUME and not mount.source
+
+
+def make_way(directory: Path, name: str, spare_name: str, successor: Path) -> None:
+    """Pass a kept volume's mark to the folder `successor`, which is about to take its name. Raises OSError.
+
+    Two tasks of a replica have data of their own only if the first wrote its first file after the second had started.
+    """
+    log.warning("setting aside an older copy of an anonymous volume: volume=%s as=%s", name, spare_name)
+    for entry in (directory / name).glob("stackd-*"):
+        entry.rename(successor / entry.name)
+    (directory / name).rename(directory / spare_name)

@@ -15,12 +15,18 @@ MAX_PER_NODE = 100
 def surplus(layers: Iterable[LayerReport], now: Instant) -> list[str]:
     """Return the names of the ended containers that are too old or too many.
 
-    Those that served longest stay, so that a crash loop can't displace the one with a month's data.
+    Those that served longest stay, so that a crash loop can't displace the one with a month's data. But one whose
+    data is all in a later container goes first.
     """
     ended = [layer for layer in layers if layer.ended_at]
     young = (layer for layer in ended if now - layer.ended_at < KEEP_TIME)
-    kept = {layer.name for layer in _within_limits(sorted(young, key=lambda layer: -layer.served_ns))}
+    kept = {layer.name for layer in _within_limits(sorted(young, key=_rank))}
     return [layer.name for layer in ended if layer.name not in kept]
+
+
+def _rank(layer: LayerReport) -> tuple[bool, int]:
+    recognized = [folder for folder in layer.folders if folder.has_database or folder.has_uploads]
+    return bool(recognized) and all(folder.is_copied for folder in recognized), -layer.served_ns
 
 
 def to_report(layers: Iterable[LayerReport]) -> tuple[LayerReport, ...]:

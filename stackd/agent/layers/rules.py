@@ -10,6 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.engine.state.values.layers import DataFolder, is_in_any
+from stackd.spec.volumes.mount_targets import UPLOAD_FOLDERS
 
 MAX_FOLDERS = 8
 """Number of folders that are reported for one container."""
@@ -32,6 +33,7 @@ _NOISE_FILE = re.compile(
     r"|^(core(\.\d+)?|nohup\.out|celerybeat-schedule.*|\.(viminfo|lesshst|wget-hsts))$"
 )
 _DATA_NAMES = frozenset({"attachments", "data", "files", "media", "storage", "upload", "uploads"})
+_BUILT_FOLDERS = frozenset({"assets", "build", "dist", "static", "staticfiles"})
 _SYSTEM_FOLDER = re.compile(r"/(etc|home(/[^/]+)?|mnt|opt|root|srv|usr(/local|/share|/src)?|var(/lib|/opt|/spool|/www)?)?")
 _PROGRAM_FILE = re.compile(r"\.(py|[cm]?js|ts|rb|php|jar|dll|exs?|prisma|sh)$|^package\.json$")
 
@@ -64,7 +66,15 @@ def is_database(name: str, header: bytes) -> bool:
 
 
 def is_named_for_data(folder: PurePosixPath) -> bool:
-    return not _DATA_NAMES.isdisjoint(folder.parts)
+    return not _DATA_NAMES.isdisjoint(folder.parts) or is_for_uploads(folder)
+
+
+def is_for_uploads(folder: PurePosixPath) -> bool:
+    """Return True for a folder such as `static/uploads`. But `static/media` is where bundlers put their output."""
+    names = UPLOAD_FOLDERS.intersection(folder.parts)
+    if names == {"media"}:
+        return _BUILT_FOLDERS.isdisjoint(folder.parts)
+    return bool(names)
 
 
 def is_configuration(folder: PurePosixPath) -> bool:
@@ -91,14 +101,17 @@ def folder_to_mount(folder: PurePosixPath, in_image: Callable[[PurePosixPath], I
 
 
 def merge_folders(folders: Iterable[DataFolder]) -> tuple[DataFolder, ...]:
-    """Join the folders that one volume would keep, and return the first few, those with a database before the others."""
+    """Join the folders that one volume would keep, and return the first few, databases and uploads before the others."""
     merged: list[DataFolder] = []
     for folder in sorted(folders, key=lambda folder: folder.path.split("/")):
         if not merged or not _covers(merged[-1], folder):
             merged.append(folder)
-        elif folder.has_database:
+            continue
+        if folder.has_database:
             merged[-1] = replace(merged[-1], has_database=True)
-    return tuple(sorted(merged, key=lambda folder: not folder.has_database)[:MAX_FOLDERS])
+        if folder.has_uploads:
+            merged[-1] = replace(merged[-1], has_uploads=True)
+    return tuple(sorted(merged, key=lambda folder: (not folder.has_database, not folder.has_uploads))[:MAX_FOLDERS])
 
 
 def _covers(outer: DataFolder, inner: DataFolder) -> bool:

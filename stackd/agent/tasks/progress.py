@@ -69,6 +69,10 @@ class TaskProgress:
             self._task = msgspec.structs.replace(self._task, status=status)
             self._report(status)
 
+    def repeat(self) -> None:
+        """Report the unchanged status again."""
+        self._report(self.status)
+
     @contextmanager
     def confirming(self) -> Iterator[None]:
         """Report that the task still runs if its monitor period ends during a block."""
@@ -153,6 +157,7 @@ class TaskProgress:
             data=before.data,
             new_volumes=before.new_volumes,
             file_conflicts=before.file_conflicts,
+            outside_data=before.outside_data,
             oom_kills=before.oom_kills,
             listeners=before.listeners,
             answer=before.answer,

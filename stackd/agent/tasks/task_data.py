@@ -46,15 +46,14 @@ async def check_data(task: TaskProgress, inventory: VolumeInventory) -> None:
 
 async def find_data(task: TaskProgress, controller: Controller, volumes: VolumeBackend) -> None:
     """Report the local host folders and the kept anonymous volumes of a task that exists on the host. Raises TaskFault."""
-    if task.status.data:
-        return
-    assignment, found = task.assignment, []
-    for path, mount in writable_folders(task.spec).items() if assignment.slot else ():
+    assignment = task.assignment
+    found = list(task.status.data)
+    for path, mount in writable_folders(task.spec).items() if assignment.slot and not found else ():
         fixed, is_template, _ = path.partition("{{")
         folder = await volumes.find_folder(posixpath.dirname(fixed) if is_template else path)
         if folder.kind is FolderKind.LOCAL or (folder.kind is FolderKind.ABSENT and mount.create_host_path):
             found.append(DataMount(name=path, target=mount.target))
-    for target in await controller.volume_targets() if task.spec.lifecycle else ():
+    for target in await controller.volume_targets():
         name = kept_volume_name(assignment.service_id, assignment.service, assignment.slot, target)
         found.append(DataMount(name=name, target=target))
-    task.amend(replace(task.status, data=tuple(found)))
+    task.amend(replace(task.status, data=tuple(dict.fromkeys(found))))

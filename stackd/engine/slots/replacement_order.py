@@ -27,7 +27,9 @@ class OrderReason(enum.Enum):
     NAMED_VOLUME = enum.auto()
     """Both tasks would mount a named volume on the node that two versions can't share."""
     KEPT_VOLUME = enum.auto()
-    """The node keeps such an anonymous volume, and `unless_data` lists the order."""
+    """The node keeps such an anonymous volume, and `unless_data` lists the order or the service follows Swarm's rules."""
+    OUTSIDE_DATA = enum.auto()
+    """The old task has a database or uploads outside its volumes, which are copied once it has stopped."""
     SILENT = enum.auto()
     """The old task listens nowhere, so it may be a worker or a scheduler, and `unless_silent` lists the order."""
 
@@ -67,9 +69,14 @@ def replacement_order(
         return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.NAMED_VOLUME)
     if outgoing is not None:
         key = _order_key(service, rollout)
-        if key in settings.unless_data and ServiceData.of(view, service, spec, outgoing.slot).exclusive.anonymous:
+        # A file for Swarm that asks for start-first counts on a new anonymous volume for each task.
+        yields_to_data = key in settings.unless_data or not spec.lifecycle
+        if yields_to_data and ServiceData.of(view, service, spec, outgoing.slot).exclusive.anonymous:
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.KEPT_VOLUME)
-        if key in settings.unless_silent and not any(_listens(view, service, task) for task in outgoing.tasks):
+        running = [task for task in outgoing.tasks if is_running(view, task)]
+        if any(view.status_of(task.id).outside_data for task in running):
+            return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.OUTSIDE_DATA)
+        if key in settings.unless_silent and not any(inner_ports(service, view.status_of(task.id)) for task in running):
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.SILENT)
     return ReplacementOrder(update_config_of(service, rollout).order, OrderReason.CONFIGURED)
 
@@ -90,7 +97,3 @@ def _order_key(service: Service, rollout: Rollout | None) -> UnlessData:
     if update_config_of(service, rollout).order is not service.settings.update.order:  # the rollback of a stack
         return UnlessData.ROLLBACK_ORDER
     return UnlessData.UPDATE_ORDER
-
-
-def _listens(view: View, service: Service, task: Task) -> bool:
-    return is_running(view, task) and bool(inner_ports(service, view.status_of(task.id)))

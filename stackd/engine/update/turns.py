@@ -26,7 +26,7 @@ from stackd.base.time import after
 from stackd.engine.slots.ordering.stop_order import awaited_dependents, waits_for_dependents
 from stackd.engine.slots.readiness import is_checked, is_running_and_healthy
 from stackd.engine.slots.releases.ready_answers import awaits_old_answers, awaits_rejected_version
-from stackd.engine.slots.replacement_order import Outgoing, replacement_order, task_starts_first
+from stackd.engine.slots.replacement_order import OrderReason, Outgoing, ReplacementOrder, replacement_order, task_starts_first
 from stackd.engine.slots.restart_attempts import attempts_so_far
 from stackd.engine.slots.rollout_state import update_config_of
 from stackd.engine.slots.routes.unreachable_tasks import would_cut_off
@@ -65,6 +65,9 @@ class Turns:
     def give(self, replicas: Sequence[Replica]) -> None:
         """Start the turns that are allowed, and prepare tasks for the following turns."""
         draft = self._draft
+        if self._withdraw_overlapping(replicas):
+            draft.more[self._service.id] = None
+            return
         outdated = [replica for replica in replicas if replica.phase is Phase.OUTDATED]
         self._adopt_prepared(outdated)
         outdated.sort(key=self._turn_order)
@@ -127,6 +130,22 @@ class Turns:
         if has_passed_check:
             return max(batch, LOOKAHEAD)
         return batch
+
+    def _withdraw_overlapping(self, replicas: Sequence[Replica]) -> bool:
+        """Remove the new tasks that would start beside an old one which has just got data. Return True if there were any."""
+        has_removed = False
+        for replica in replicas:
+            new = replica.new
+            if new is None or not self._starts_first(replica) or self._draft.status_of(new.id).state >= TaskState.RUNNING:
+                continue
+            if self._order_for(replica).reason in (OrderReason.KEPT_VOLUME, OrderReason.OUTSIDE_DATA) and new.order is None:
+                self._slots.remove(new, "the task that it replaces has written data, and must stop first")
+                has_removed = True
+        return has_removed
+
+    def _order_for(self, replica: Replica) -> ReplacementOrder:
+        outgoing = Outgoing(replica.old, replica.slot.latest.slot)
+        return replacement_order(self._draft, self._service, self._slots.wanted.spec, rollout=self._rollout, outgoing=outgoing)
 
     def _adopt_prepared(self, outdated: Sequence[Replica]) -> None:
         """Reuse the tasks that an earlier update to the same spec has prepared."""
@@ -298,8 +317,6 @@ class Turns:
 
     def _prepare(self, replica: Replica) -> Task:
         """Create a replica's new task, which a node prepares but doesn't start."""
-        outgoing = Outgoing(replica.old, replica.slot.latest.slot)
-        order = replacement_order(self._draft, self._service, self._slots.wanted.spec, rollout=self._rollout, outgoing=outgoing)
         predecessor = replica.old[-1] if replica.old else replica.slot.latest
         return self._slots.create_task(
             replica.slot.key,
@@ -308,5 +325,5 @@ class Turns:
             rollout=self._rollout.generation,
             replaces=predecessor.id,
             restarts=attempts_so_far(self._draft, self._service, replica.slot),
-            order=order.override,
+            order=self._order_for(replica).override,
         )

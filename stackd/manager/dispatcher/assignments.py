@@ -319,7 +319,7 @@ class NodeAssignments:
             checks_host=checks_host,
             checks_program=checks_program,
             stops_before=tuple(f"{service.stack}_{name}" for name in service.settings.stops_before) if service else (),
-            **copied_settings(service),
+            **copied_settings(self._view, service),
         )
 
     def _confirmation_time(self, service: Service | None, task: Task) -> Duration:

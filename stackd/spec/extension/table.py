@@ -142,9 +142,9 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "volumes.disposable",
         structured.ABSOLUTE_PATHS,
-        "Paths in the container whose files you don't need after the task is replaced. stackd normally warns about [files"
-        " written outside volumes](../specification/volumes.md#files-outside-volumes), and keeps the old container so that"
-        " you can recover them. Files at the listed paths are discarded without a warning.",
+        "Paths in the container whose files you don't need after the task is replaced. Such [files outside volumes]"
+        "(../specification/volumes.md#files-outside-volumes) are discarded without a warning, and hold no release. Writes"
+        " there don't make an [anonymous volume](../specification/volumes.md#anonymous-volumes) data.",
         Stored("disposable_paths", to_agent=ToAgent.OPTIONAL_COPY),
         scope=Scope.BOTH,
     ),
@@ -244,7 +244,7 @@ EXTENSION_KEYS = (
         " you list here return to Swarm's defaults, `stop-first` and `pause`. You can list `update_config.order`,"
         " `rollback_config.order` and `update_config.failure_action`.",
         Stored("unless_data"),
-        default_text="with `dialect: compose`, those of these settings that stackd has chosen",
+        default_text="those of these settings that stackd has chosen",
     ),
     ExtensionKey(
         "update.finish_time",

@@ -22,7 +22,7 @@ class MountKind(enum.StrEnum):
     """Read-only files from git or from `apply`, which the node fetches from the managers."""
 
     ANONYMOUS_VOLUME = enum.auto()
-    """A volume without a name. It outlives its task only under Compose's rules."""
+    """A volume without a name. `anonymous_volumes` says when it outlives its task."""
     TASK_VOLUME = enum.auto()
     """A volume whose name is new for each task."""
     LOCAL_VOLUME = enum.auto()

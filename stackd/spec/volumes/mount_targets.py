@@ -32,6 +32,9 @@ LOG_AND_CACHE_TARGETS = frozenset(
 its binary logs in `/var/log/mysql`.
 """
 
+TEMPORARY_TARGETS = ("/run", "/tmp", "/var/run", "/var/tmp")
+"""Paths that images declare as volumes only to make them writable."""
+
 UPLOAD_FOLDERS = frozenset({"attachments", "avatars", "media", "mediafiles", "upload", "uploads"})
 """The usual names of the folders in which an application keeps its users' files."""
 

@@ -586,5 +586,5 @@ def test_a_task_knows_its_kept_volumes_including_those_of_its_image(bench: Docke
     try:
         run(scenario)
     finally:
-        docker("volume", "rm", "--force", *(kept_volume(context, target) for target in ("/declared", "/own")))
+        docker("volume", "rm", "--force", *(kept_volume(context, target, None) for target in ("/declared", "/own")))
         docker("image", "rm", "with-volume")

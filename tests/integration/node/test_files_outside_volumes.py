@@ -1,4 +1,4 @@
-"""Files outside volumes on both executors: the warning, the kept container, and the hint's steps with real programs."""
+"""Files outside volumes on both executors: the copy into the next task, the hold, the kept container, and the hint's steps."""
 
 from __future__ import annotations
 
@@ -93,48 +93,48 @@ class Shop:
 
 
 def a_site(node: RunningNode) -> Shop:
-    folders = entry("app", kind=tarfile.DIRTYPE), entry("app/uploads", kind=tarfile.DIRTYPE, uid=33)
-    files = layer(*folders, entry("app/main.py", b"pass"), entry("app/uploads/sample.png", b"sample"))
+    folders = entry("app", kind=tarfile.DIRTYPE), entry("app/files", kind=tarfile.DIRTYPE, uid=33)
+    files = layer(*folders, entry("app/main.py", b"pass"), entry("app/files/sample.png", b"sample"))
     node.load_image(docker_archive(busybox_archive(), files, name="site:1"))
     return Shop(node, image="site:1", command=IDLE, user="33")
 
 
-def test_uploads_are_rescued_after_the_release_that_dropped_them(node: RunningNode) -> None:
+def test_files_are_rescued_after_the_release_that_dropped_them(node: RunningNode) -> None:
     shop = a_site(node)
-    shop.shell("cd /app/uploads; mkdir 2027; echo paid > 2027/receipt.pdf; rm -f sample.png; mkfifo pipe")
+    shop.shell("cd /app/files; mkdir 2027; echo paid > 2027/receipt.pdf; rm -f sample.png; mkfifo pipe")
     result = shop.apply(environment={"VERSION": "2"})
     assert result.count("warning[volume.files_outside]") == 1
-    assert "/app/uploads" in result
+    assert "/app/files" in result
     assert "receipt" not in result
-    assert "/app/uploads" in node.cli("plan", shop.file).out
+    assert "/app/files" in node.cli("plan", shop.file).out
     assert node.status().health == "healthy"
     shop.follow(shop.warning().next)
-    assert shop.shell("cd /app/uploads/2027 && touch next && cat receipt.pdf") == "paid"
+    assert shop.shell("cd /app/files/2027 && touch next && cat receipt.pdf") == "paid"
     assert len(shop.kept()) == 1
     shop.run("stack", "rm", "shop")
     node.eventually(lambda: not shop.kept(), "the container has gone with its stack")
 
 
 @pytest.mark.long
-def test_uploads_of_a_crashed_and_a_running_task_are_merged(node: RunningNode) -> None:
+def test_files_of_a_crashed_and_a_running_task_are_merged(node: RunningNode) -> None:
     shop = a_site(node)
-    shop.shell("echo one > /app/uploads/first")
+    shop.shell("echo one > /app/files/first")
     (task,) = node.tasks("shop_web")
     node.kill()
     os.kill(task.pid, signal.SIGKILL)
     node.start()
     shop.warning()
     node.converged("shop_web")
-    shop.shell("echo two > /app/uploads/second")
+    shop.shell("echo two > /app/files/second")
     shop.look()
     shop.follow(shop.warning(containers=2).next)
-    assert shop.shell("cd /app/uploads; cat first second") == "one\ntwo"
+    assert shop.shell("cd /app/files; cat first second") == "one\ntwo"
 
 
 @pytest.mark.long
 def test_kept_container_outlasts_the_daemon_until_its_folder_is_disposable(node: RunningNode) -> None:
     shop = a_site(node)
-    shop.shell("echo one > /app/uploads/first")
+    shop.shell("echo one > /app/files/first")
     shop.run("stop", "shop_web")
     node.eventually(shop.kept, "the container is set aside")
     node.stop()
@@ -142,7 +142,7 @@ def test_kept_container_outlasts_the_daemon_until_its_folder_is_disposable(node:
     shop.run("start", "shop_web")
     shop.run("cp", re.findall(r"layer-\S+", shop.warning().next)[0], node.home / "rescued")
     assert (node.home / "rescued/first").read_text() == "one\n"
-    shop.silence("/app/uploads")
+    shop.silence("/app/files")
     assert not shop.warnings()
     node.eventually(lambda: not shop.kept(), "the container is removed")
 
@@ -155,7 +155,7 @@ def test_kept_container_holds_no_secret_network_or_volume(docker_node: RunningNo
     container = engine.inspect(docker_node.tasks("shop_web")[0].container_id)
     (secret,) = (Path(mount["Source"]) for mount in container["Mounts"] if mount["Destination"].startswith("/run/secrets"))
     assert secret.exists()
-    shop.shell("echo one > /app/uploads/first")
+    shop.shell("echo one > /app/files/first")
     shop.run("service", "rm", "shop_web")
     docker_node.eventually(shop.kept, "the container is set aside")
     assert "the service is gone" in shop.warning().next
@@ -173,24 +173,84 @@ def test_files_of_a_task_without_an_image_are_rescued(process_node: RunningNode)
     root.mkdir(parents=True)
     subprocess.run(["tar", "-xC", root], input=busybox_archive(), check=True)
     shop = Shop(process_node, image="tree", command=IDLE, **{"x-stackd": {"executor": "process"}})
-    shop.shell("mkdir -p /srv/uploads; echo one > /srv/uploads/first")
+    shop.shell("mkdir -p /srv/files; echo one > /srv/files/first")
     shop.run("restart", "shop_web")
     shop.follow(shop.warning().next)
-    assert shop.shell("cat /srv/uploads/first") == "one"
+    assert shop.shell("cat /srv/files/first") == "one"
+
+
+def a_shop(node: RunningNode) -> Shop:
+    """Run a program whose server refuses to start beside a PID file, and give it a database and an upload."""
+    folders = entry("app", kind=tarfile.DIRTYPE, uid=33), entry("app/uploads", kind=tarfile.DIRTYPE, uid=33)
+    for version in "12":
+        files = layer(*folders, entry("app/main.py", version.encode()))
+        node.load_image(docker_archive(busybox_archive(), files, name=f"shop:{version}"))
+    start = "for file in /app/server.pid /app/uploads/worker.pid; do [ -e $$file ] && exit 1; echo 1 > $$file; done"
+    shop = Shop(node, image="shop:1", command=[*IDLE[:2], f"{start}; {IDLE[2]}"], user="33")
+    shop.shell(r"cd /app; printf 'SQLite format 3\000' > shop.db; echo tea > shop.db-wal; echo paid > uploads/receipt")
+    return shop
+
+
+def crash(node: RunningNode) -> None:
+    (task,) = node.tasks("shop_web")
+    os.kill(task.pid, signal.SIGKILL)
+    node.eventually(lambda: [new for new in node.tasks("shop_web") if new.id != task.id], "the task is replaced")
+    node.converged("shop_web")
+
+
+def test_database_and_uploads_survive_crashes_and_hold_a_release_until_they_have_volumes(docker_node: RunningNode) -> None:
+    check_life_of_data(docker_node)
+
+
+@pytest.mark.long
+def test_database_and_uploads_survive_without_docker_too(process_node: RunningNode) -> None:
+    check_life_of_data(process_node)
+
+
+def check_life_of_data(node: RunningNode) -> None:
+    shop = a_shop(node)
+    crash(node)
+    crash(node)
+    assert shop.shell("cd /app; touch uploads/receipt shop.db; cat shop.db-wal uploads/receipt") == "tea\npaid"
+    held = shop.apply(code=3, image="shop:2")
+    assert held.count("error[volume.files_dropped]") == 2
+    shop.apply(volumes=[f"{shop.volume}:/app/uploads", f"{node.home}:/srv/data"], command=IDLE)
+    assert shop.shell("cat /app/main.py /app/uploads/receipt") == "2paid"
+    assert (node.home / "shop.db-wal").read_text() == "tea\n"
+    node.eventually(lambda: not shop.warnings(), "the warning has ended")
+
+
+@pytest.mark.long
+def test_data_follows_the_same_image_and_neither_a_rollback_nor_a_disposable_folder_is_held(node: RunningNode) -> None:
+    shop = a_shop(node)
+    shop.apply(hostname="second")
+    shop.run("restart", "shop_web")
+    assert shop.shell("cd /app; cat shop.db-wal uploads/receipt") == "tea\npaid"
+    shop.apply(image="shop:2", **{"x-stackd": {"volumes": {"disposable": ["/app/shop.db", "/app/uploads"]}}})
+    assert shop.shell("ls /app/uploads") == "worker.pid"
+    shop.apply(**{"x-stackd": {}})
+    shop.shell("echo paid > /app/uploads/receipt")
+    node.eventually(lambda: any("survives a restart" in problem.why for problem in shop.warnings()), "the upload is noticed")
+    shop.run("rollback", "--yes", "--to", "1", "shop")
+    assert shop.shell("cat /app/main.py") == "1"
+
+
+@pytest.mark.long
+def test_database_in_a_volume_is_never_overwritten(node: RunningNode) -> None:
+    shop = a_shop(node)
+    (node.home / "shop.db").write_text("older")
+    shop.apply(volumes=[f"{node.home}:/srv/data"])
+    assert (node.home / "shop.db").read_text() == "older"
+    assert any("left a database behind" in problem.what for problem in shop.warnings())
 
 
 @pytest.mark.long
 @pytest.mark.needs("applications")
-@pytest.mark.parametrize("when", ["before", "after"])
-def test_sqlite_beside_the_code_is_rescued_into_a_folder_of_its_own(node: RunningNode, when: str) -> None:
+def test_sqlite_beside_the_code_moves_into_a_volume_with_its_log(node: RunningNode) -> None:
     node.load_image(gunicorn_image())
     shop = Shop(node, image="app:1", environment={"DATABASE": "/app/shop.db"})
     shop.run("exec", "shop_web", "python3", "-c", SQLITE, "insert into orders values ('tea')")
-    if when == "after":
-        shop.apply(hostname="second")
-        assert shop.run("exec", "shop_web", "python3", "-c", SQLITE, "select * from orders") == "[]\n"
-    shop.look()
-    shop.follow(shop.warning(containers=2 if when == "after" else 1).next, environment={"DATABASE": "/srv/data/shop.db"})
+    shop.apply(volumes=[f"{shop.volume}:/srv/data"], environment={"DATABASE": "/srv/data/shop.db"})
     assert shop.run("exec", "shop_web", "python3", "-c", SQLITE, "select * from orders") == "[('tea',)]\n"
 
 

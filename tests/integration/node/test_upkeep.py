@@ -49,7 +49,7 @@ def wait_for_space(node, disk):
 
 def test_ended_task_loses_its_layer_but_keeps_its_log_and_its_anonymous_volume(node, disk):
     size = shutil.disk_usage(disk).free - (7 << 20)
-    deploy(node, f"echo last words | tee /data/precious; head -c {size} /dev/zero >/big; exit 1", volumes=["/data"])
+    deploy(node, f"echo last words | tee /run/precious; head -c {size} /dev/zero >/big; exit 1", volumes=["/run"])
     node.eventually(lambda: [one for one in node.history("shop_app") if one.state == "failed"], "the task has failed")
     wait_for_space(node, disk)
     for name in ("shop_app", node.history("shop_app")[0].id):

@@ -33,12 +33,13 @@ def test_changed_options_of_a_volume_are_reported_for_as_long_as_they_do_not_app
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("change", "code"), [("VOLUME /data", 5), ("ENV A=1", 6)])
-def test_first_deployment_fails_early_and_an_update_rolls_back_only_without_a_kept_volume(docker_node, engine, change, code):
-    engine.docker("commit", "--change", change, engine.docker("create", IMAGE, "true").strip(), "app")
+@pytest.mark.parametrize(("mode", "code"), [("w", 5), ("r", 6)])
+def test_first_deployment_fails_early_and_an_update_rolls_back_only_without_a_kept_volume(docker_node, engine, mode, code):
+    engine.docker("commit", "--change", "VOLUME /data", engine.docker("create", IMAGE, "true").strip(), "app")
     compose = {"x-stackd": {"dialect": "compose"}}
     first = apply(docker_node, {"image": "app", "command": CRASH}, compose)
     assert (first.code, "crash 3" in first.err, "no database" in first.err) == (5, True, True), first.err
     assert apply(docker_node, {"image": "app"}, compose).code == 0
+    docker_node.cli("exec", "shop_web", "python3", "-c", f"open('/data/orders', '{mode}')")
     bad = apply(docker_node, {"image": "app", "command": CRASH}, compose)
     assert (bad.code, "rollback" in bad.err) == (code, True), bad.err

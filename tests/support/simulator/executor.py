@@ -31,7 +31,7 @@ from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.grace import GracePeriod
 from stackd.agent.executor.health import resolve_health_check
 from stackd.agent.executor.host_folders import FolderKind, FoundFolder
-from stackd.agent.executor.lifecycle import anonymous_targets, kept_volume
+from stackd.agent.executor.lifecycle import is_anonymous, kept_volume
 from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.agent.tasks.task_data import volume_names
@@ -50,7 +50,7 @@ from stackd.engine.state.values.data_identity import (
 )
 from stackd.engine.state.values.filesystems import Filesystem
 from stackd.engine.state.values.write_checks import DataBaseline, WatchedData, WriteVerdict
-from stackd.engine.state.volumes.persistent_volumes import writable_folders
+from stackd.engine.state.volumes.persistent_volumes import kept_volume_name, writable_folders
 from stackd.images.logins import RegistryLogins
 from stackd.images.model import ImageSettings
 from stackd.net.desired_state import NetworkObservation, NodeNetworks
@@ -103,7 +103,7 @@ class FakeController:
             raise TaskFault("image.registry.unreachable", "503 Service Unavailable", retry=Retry.LATER)
         self._check_files()
         assignment = self._context.assignment
-        kept = [kept_volume(self._context, target) for target in await self.volume_targets()]
+        kept = [self._kept_name(target) for target in await self.volume_targets()]
         folders = [path for path in writable_folders(self._context.spec) if not path.startswith(FILE_SERVER)]
         names = (*volume_names(assignment, self._context.spec), *folders, *kept)
         for name in names:
@@ -226,7 +226,23 @@ class FakeController:
         container = self._context.spec.container
         if (image := self._host.image_settings.get(container.image)) is not None:
             container = with_image_defaults(container, image)
-        return anonymous_targets(self._context, container.mounts)
+        targets = (mount.target for mount in container.mounts if is_anonymous(mount))
+        return tuple(target for target in targets if self._kept_name(target))
+
+    def _kept_name(self, target: str) -> str:
+        task = self._context.assignment
+        name = kept_volume_name(task.service_id, task.service, task.slot, target)
+        return name if name in self._host.volumes and not task.is_canary else kept_volume(self._context, target, None)
+
+    async def unkept_volumes(self) -> dict[str, Path]:
+        """Return none, like a node that can't read its volumes."""
+        return {}
+
+    async def lacks_kept_volume(self) -> bool:
+        return False
+
+    async def keep_volume(self, target: str, name: str) -> None:
+        raise TaskFault("fake.command", "simulated volumes have no files")
 
     async def log_files(self) -> None:
         return None

@@ -66,11 +66,11 @@ def main(pid: int, root: str, method: str, path: str, options: tuple[str, ...]) 
         return
     _write_response(200, {STAT: _encode_path_stat(place, file_stat), "Content-Type": "application/x-tar"})
     if method == "GET":
-        omit = _has_no_content if options == ("layer",) else None
+        omit = has_no_content if options == ("layer",) else None
         pack(place, archive_base_name(place), sys.stdout.buffer, omit=omit)
 
 
-def _has_no_content(path: str, found: os.stat_result) -> bool:
+def has_no_content(path: str, found: os.stat_result) -> bool:
     """Return True for an overlay's marks of a deleted file, and of one whose content is still in the image."""
     if stat.S_ISCHR(found.st_mode):
         return True

@@ -11,6 +11,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
+from pathlib import Path
 from typing import NoReturn
 
 import msgspec
@@ -36,7 +37,7 @@ from stackd.agent.executor.exit_status import KILLED_CODE, describe_failed_check
 from stackd.agent.executor.grace import GracePeriod, handles_signal
 from stackd.agent.executor.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
 from stackd.agent.executor.host_policy import check_host_access
-from stackd.agent.executor.lifecycle import anonymous_targets, kills_unhealthy, with_kept_volumes
+from stackd.agent.executor.lifecycle import kills_unhealthy, with_kept_volumes
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.network.port_checks import find_unusable_port
 from stackd.agent.executor.process.attach import ProcessAttachment
@@ -57,6 +58,7 @@ from stackd.agent.executor.process.plan.unsupported import (
 )
 from stackd.agent.executor.process.prepare import in_thread, prepare_task
 from stackd.agent.executor.process.task_ports import TaskPorts
+from stackd.agent.executor.process.task_volumes import TaskVolumes
 from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.logs import LogLine
 from stackd.api.agent.task_request import TaskRequest
@@ -73,6 +75,15 @@ KILL_SECONDS = 15.0
 
 _CGROUP_REMOVE_TIMEOUT_SECONDS = 3.0
 """Time to wait for a cgroup to become removable after its last process was killed."""
+
+
+async def _prepared_pid(monitor: MonitorClient) -> int:
+    """Return the PID of the init process of a task that has its file system but hasn't started, or else 0."""
+    try:
+        state, pid, _ = (await monitor.request("status")).split(" ")
+    except MonitorGone:
+        return 0
+    return int(pid) if state == "ready" else 0
 
 
 class ProcessController:
@@ -140,7 +151,7 @@ class ProcessController:
         if image is not None:
             context = with_container(context, with_image_defaults(context.spec.container, image.settings))
             self._set_container_spec(context.spec.container)
-        mounts = with_kept_volumes(context, context.spec.container.mounts)
+        mounts = with_kept_volumes(context, context.spec.container.mounts, self._host.volumes)
         context = with_container(context, msgspec.structs.replace(context.spec.container, mounts=mounts))
         check_command(context.spec)
         if rootless:
@@ -301,7 +312,19 @@ class ProcessController:
             yield block
 
     async def volume_targets(self) -> tuple[str, ...]:
-        return anonymous_targets(self._context, self._container.mounts)
+        return self._volumes().kept_targets()
+
+    async def unkept_volumes(self) -> dict[str, Path]:
+        return self._volumes().unkept()
+
+    async def lacks_kept_volume(self) -> bool:
+        return self._volumes().lacks_kept()
+
+    async def keep_volume(self, target: str, name: str) -> None:
+        self._volumes().keep(target, name)
+
+    def _volumes(self) -> TaskVolumes:
+        return TaskVolumes(self._host, self._context, self._container.mounts)
 
     async def log_files(self) -> LogFiles:
         return LogFiles(self._directory.path / "log", LogFormat.LINES)
@@ -331,6 +354,8 @@ class ProcessController:
     async def handle_request(self, request: TaskRequest) -> ExecSession:
         monitor, image = self._monitor(), self._host.images.claimed(self._directory.path)
         pid = (await self._query_status(monitor))[1] if monitor is not None else 0
+        if monitor is not None and not pid and request.step == "archive":
+            pid = await _prepared_pid(monitor)
         if monitor is None or not pid:
             raise TaskFault("agent.command.not_running", "the task is not running")
 

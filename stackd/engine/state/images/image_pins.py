@@ -32,7 +32,7 @@ def describe_data(
     """Say what data a service has with these settings and this spec, as in "keeps data in /data", or return "" if it has none.
 
     `service` is None before its first deployment. `image_volumes` adds to the `VOLUME` paths that the cluster has recorded,
-    which it does only under Compose's rules.
+    which it does only for those that a replica keeps.
     """
     container = spec.container
     declared = set(image_volumes)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Annotated
 
+from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import DAY, Duration, Instant
 
@@ -19,7 +21,8 @@ class DataFolder(Record):
     has_program: bool = False
     """The image has code there, which a volume would hide from later releases."""
     is_copied: bool = False
-    """A user has copied it out of the ended container, when it had a place to go."""
+    """A user or the next task has copied it out of the ended container, when it had a place to go."""
+    has_uploads: Annotated[bool, since(13)] = False
 
 
 class LayerReport(Record):

@@ -16,6 +16,7 @@ from stackd.engine.state.values.layers import DataFolder, LayerReport, is_in_any
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import writable_mounts
 from stackd.engine.state.volumes.stack_data import is_rehearsal_copy
+from stackd.spec.stack import ServiceMode
 
 _NO_OWNER = Instant(0)
 
@@ -25,6 +26,14 @@ def layer_owner(view: View, service: Service) -> Instant:
     if service.iteration or service.runs is not None:  # any job has an iteration; scheduled and manual jobs also have `runs`
         return _NO_OWNER
     return _owner(view, service.stack, service.name)
+
+
+def is_single(view: View, service: Service) -> bool:
+    """Return True if a service has at most one replica, whose files are meant to last."""
+    if service.settings.mode is not ServiceMode.REPLICATED or service.settings.replicas > 1 or service.one_off is not None:
+        return False
+    stack = view.stacks.get(service.stack)  # the data of a removed stack stays
+    return stack is None or (stack.preview is None and not is_rehearsal_copy(view, stack.name))
 
 
 def _owner(view: View, stack_name: str, service_name: str) -> Instant:

@@ -136,7 +136,8 @@ class ServiceData(tuple[Data, ...]):
     @property
     def exclusive(self) -> ServiceData:
         """Return what the service writes and keeps, and what another of its versions therefore must not use."""
-        return self.where(lambda data: data.is_written and not data.is_shareable and _outlives_tasks(data))
+        owned = self.where(lambda data: data.is_written or data.kind is MountKind.ANONYMOUS_VOLUME)
+        return owned.where(lambda data: not data.is_shareable and _outlives_tasks(data))
 
     @property
     def anonymous(self) -> ServiceData:
@@ -175,8 +176,9 @@ def _find_data(view: View, service: Service, spec: TaskSpec, slot: int | None, a
     """Yield the data behind the mounts of a spec, and the `anonymous` volumes, which are given as targets by name."""
     for mount in spec.container.mounts:
         shareable = is_shareable(service.settings, spec.container, mount.target)
-        # Under Compose's rules, unlike Swarm's, the next task gets the same anonymous volumes.
-        is_kept = bool(spec.lifecycle) and mount_kind(mount) is MountKind.ANONYMOUS_VOLUME
+        # Under Swarm's rules, the next task gets only the anonymous volumes that a node has reported.
+        is_reported = mount.target in anonymous.values()
+        is_kept = (bool(spec.lifecycle) or is_reported) and mount_kind(mount) is MountKind.ANONYMOUS_VOLUME
         slots = [slot or 0]
         if slot is None and (is_kept or has_slot_template(mount.source) or has_slot_template(_directory_of(mount))):
             slots = _slots_of(view, service)

@@ -20,12 +20,16 @@ _UNNAMED_KINDS = (MountKind.ANONYMOUS_VOLUME, MountKind.TASK_VOLUME, MountKind.T
 
 
 class Version(NamedTuple):
-    """One definition of a service. `service_id` is "" if the deployment creates the service."""
+    """One definition of a service. `service_id` is "" if the deployment creates the service.
+
+    `kept_targets` are the paths at which its replica has anonymous volumes that are data.
+    """
 
     stack: str
     service: str
     service_id: str
     spec: TaskSpec
+    kept_targets: tuple[str, ...] = ()
 
 
 class Storage(NamedTuple):
@@ -95,7 +99,8 @@ class Layout:
         kind = mount_kind(mount)
         if kind in _KEPT_KINDS:
             return normalize_name(with_service_name(with_slot(mount.source, version.service, self._slot), version.service))
-        if kind is MountKind.ANONYMOUS_VOLUME and version.spec.lifecycle and version.service_id:
+        is_kept = version.spec.lifecycle or mount.target in version.kept_targets
+        if kind is MountKind.ANONYMOUS_VOLUME and is_kept and version.service_id:
             return kept_volume_name(version.service_id, version.service, self._slot, mount.target)
         return ""
 

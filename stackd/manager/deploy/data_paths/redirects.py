@@ -16,6 +16,7 @@ from stackd.spec.stack import ContainerSpec
 from stackd.spec.stack.service import LogsAndCaches
 from stackd.spec.volumes.mount_targets import (
     LOG_AND_CACHE_TARGETS,
+    TEMPORARY_TARGETS,
     holds_database,
     is_database_directory,
     is_made_by_each_replica,
@@ -24,9 +25,6 @@ from stackd.spec.volumes.mount_targets import (
 
 _PACKAGE_FOLDERS = ("/.venv", "/node_modules", "/vendor")
 """Folders that the image fills again."""
-
-_SCRATCH_TARGETS = ("/run", "/tmp", "/var/run", "/var/tmp")
-"""Paths that images declare as volumes only to make them writable."""
 
 
 class DataRisk(enum.Enum):
@@ -61,7 +59,7 @@ def assumed_image(change: ReplicaChange) -> ImageSettings:
     container = change.old.spec.container
     targets = {mount.target for mount in container.mounts}
     databases = (target for target in targets if is_database_directory(container, target))
-    return ImageSettings(volumes=tuple(sorted({*databases, *(set(change.kept_targets) - targets)})))
+    return ImageSettings(volumes=tuple(sorted({*databases, *(set(change.old.kept_targets) - targets)})))
 
 
 def find_redirects(change: ReplicaChange, old_image: ImageSettings, new_image: ImageSettings) -> Iterator[Redirect]:
@@ -128,7 +126,7 @@ def _may_be_generated(redirect: Redirect) -> bool:
 def _is_log_or_cache(change: ReplicaChange, path: str) -> bool:
     if _is_surely_data(change, path):
         return False
-    if path in _SCRATCH_TARGETS:
+    if path in TEMPORARY_TARGETS:
         return True
     return any(PurePosixPath(path).is_relative_to(target) for target in LOG_AND_CACHE_TARGETS)
 

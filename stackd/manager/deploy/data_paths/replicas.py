@@ -25,7 +25,7 @@ from stackd.spec.stack import ContainerSpec, ServiceSettings, TaskSpec, WhenLost
 class ReplicaChange(NamedTuple):
     """The version that has last run in a slot, and the one that follows it.
 
-    `settings` and `file` are those of the new version. `kept_targets` are the paths of its recorded anonymous volumes.
+    `settings` and `file` are those of the new version.
     """
 
     old: Version
@@ -34,7 +34,6 @@ class ReplicaChange(NamedTuple):
     node_id: NodeId
     settings: ServiceSettings
     file: str
-    kept_targets: tuple[str, ...]
 
     @property
     def digest(self) -> str:
@@ -64,10 +63,10 @@ def changed_replicas(view: View, prepared: PreparedStacks, removed: Collection[s
                     continue
                 new = new._replace(service_id=service.id)
             for slot, node_id, spec in _last_runs(view, service):
-                old = Version(service.stack, service.name, service.id, spec)
                 kept = tuple(copy.target for copy in kept_copies(view, service, spec, slot))
+                old = Version(service.stack, service.name, service.id, spec, kept)
                 if _storage_inputs(old) != _storage_inputs(new):
-                    yield ReplicaChange(old, new, slot, node_id, wanted.settings, stack.owner.file, kept)
+                    yield ReplicaChange(old, new._replace(kept_targets=kept), slot, node_id, wanted.settings, stack.owner.file)
 
 
 def image_of(spec: TaskSpec) -> ContainerSpec:

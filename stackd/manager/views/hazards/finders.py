@@ -13,6 +13,7 @@ from stackd.engine.state.view import View
 from stackd.manager.views.hazards.backup_folders import find_unnamed_folders
 from stackd.manager.views.hazards.database_ports import database_port_hazards
 from stackd.manager.views.hazards.definitions import Definition, running_definition
+from stackd.manager.views.hazards.dropped_files import find_dropped_files
 from stackd.manager.views.hazards.folders import folder_hazards
 from stackd.manager.views.hazards.later_images import find_outdated_images
 from stackd.manager.views.hazards.routes import route_hazards
@@ -22,6 +23,7 @@ Finder = Callable[[View, Definition], Iterable[Hazard]]
 """A pure function of the present state and one version of a stack."""
 
 FINDERS: tuple[Finder, ...] = (
+    find_dropped_files,
     database_port_hazards,
     folder_hazards,
     route_hazards,

@@ -13,14 +13,13 @@ from typing import NamedTuple
 from stackd.api.views import KNOW, ProblemView, WarningView, rfc3339
 from stackd.api.views.problems import OUTSIDE_VOLUMES
 from stackd.base.time import DAY, after
+from stackd.engine.slots.slots import is_live
 from stackd.engine.state.values.layers import KEEP_TIME, DataFolder, LayerReport, is_in_any
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.layers import mounted_paths, wanted_folders
+from stackd.engine.state.volumes.outside_data import NEW_FOLDER, ways_to_keep
 
 MAX_NAMES_SHOWN = 10
-
-NEW_FOLDER = "/srv/data"
-"""The place that hints propose for data that lies among the program's files."""
 
 
 class _Copy(NamedTuple):
@@ -61,15 +60,21 @@ def _problem(view: View, copies: Sequence[_Copy], *, is_mounted: bool) -> Proble
     layer, folder = copies[0]
     content = "a database" if any(copy.folder.has_database for copy in copies) else "files"
     ends = [copy.layer.ended_at for copy in copies if copy.layer.ended_at]
+    is_passed_on = not ends and _is_passed_on(view, layer.service, folder.path)
     if ends:
         what = f"{layer.service} has left {content} behind in {folder.path}, outside its volumes"
         why = f"new tasks lack that data, and the ended container is kept until {rfc3339(after(min(ends), KEEP_TIME))}"
+    elif is_passed_on:
+        what = f"{layer.service} keeps {content} in {folder.path}, outside its volumes"
+        why = "that data survives a restart, but has no backup, stays behind on its node, and makes a new image wait"
     else:
         what = f"{layer.service} keeps {content} in {folder.path}, outside its volumes"
         why = f"a release or restart starts without that data, and keeps the old container for {KEEP_TIME // DAY} days"
     if view.service_named(layer.service) is None:
         downloads = [f"stackd cp {_source(copy)} {copy.layer.name}" for copy in copies[:MAX_NAMES_SHOWN]]
         hint = f"the service is gone; to download the data, an admin runs `{' && '.join(downloads)}`"
+    elif is_passed_on:
+        hint = "; or ".join(ways_to_keep(folder))
     else:
         hint = _rescue_steps(copies, is_mounted=is_mounted)
     return ProblemView(
@@ -83,6 +88,13 @@ def _problem(view: View, copies: Sequence[_Copy], *, is_mounted: bool) -> Proble
         next=hint,
         expected=True,
     )
+
+
+def _is_passed_on(view: View, service_name: str, path: str) -> bool:
+    """Return True if nodes copy a folder of a service into its next task."""
+    service = view.service_named(service_name)
+    tasks = () if service is None else view.each_task_of_service(service.id)
+    return any(folder.path == path for task in tasks if is_live(task) for folder in view.status_of(task.id).outside_data)
 
 
 def _rescue_steps(copies: Sequence[_Copy], *, is_mounted: bool) -> str:

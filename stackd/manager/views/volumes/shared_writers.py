@@ -177,5 +177,5 @@ def _task_directories(view: View, service: Service, task: Task, spec: TaskSpec) 
             if has_reported and is_database_directory(spec.container, mount.target):
                 directory = directory._replace(node_id=_ANY_NODE)  # it is on a file server
         yield directory, mount.target
-    if replacement_order(view, service, spec).starts_first and not service.settings.unless_data:
+    if replacement_order(view, service, spec).starts_first and spec.lifecycle and not service.settings.unless_data:
         yield from ((Directory(kept.name, "", task.node_id), kept.target) for kept in status.data if not is_folder(kept.name))

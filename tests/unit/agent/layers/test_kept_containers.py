@@ -128,15 +128,17 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return made
 
 
-def test_running_task_is_looked_at_daily_and_reported_once(tmp_path: Path, calls: list[str]) -> None:
+def test_running_task_is_looked_at_each_minute_and_reported_once(tmp_path: Path, calls: list[str]) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as node:
             await node.assign("t1")
             await asyncio.sleep(3600)
-            assert (len(calls), len(node.reports)) == (1, 0)
+            calls.clear()
+            await asyncio.sleep(3600)
+            assert (len(calls), len(node.reports)) == (60, 0)
             node.write("t1", "shop.db")
             await asyncio.sleep(3 * DAY_SECONDS)
-            assert (len(calls), len(node.reports)) == (4, 1)
+            assert len(node.reports) == 1
 
     run(scenario())
 

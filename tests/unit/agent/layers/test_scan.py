@@ -82,14 +82,26 @@ def test_file_counts_only_after_the_start_and_for_the_folder_to_mount(
     container: Container, name: str, folder: str, has_program: bool
 ) -> None:
     write(container.upper / name)
-    assert container.look() == (DataFolder(path=folder, has_program=has_program),)
+    assert container.look() == (DataFolder(path=folder, has_program=has_program, has_uploads="avatars" in name),)
     assert container.look(STARTING) == ()
 
 
 def test_uploads_count_before_the_task_has_settled(container: Container) -> None:
     write(container.upper / "app/uploads/1")
     write(container.upper / "app/static/1")
-    assert container.look(Criteria(PAST, FUTURE)) == (DataFolder(path="/app/uploads"),)
+    assert container.look(Criteria(PAST, FUTURE)) == (DataFolder(path="/app/uploads", has_uploads=True),)
+
+
+def test_uploads_from_the_previous_task_count_at_any_age(container: Container) -> None:
+    write(container.upper / "app/uploads/1")
+    assert container.look(STARTING) == ()
+    assert container.look(STARTING._replace(received=("/app/uploads",))) == (DataFolder(path="/app/uploads", has_uploads=True),)
+
+
+@pytest.mark.parametrize(("name", "is_upload"), [("srv/static/uploads/1", True), ("srv/static/media/logo.svg", False)])
+def test_output_of_a_bundler_is_no_upload(container: Container, name: str, is_upload: bool) -> None:
+    write(container.upper / name)
+    assert [folder.has_uploads for folder in container.look()] == [is_upload]
 
 
 @pytest.mark.parametrize("header", [SQLITE, b"REDIS0010"])
@@ -115,7 +127,7 @@ def test_disposable_paths_hide_nothing_else(container: Container) -> None:
     criteria = SERVING._replace(disposable=("/app/media/thumbs", "/app/schedule.db"))
     assert container.look(criteria) == ()
     write(container.upper / "app/media/thumbs-up/1")
-    assert container.look(criteria) == (DataFolder(path="/app/media"),)
+    assert container.look(criteria) == (DataFolder(path="/app/media", has_uploads=True),)
 
 
 def test_links_and_pipes_are_not_opened(container: Container, tmp_path: Path) -> None:

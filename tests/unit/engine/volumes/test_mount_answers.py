@@ -140,8 +140,8 @@ tmpfs                .    .            .         .                 .           .
 image                .    .            .         .                 .           .          w      w       .
 pipe                 .    .            .         .                 .           .          w      w       .
 cluster-volume       .    .            .         .                 .           .          w      w       .
-anonymous            .    x            .         w                 .           .          x      w       .
-anonymous-cache      .    .            .         w                 .           x          .      w       .
+anonymous            .    x            .         x                 .           .          x      w       .
+anonymous-cache      .    .            .         x                 .           x          .      w       .
 named                x    x            w         w                 x           .          w      w       .
 named-cache          x    x            w         w                 x           .          w      w       .
 named-like-socket    x    x            w         w                 x           .          w      w       .

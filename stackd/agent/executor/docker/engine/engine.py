@@ -45,6 +45,7 @@ from stackd.agent.executor.docker.engine.records import (
     parse_description,
     parse_event,
 )
+from stackd.agent.executor.docker.engine.volume_aliases import VolumeAliases, anonymous_volumes
 from stackd.base.ids import TaskId
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.values import NodeDescription
@@ -182,6 +183,10 @@ class DockerEngine:
         return self._root
 
     @property
+    def aliases(self) -> VolumeAliases:
+        return VolumeAliases(self._root)
+
+    @property
     def free_bytes(self) -> int | None:
         """Return the free bytes on the fuller of Docker's disks, or None if its directories aren't visible from here."""
         free = []
@@ -216,23 +221,50 @@ class DockerEngine:
         return self.submit(Lane.CONTROL, lambda client: client.unpause(container_id))
 
     def remove(self, container_id: str, *, is_foreign: bool) -> Future[None]:
-        """Kill and remove a container with its anonymous volumes.
+        """Kill and remove a container with its anonymous volumes, except those that have got an alias.
 
         Those of a container that Compose or Swarm has created stay, because a stack file may mount them by name.
         """
-        return self.submit(Lane.REMOVE, lambda client: client.remove_container(container_id, v=not is_foreign, force=True))
+
+        def remove(client: DockerApiClient) -> None:
+            kept = self.aliases.by_volume()
+            if is_foreign or not kept:
+                client.remove_container(container_id, v=not is_foreign, force=True)
+                return
+            volumes = anonymous_volumes(client.inspect_container(container_id))
+            client.remove_container(container_id, v=kept.keys().isdisjoint(volumes), force=True)
+            for volume in sorted(volumes - kept.keys()):
+                client.drop_volume(volume)
+
+        return self.submit(Lane.REMOVE, remove)
 
     def remove_volume(self, name: str) -> Future[None]:
         """Delete a named volume, if it exists."""
-        return self.submit(Lane.REMOVE, lambda client: client.drop_volume(name))
+
+        def remove(client: DockerApiClient) -> None:
+            client.drop_volume(self.aliases.resolve(name))
+            self.aliases.remove(name)
+
+        return self.submit(Lane.REMOVE, remove)
 
     def volume(self, name: str, *, make: bool) -> Future[Body | None]:
         """Return a volume's inspect data, or None if it doesn't exist. With `make`, create a missing volume."""
-        return self.submit(Lane.CONTROL, lambda client: client.find_volume(name, make=make))
+
+        def find(client: DockerApiClient) -> Body | None:
+            if make:
+                self.aliases.remove_if_dangling(name)
+            found = client.find_volume(self.aliases.resolve(name), make=make)
+            return found and {**found, "Name": name}
+
+        return self.submit(Lane.CONTROL, find)
 
     def local_volumes(self) -> Future[list[Body]]:
         """Return the inspect data of all volumes of the local driver."""
-        return self.submit(Lane.CONTROL, lambda client: client.volumes({"driver": "local"})["Volumes"] or [])
+
+        def find(client: DockerApiClient) -> list[Body]:
+            return self.aliases.with_aliases(client.volumes({"driver": "local"})["Volumes"] or ())
+
+        return self.submit(Lane.CONTROL, find)
 
     def all_volumes(self) -> Future[Body]:
         """Return the `Volumes` of all drivers, and `Warnings` about the plugins that have failed to list theirs."""

@@ -1,0 +1,67 @@
+"""Follows the data that a task writes outside its named volumes and host folders, from before its start until its end."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+
+from stackd.agent.executor.base import Controller
+from stackd.agent.layers.watcher import LayerWatcher
+from stackd.agent.tasks.anonymous_volumes import AnonymousVolumes
+from stackd.agent.tasks.outside_data import OutsideData
+from stackd.agent.tasks.progress import TaskProgress
+from stackd.base.errors import TaskFault
+
+log = logging.getLogger(__name__)
+
+RETRY_SECONDS = 5.0
+
+
+class TaskFiles:
+    """One task's anonymous volumes and writable layer. `layers` is None on a node that can't read layers."""
+
+    def __init__(self, task: TaskProgress, controller: Controller, layers: LayerWatcher | None) -> None:
+        self._task = task
+        self._volumes = AnonymousVolumes(task, controller)
+        self._outside = None if layers is None else OutsideData(task, controller, layers)
+
+    async def lacks_volume(self) -> bool:
+        """Return True if the task must be prepared again, because its predecessor has left data since. Raises TaskFault."""
+        return await self._volumes.before_start()
+
+    async def receive(self) -> None:
+        """Give the task the databases and uploads of its predecessor's container. Raises TaskFault."""
+        if self._outside is not None and self._task.assignment.layer_owner:
+            await self._outside.receive()
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        """Report the data that the running task writes during a block."""
+        watches = [] if self._task.is_job else [self._volumes.watch]
+        if self._outside is not None and self._task.assignment.layer_owner:
+            watches.append(self._outside.watch)
+        running = [asyncio.create_task(self._retry(watch), name=f"files of {self._task.status.id}") for watch in watches]
+        try:
+            yield
+        finally:
+            for watch in running:
+                watch.cancel()
+
+    async def before_end(self, *, has_exited: bool) -> None:
+        """Look for the last time, so that the report of the task's end has its data. Raises TaskFault.
+
+        A stop doesn't wait for a look at the layer, because the successor has its node by then.
+        """
+        await self._volumes.keep_written()
+        if self._outside is not None:
+            await (self._outside.look() if has_exited else self._outside.settle())
+
+    async def _retry(self, watch: Callable[[], Awaitable[None]]) -> None:
+        while True:
+            try:
+                return await watch()
+            except TaskFault as fault:  # the runner reports an unavailable runtime
+                log.debug("failed to look at a task's files: task=%s error=%s", self._task.assignment.name, fault)
+            await asyncio.sleep(RETRY_SECONDS)

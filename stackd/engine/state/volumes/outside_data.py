@@ -1,0 +1,58 @@
+"""Decides where the databases and uploads go that a task keeps outside its volumes (design/volumes). Read-only.
+
+The node reports them in `TaskStatus.outside_data`, and copies them into the replica's next task: into a volume if that task
+has one for them, and otherwise only if it runs the same image. So that task must start on the same node, after the other's end.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable
+
+from stackd.base.ids import NodeId
+from stackd.engine.state.model import Task
+from stackd.engine.state.values.layers import DataFolder, is_in_any
+from stackd.engine.state.view import View
+from stackd.spec.stack import Mount, TaskSpec
+from stackd.spec.volumes.mount_kinds import LASTING_VOLUMES, MountKind, writes_to
+from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, holds_database
+
+NEW_FOLDER = "/srv/data"
+"""The place that hints propose for data that lies among the program's files."""
+
+_STORAGE = LASTING_VOLUMES | {MountKind.DATA_FOLDER}
+
+
+def mount_for(folder: DataFolder, spec: TaskSpec, earlier_targets: Container[str]) -> Mount | None:
+    """Return the mount of `spec` that keeps a folder's data. `earlier_targets` are the mounts of the task that wrote the data.
+
+    A volume over the program's own folder would hide later releases, so a database there goes to a volume that is new.
+    """
+    mounts = [mount for mount in spec.container.mounts if writes_to(mount, _STORAGE)]
+    if covering := [mount for mount in mounts if is_in_any(folder.path, [mount.target])]:
+        return max(covering, key=lambda mount: len(mount.target))
+    if not folder.has_program or folder.has_uploads:
+        return None
+    added = [mount for mount in mounts if mount.target not in earlier_targets and mount.target not in LOG_AND_CACHE_TARGETS]
+    for mount in added:
+        if mount.target == NEW_FOLDER or holds_database(spec.container, mount.target):
+            return mount
+    return added[0] if len(added) == 1 else None
+
+
+def ways_to_keep(folder: DataFolder) -> tuple[str, str]:
+    """Return the choices for a running task's database or uploads."""
+    keep = f"mount a named volume at {folder.path}, and stackd copies the files into it"
+    if folder.has_program and not folder.has_uploads:
+        keep = f"mount a named volume at {NEW_FOLDER} and keep the database there, and stackd copies it into the volume"
+    return keep, f"if the files may be lost, set `x-stackd: {{volumes: {{disposable: [{folder.path}]}}}}`"
+
+
+def node_with_outside_data(view: View, tasks: Iterable[Task]) -> NodeId | None:
+    """Return the node of the first of a replica's tasks that has started, if that task has such data."""
+    for task in tasks:
+        status = view.status_of(task.id)
+        if status.outside_data:
+            return task.node_id
+        if status.running_at:
+            break
+    return None

@@ -1,0 +1,113 @@
+"""What the cluster does once a node reports that a running task has written an anonymous volume, or data outside any."""
+
+import pytest
+from msgspec.structs import replace
+
+from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import ReportTasks
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values.data_identity import DataMount
+from stackd.engine.state.values.layers import DataFolder
+from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
+from stackd.manager.views.hazards.definitions import DefinedService, Definition
+from stackd.manager.views.hazards.dropped_files import find_dropped_files
+from stackd.spec.stack import Mount, MountType, ServiceSettings, UpdateConfig, UpdateOrder
+from tests.support.builders.engine import a_spec
+from tests.unit.engine.volumes.task_data_support import DataCluster
+
+START_FIRST = ServiceSettings(replicas=1, update=UpdateConfig(order=UpdateOrder.START_FIRST))
+UPLOADS = DataFolder(path="/app/uploads", has_uploads=True)
+BESIDE_CODE = DataFolder(path="/app", has_database=True, has_program=True)
+
+
+def a_cluster(settings=START_FIRST):
+    cluster = DataCluster(3)
+    cluster.run(a_spec("v1"), settings)
+    cluster.rounds(30, SECOND)
+    return cluster
+
+
+def report(cluster, task, **fields):
+    status = replace(cluster.view.status_of(task.id), **fields)
+    cluster.submit(ReportTasks(node_id=task.node_id, statuses=(status,)))
+
+
+def write_volume(cluster, task):
+    name = kept_volume_name(task.service_id, "shop_web", task.slot, "/data")
+    report(cluster, task, data=(DataMount(name=name, target="/data"),))
+
+
+def write_uploads(cluster, task):
+    report(cluster, task, outside_data=(UPLOADS,))
+
+
+def overlaps(cluster):
+    """Finish an update, and return True if two tasks have run at once."""
+    counts = []
+    for _ in range(40):
+        cluster.rounds(1, SECOND)
+        states = [cluster.view.status_of(task.id).state for task in cluster.view.tasks.values()]
+        counts.append(sum(state in (TaskState.STARTING, TaskState.RUNNING) for state in states))
+    return max(counts) > 1
+
+
+def test_service_that_has_written_nothing_starts_first_and_fails_over():
+    cluster = a_cluster()
+    cluster.run(a_spec("v2"), START_FIRST)
+    assert overlaps(cluster)
+    home = cluster.lose_home()
+    assert cluster.nodes_in_use() not in ([], [home])
+
+
+@pytest.mark.parametrize("write", [write_volume, write_uploads])
+@pytest.mark.parametrize("has_begun", [False, True])
+def test_successor_starts_on_the_same_node_after_the_writer_has_stopped(write, has_begun):
+    cluster = a_cluster()
+    (old,) = cluster.live("shop_web")
+    if not has_begun:
+        write(cluster, old)
+    cluster.run(a_spec("v2"), START_FIRST)
+    if has_begun:
+        write(cluster, old)
+    assert not overlaps(cluster)
+    (new,) = cluster.live("shop_web")
+    assert new.spec != old.spec
+    assert new.node_id == old.node_id
+    assert cluster.view.status_of(new.id).state is TaskState.RUNNING
+
+
+@pytest.mark.parametrize(
+    ("write", "disposable", "waits"), [(write_volume, (), True), (write_volume, ("/data",), False), (write_uploads, (), False)]
+)
+def test_only_a_written_volume_waits_for_its_node(write, disposable, waits):
+    cluster = a_cluster(replace(START_FIRST, disposable_paths=disposable))
+    write(cluster, *cluster.live("shop_web"))
+    cluster.lose_home()
+    assert bool(cluster.nodes_in_use()) is not waits
+
+
+def with_volume(spec, target):
+    mounts = (Mount(type=MountType.VOLUME, source="shop_data", target=target),)
+    return replace(spec, container=replace(spec.container, mounts=mounts))
+
+
+@pytest.mark.parametrize(
+    ("folder", "spec", "disposable", "is_held"),
+    [
+        (UPLOADS, a_spec("v2"), (), True),
+        (UPLOADS, replace(a_spec("v1"), force=1), (), False),
+        (UPLOADS, a_spec("v2"), ("/app/uploads",), False),
+        (UPLOADS, with_volume(a_spec("v2"), "/app/uploads"), (), False),
+        (UPLOADS, with_volume(a_spec("v2"), "/other"), (), True),
+        (BESIDE_CODE, a_spec("v2"), (), True),
+        (BESIDE_CODE, a_spec("v2"), ("/app/shop.db",), False),
+        (BESIDE_CODE, with_volume(a_spec("v2"), "/srv/data"), (), False),
+        (BESIDE_CODE, with_volume(a_spec("v2"), "/app/logs"), (), True),
+    ],
+)
+def test_release_is_a_hazard_only_if_the_files_have_no_place(folder, spec, disposable, is_held):
+    cluster = a_cluster()
+    report(cluster, *cluster.live("shop_web"), outside_data=(folder,))
+    wanted = DefinedService("web", spec, replace(START_FIRST, disposable_paths=disposable))
+    hazards = list(find_dropped_files(cluster.view, Definition("shop", "", (wanted,))))
+    assert [hazard.code for hazard in hazards] == ["volume.files_dropped"] * is_held
