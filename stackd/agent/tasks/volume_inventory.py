@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from collections.abc import Callable, Collection, Iterable
 
 from msgspec.structs import replace
@@ -22,7 +21,7 @@ from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.values.data_identity import DiskState, ExpectedCopy, FoundCopy, find_mismatch, later_writers
 from stackd.engine.state.values.filesystems import Filesystem
-from stackd.engine.state.volumes.persistent_volumes import is_folder
+from stackd.engine.state.volumes.persistent_volumes import is_folder, is_generated_name
 from stackd.engine.state.volumes.service_data import Data, ServiceData
 from stackd.util.retry import wait_event
 
@@ -36,8 +35,6 @@ SCAN_TIMEOUT_SECONDS = 5.0
 
 UNMARKED_MAX = 500
 """Maximum number of unmarked volumes that a node's description lists. A node with more says that it can't tell."""
-
-_ANONYMOUS = re.compile("[0-9a-f]{64}")
 
 
 class VolumeInventory:
@@ -141,7 +138,7 @@ class VolumeInventory:
         if names is None:
             self.unmarked = None
             return
-        unmarked = sorted(name for name in names if name not in self._marked and not _ANONYMOUS.fullmatch(name))
+        unmarked = sorted(name for name in names if name not in self._marked and not is_generated_name(name))
         self.unmarked = tuple(unmarked) if len(unmarked) <= UNMARKED_MAX else None
 
     async def _scan(self, *, marks: bool) -> None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from stackd.engine.slots.routes.public_services import outline_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.routes.lookups import routers_of
+from stackd.engine.state.services.outline import outline_of
 from stackd.engine.state.view import View
 from stackd.manager.views.releases.failure_advice import sharing_setting
 from stackd.spec.routing.tiers import is_known_worker

@@ -7,10 +7,11 @@ from typing import NamedTuple
 
 from stackd.base.ids import NodeId, ServiceId
 from stackd.engine.slots.ordering.start_order import dependencies_of
-from stackd.engine.slots.routes.public_services import may_get_calls, outline_of
+from stackd.engine.slots.routes.public_services import may_get_calls
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes.traffic import takes_traffic
+from stackd.engine.state.services.outline import outline_of
 from stackd.engine.state.view import View
 from stackd.spec.routing.tiers import is_known_worker
 

@@ -8,9 +8,9 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.model.manifest import ServiceManifest
 from stackd.engine.state.routes.inner_ports import inner_ports, numbered_ports
 from stackd.engine.state.routes.lookups import routers_of
+from stackd.engine.state.services.outline import outline_of
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
-from stackd.spec.document import ServiceDocument
 from stackd.spec.routing.tiers import is_known_worker
 
 
@@ -30,18 +30,6 @@ def may_get_calls(view: View, service: Service) -> bool:
 
 def is_public_definition(view: View, definition: ServiceManifest) -> bool:
     return bool(definition.settings.routes or spec_of(view, definition.spec).ports)
-
-
-def outline_of(view: View, service: Service) -> ServiceDocument:
-    """Return the parts of a service's file by which the defaults recognize its kind."""
-    container = spec_of(view, service.spec).container
-    return ServiceDocument(
-        name=service.name.removeprefix(f"{service.stack}_"),
-        path="",
-        image=container.image,
-        entrypoint=container.entrypoint or (),
-        command=container.command or (),
-    )
 
 
 def _is_public(view: View, service: Service) -> bool:

@@ -7,9 +7,9 @@ One volume name means one node: on a single host, all replicas would see the sam
 from __future__ import annotations
 
 from stackd.base.ids import NodeId
-from stackd.engine.slots.routes.public_services import outline_of
 from stackd.engine.state.host_policy import HOST
 from stackd.engine.state.model import Service
+from stackd.engine.state.services.outline import outline_of
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View

@@ -10,7 +10,7 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import unclaimed_copies
 from stackd.engine.state.volumes.missing_volumes import restoring_service
-from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.engine.state.volumes.persistent_volumes import is_generated_name, persistent_volumes
 from stackd.engine.state.volumes.restore_history import data_history, is_new
 
 
@@ -27,7 +27,9 @@ def nodes_listing(view: View, volume: str) -> set[NodeId]:
 
 def must_be_found(view: View, service: Service, volume: str) -> bool:
     """Return True if a volume is external, and nothing but the nodes' listings says where its data comes from."""
-    if "{{" in volume or not is_external(view, service, volume) or not is_new(view, volume):
+    if not is_external(view, service, volume) or not is_new(view, volume):
+        return False
+    if "{{" in volume or is_generated_name(volume):  # nodes list no anonymous volume, but an imported project may name one
         return False
     if unclaimed_copies(view, volume) or restoring_service(view, volume) is not None:
         return False

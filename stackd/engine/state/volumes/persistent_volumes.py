@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import posixpath
+import re
 
 from stackd.spec.stack import Mount, TaskSpec
 from stackd.spec.volumes.mount_kinds import FOLDERS, MountKind, is_written, mount_kind
@@ -28,6 +29,11 @@ def writable_mounts(spec: TaskSpec) -> set[Mount]:
 def is_folder(name: str) -> bool:
     """Return True if the name of some data is the path of a host folder. No volume's name contains a slash."""
     return name.startswith("/")
+
+
+def is_generated_name(volume: str) -> bool:
+    """Return True for a name that Docker has made up for an anonymous volume."""
+    return bool(re.fullmatch("[0-9a-f]{64}", volume))
 
 
 def normalize_name(name: str) -> str:

@@ -71,6 +71,14 @@ def test_update_to_a_misspelt_volume_leaves_the_old_task_running():
     assert cluster.running() == tasks
 
 
+def test_anonymous_volume_of_an_imported_project_needs_no_listing():
+    cluster, name = a_cluster(), "5f" * 32
+    keys = StackKeys(stack="shop", external_volumes=(name,))
+    cluster.run(a_database("v1", a_volume(name)), settings(1), ignored_keys=(keys,))
+    cluster.settle()
+    assert running_on(cluster)
+
+
 def test_global_service_runs_on_every_node():
     assert len(deploy(a_cluster(), wanted=settings(0, mode=ServiceMode.GLOBAL))) == 3
 
