@@ -31,6 +31,7 @@ def test_status_and_events_follow_the_cluster(tmp_path):
         assert "shop_web" in user.follow(events, 0)
         first_line_with(user, events.command(1), "shop_web")
         assert json.loads(first_line_with(user, events.command(2), "shop_web"))["seq"] > 0
+        user.follow(events, 3)
 
         user.type(f"stackd apply -f {user.write('blog.yaml', web_stack(command=['false']))} --detach")
         type_until(user, PAGE["Check the status"].command(), "false")

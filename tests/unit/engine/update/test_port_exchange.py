@@ -2,7 +2,8 @@
 
 import pytest
 
-from stackd.spec.stack import Port, ServiceMode, UpdateConfig, UpdateOrder
+from stackd.engine.admit.inputs import Rejected
+from stackd.spec.stack import Dependency, DependencyCondition, Port, ServiceMode, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 
 
@@ -60,3 +61,16 @@ def test_no_task_stops_for_a_port_that_is_only_passed_on():
     assert (published(cluster, "a"), published(cluster, "b")) == ([8080], [8081])
     cluster.settle()
     assert (published(cluster, "a"), published(cluster, "b")) == ([8081], [8082])
+
+
+@pytest.mark.parametrize("condition", [DependencyCondition.STARTED, DependencyCondition.HEALTHY])
+def test_an_exchange_with_a_dependency_is_refused_only_if_it_must_be_updated_first(condition):
+    cluster = ToyCluster(nodes=1)
+    needs = (Dependency(service="b", condition=condition),)
+    for ports in ((8080, 8081), (8081, 8080)):
+        first, second = (a_spec(ports=(Port(target=80, published=port),)) for port in ports)
+        reply = cluster.deploy(("a", first, settings(1, depends_on=needs)), ("b", second, settings(1)))
+        cluster.settle()
+    is_refused = condition is DependencyCondition.HEALTHY
+    assert isinstance(reply, Rejected) == is_refused
+    assert published(cluster, "a") == [8080 if is_refused else 8081]
