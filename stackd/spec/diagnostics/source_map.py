@@ -72,7 +72,7 @@ class SourceMap:
     def shared_files(self, path: str) -> tuple[str, ...]:
         """Return the shared env files from which the value at a key path takes a variable."""
         found = self._lookup(path) if self.shared_variables else None
-        if found is None:
+        if found is None or (found.unused and isinstance(found.node, Mapping)):  # only other keys are written there
             return ()
         names = (name for text in _texts(found.node, found.key) for name in _VARIABLE.findall(text))
         return tuple(dict.fromkeys(filter(None, map(self.shared_variables.get, names))))

@@ -13,6 +13,8 @@ from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.values.source_previews import PreviewSettings
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
 from stackd.manager.deploy.variable_values import VariableValues
+from stackd.redaction.plan_entries import format_place
+from stackd.redaction.plan_words import key_in_words
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.support.builders.variables import encrypted
@@ -33,7 +35,7 @@ def shared(key, domain="a.test", token="one"):
 
 @pytest.mark.parametrize(
     ("change", "service", "file"),
-    [({"domain": "b.test"}, "blog_web", "common.env"), ({"token": "two"}, "shop_web", "secrets.env.enc")],
+    [({"domain": "b.test"}, "blog_web", "with common.env"), ({"token": "two"}, "shop_web", "TOKEN in /secrets.env.enc")],
 )
 def test_a_new_value_replaces_only_its_users_and_the_plan_names_its_file(change, service, file):
     async def story(manager):
@@ -42,7 +44,9 @@ def test_a_new_value_replaces_only_its_users_and_the_plan_names_its_file(change,
         before = {task.id for task in manager.view.tasks.values()}
         source.commit(shared(key, **change))
         (changed,) = (planned for planned in (await source.plan()).services if planned.entries)
-        assert (changed.name, {entry.variable_files for entry in changed.entries}) == (service, {(file,)})
+        (entry,) = changed.entries
+        said = f"{key_in_words(entry.field)} {format_place(entry)}"
+        assert (changed.name, file in said, said.count(".env")) == (service, True, 1)
         await source.push({})
         new = (task for task in manager.view.tasks.values() if task.id not in before)
         assert [manager.view.services[task.service_id].name for task in new] == [service]
