@@ -44,7 +44,7 @@ from stackd.spec.stack import (
     UpdateOrder,
 )
 from stackd.spec.stack.digest import blob_digest, spec_digest
-from stackd.spec.stack.service import Membership, OnFailure
+from stackd.spec.stack.service import Membership, OnFailure, UnlessData
 from tests.support.builders.spec import EVERY_KEY, FURTHER_KEYS, a_service, load, service_file
 
 SITE = blob_digest(b"listen 80;\n")
@@ -55,6 +55,7 @@ FILLED = ServiceSettings(
     pin_image=True,
     max_restart_delay_ns=MINUTE,
     holds_connections=True,
+    unless_data=(UnlessData.FAILURE_ACTION,),
 )
 """The settings of a service that has no data and no ports."""
 
@@ -152,7 +153,7 @@ def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
         secrets=(SecretSpec(name="shop_password", data=b"hush"),),
         networks=(NetworkSpec(name="shop_default"),),
     )
-    assert [one.code for one in loaded.warnings] == ["spec.dialect"]  # for its anonymous volume
+    assert [one.code for one in loaded.warnings] == []
     assert loaded.side_files == ("./password", ".env", ".env.enc", "app.env", "app.env.enc", "site.conf")
 
 
