@@ -53,7 +53,7 @@ class _Copy(msgspec.Struct):
 
 
 class MergeRecord(msgspec.Struct, kw_only=True):
-    """What git has put into a volume.
+    """The record of the files that git has put into a volume.
 
     - `inode`: that of the volume's directory. A restore swaps the directory, and the record then describes other files.
     - `content`: the digest of the directory that was last merged, or None until the volume has been filled.

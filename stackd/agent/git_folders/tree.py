@@ -22,7 +22,7 @@ _FILE = os.O_NOFOLLOW | os.O_NONBLOCK
 
 
 class Entry(NamedTuple):
-    """What a tree has at a path, or in place of one of its parents. Only files and links have a `digest`."""
+    """The entry that a tree has at a path, or in place of one of its parents. Only files and links have a `digest`."""
 
     path: str
     digest: str

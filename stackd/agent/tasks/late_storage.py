@@ -126,7 +126,7 @@ def _look_at(path: str, before: Sighting | None, read_filesystems: Callable[[], 
 
 
 def _has_new_files(path: str, since: int) -> bool:
-    """Return True if somebody has put files at a path. Older ones were only hidden under the mount."""
+    """Return True if the user has put files at a path. Older ones were only hidden under the mount."""
     if not os.path.exists(path) or os.stat(path).st_ctime_ns <= since:
         return False
     return not os.path.isdir(path) or has_files(path)

@@ -8,6 +8,7 @@ import signal
 import pytest
 
 from tests.integration.node.conftest import IMAGE
+from tests.integration.node.running_services import run, running
 from tests.support.builders.sources import write
 from tests.support.hosts.node import running_node
 from tests.support.stack_files.repositories import APP, LAYOUTS, Layout
@@ -15,21 +16,6 @@ from tests.support.stack_files.repositories import APP, LAYOUTS, Layout
 pytestmark = pytest.mark.needs("git")
 
 SLEEPER = APP.replace("sample", IMAGE)
-
-
-def run(node, service, script):
-    done = node.cli("exec", service, "sh", "-c", script)
-    assert done.code == 0, done.err
-    return done.out.strip()
-
-
-def running(node, *names):
-    def run_all():
-        return set(names) <= set(node.services()) and all(
-            any(task.state == "running" for task in node.tasks(name)) for name in names
-        )
-
-    node.eventually(run_all, "the services run")
 
 
 @pytest.mark.needs("root", "net")

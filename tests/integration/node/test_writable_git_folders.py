@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.node.conftest import DOCKER, IMAGE, PROCESS
-from tests.integration.node.test_compose_repositories import run, running
+from tests.integration.node.running_services import run, running
 from tests.support.builders.sources import Repository
 
 pytestmark = pytest.mark.needs("git")

@@ -16,7 +16,7 @@ from stackd.spec.stack import Mount, MountType
 from tests.support.builders.agent import NODE, a_host, an_assignment, assignments, desiring
 from tests.support.simulator.executor import FakeExecutor, FakeVolumes
 from tests.support.simulator.loop import VirtualClock, run
-from tests.unit.agent.tasks.test_mounted_files import Node
+from tests.unit.agent.tasks.mounted_files_support import Node
 
 
 async def at_once(function, *arguments):
