@@ -87,7 +87,8 @@ def test_a_sync_undoes_any_other_change_to_a_database():
         story.enter(f"service update {WEB} --env-add LOG=debug --override")
         assert story.run.world.definitions[WEB] != deployed
         assert story.problems() == []
-        story.enter(f"sync {SOURCE} --wait")
+        output = " ".join(story.enter(f"sync {SOURCE} --wait").output.split())
+        assert "is undone, but not what it has written to its data (app_data)" in output
         assert story.run.world.definitions[WEB] == deployed
 
 

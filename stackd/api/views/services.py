@@ -174,6 +174,8 @@ class ServiceView(View, frozen=True, kw_only=True):
     """True while `problem`, or a failing `x-stackd.ready`, is only what an ordinary start shows."""
     watched_seconds: int = 0
     """The time until its update completes, once all replicas have the new version. Otherwise 0."""
+    sync_warning: WarningView | None = None
+    """Set if a sync would undo a change by hand with which the service has opened its data."""
 
 
 class StackView(View, frozen=True, kw_only=True):

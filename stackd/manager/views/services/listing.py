@@ -31,6 +31,7 @@ from stackd.manager.views.services.phases import is_starting, watched_seconds
 from stackd.manager.views.services.problems import Troubles, service_problem
 from stackd.manager.views.services.runs import runs_view
 from stackd.manager.views.services.tasks import port_view
+from stackd.manager.views.volumes.later_images import sync_warning
 from stackd.spec.diff.changes import as_json
 from stackd.spec.stack import TaskSpec
 from stackd.spec.stack.redact import redact_values
@@ -76,6 +77,7 @@ def service_view(
         removing=service.removing,
         stopped=service.stop is not None,
         override=service.override,
+        sync_warning=sync_warning(view, service),
         revision=service.revision,
         created_at=rfc3339(service.created_at),
         updated_at=rfc3339(service.updated_at),

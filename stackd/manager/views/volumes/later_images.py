@@ -5,10 +5,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection, Iterator
 
-from stackd.api.views import ACT, KNOW, ProblemView
+from stackd.api.views import ACT, KNOW, ProblemView, WarningView
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.slots.volumes.data_guard import describe_later_images, later_images, returning_service
+from stackd.engine.slots.volumes.data_guard import describe_later_images, later_images, later_writes, returning_service
 from stackd.engine.state.model import Service
+from stackd.engine.state.model.manifest import ServiceManifest
 from stackd.engine.state.releases.history import current_manifest, current_release
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.view import View
@@ -68,10 +69,8 @@ def _restored_problem(view: View, service: Service) -> ProblemView | None:
 def _drift_problem(view: View, stack: str, name: str) -> ProblemView | None:
     manifest = current_manifest(view, stack)
     release = current_release(view, stack)
-    if manifest is None or release is None:
-        return None
-    wanted = next((wanted for wanted in manifest.services if view.full_service_name(stack, wanted.name) == name), None)
-    if wanted is None:
+    wanted = _definition_of(view, stack, name)
+    if manifest is None or release is None or wanted is None:
         return None
     service = returning_service(view, stack, wanted)
     spec = spec_of(view, wanted.spec)
@@ -93,6 +92,23 @@ def _drift_problem(view: View, stack: str, name: str) -> ProblemView | None:
         next=f"to go on with the later image, put it into {manifest.owner.file}; {back}",
         expected=True,
     )
+
+
+def sync_warning(view: View, service: Service) -> WarningView | None:
+    """Return what a sync says when it undoes a change by hand with which a service has opened its data."""
+    if not service.override or service.removing or (wanted := _definition_of(view, service.stack, service.name)) is None:
+        return None
+    names = sorted({write.copy.name for write in later_writes(view, service, spec_of(view, wanted.spec))})
+    if not names:
+        return None
+    message = f"the change by hand to {service.name} is undone, but not what it has written to its data ({', '.join(names)})"
+    return WarningView(message=message, hint="to keep such a change, commit it before the next sync")
+
+
+def _definition_of(view: View, stack: str, name: str) -> ServiceManifest | None:
+    manifest = current_manifest(view, stack)
+    services = manifest.services if manifest is not None else ()
+    return next((wanted for wanted in services if view.full_service_name(stack, wanted.name) == name), None)
 
 
 def way_back(view: View, service: Service, image: str) -> str:
