@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import nullcontext
 
 import pytest
 from msgspec.structs import replace
@@ -14,6 +15,7 @@ from stackd.engine.admit.inputs import IngressChanges, RaiseLevel, ReportTasks, 
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.values import SYSTEM, Acme
 from stackd.engine.state.values.data_identity import DataMount
+from stackd.manager.cluster.first_entry import check_first_entry
 from stackd.manager.views.hazards.finders import hazard_problems
 from tests.support.builders.live_manager import NODE, play
 from tests.support.builders.managed_cluster import ManagedCluster
@@ -274,3 +276,14 @@ def test_file_and_a_folder_of_the_same_source_stop_nothing():
 
     play(of_same_source)
     play(with_file)
+
+
+@pytest.mark.parametrize(("entry_point", "stops"), [("internal", True), ("web", False)])
+def test_first_entry_node_does_not_publish_an_internal_route_that_already_runs(entry_point, stops):
+    async def story(manager):
+        await set_up(manager, entry="off")
+        await manager.apply(load(stack(traefik(f"routers.a.entrypoints={entry_point}"))).spec)
+        with pytest.raises(StackdError, match="entry point internal") if stops else nullcontext():
+            check_first_entry(manager.view)
+
+    play(story)
