@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from stackd.api.views import WarningView
 from stackd.engine.schedule.path_ranks import badly_connected_nodes
 from stackd.engine.state.view import View
-from stackd.manager.views.stacks.warnings import describe_placement
+from stackd.manager.views.placements import describe_placement
 
 _HINT = "open the path between the nodes as `stackd status` explains; until then, some connections of these tasks fail"
 

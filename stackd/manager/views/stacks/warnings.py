@@ -7,7 +7,7 @@ a stack from another git repository.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 
 from stackd.api.views import KNOW, ProblemView, StackView, WarningView
 from stackd.base.ids import NodeId
@@ -17,15 +17,12 @@ from stackd.engine.state.model import OVERLAY, Service
 from stackd.engine.state.networks.network_keys import active_key
 from stackd.engine.state.nodes.addresses import host_of
 from stackd.engine.state.view import View
-from stackd.manager.core.lookup import node_name
+from stackd.manager.views.placements import describe_placement
 from stackd.manager.views.routes.ingress import route_warnings
 from stackd.manager.views.stacks.host_access_warnings import host_access_warnings
 from stackd.manager.views.stacks.ignored_keys import ignored_key_warnings
 from stackd.manager.views.stacks.sharing import sharing_warnings
 from stackd.manager.volumes.backup_policy import backup_warnings
-
-MAX_SERVICES_SHOWN = 4
-MAX_NODES_SHOWN = 3
 
 _HINT = "place them on one node with a constraint (node.hostname == NAME), or publish a port"
 
@@ -95,22 +92,6 @@ def _by_network(view: View, stack: str) -> dict[str, list[Service]]:
             if network is not None and network.spec.driver == OVERLAY:
                 found[network.name].append(service)
     return found
-
-
-def describe_placement(view: View, nodes_by_service: Mapping[str, frozenset[str]]) -> str:
-    """List the first few services with their nodes."""
-    places = (f"{name} on {_nodes(view, nodes)}" for name, nodes in sorted(nodes_by_service.items()))
-    return _join_first(MAX_SERVICES_SHOWN, places, "; ")
-
-
-def _nodes(view: View, nodes: Iterable[str]) -> str:
-    return _join_first(MAX_NODES_SHOWN, sorted(node_name(view, NodeId(node)) for node in nodes), ", ")
-
-
-def _join_first(number: int, words: Iterable[str], between: str) -> str:
-    known = list(words)
-    more = f" and {len(known) - number} more" if len(known) > number else ""
-    return f"{between.join(known[:number])}{more}"
 
 
 def stack_problems(stack: StackView) -> Iterator[ProblemView]:

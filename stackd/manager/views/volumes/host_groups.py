@@ -15,7 +15,7 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.disposable import disposable_targets
 from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_folders
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.stacks.warnings import describe_placement
+from stackd.manager.views.placements import describe_placement
 from stackd.spec.stack import TaskSpec
 from stackd.spec.stack.service import HostFolders
 from stackd.spec.volumes.mount_kinds import MountKind, mount_kind

@@ -93,3 +93,15 @@ async def correct_a_program_that_fails_its_declared_request(server, kind):
     server.erroring.add(("web:1", "/up"))
     await server.deploy(web=_asked(server, "/up"))
     await server.edit(await server.meet(kind), "stackd logs shop_web", web=_asked(server, "/up") | NEWER)
+
+
+@story("hazard")
+async def settle_a_route_that_can_get_no_certificate(server, kind):
+    def served_at(*entry_points):
+        labels = ["routers.a.rule=Host(`shop.example.org`)", "services.a.loadbalancer.server.port=8000", *entry_points]
+        return WEB | {"labels": [f"traefik.http.{label}" for label in labels]}
+
+    await server.type(f"node update --entry off {server.host.hostname}")
+    await server.deploy(web=served_at("routers.a.entrypoints=websecure"))
+    await server.type(f"node update --entry on {server.host.hostname}")
+    await server.edit(await server.meet(kind), "only the entry point `web`", web=served_at("routers.a.entrypoints=web"))

@@ -128,7 +128,9 @@ def test_plan_warns_about_likely_mistakes_in_an_encrypted_env_file_only() -> Non
     async def story(manager: LiveManager) -> None:
         data = encrypt(b'A=plain\nB="correct horse"\n', "app.env", [await key_of(manager)], NOW)
         assert (await manager.plan(a_secretive_stack(data, "app.env"))).warnings == ()
-        stack = load("services: {web: {image: web, env_file: app.env}}", files={"app.env": data}).spec
+        stack = load(
+            "{services: {web: {image: web, env_file: app.env}}, x-stackd: {env_file: docker}}", files={"app.env": data}
+        ).spec
         (warning,) = (await manager.plan(stack)).warnings
         assert warning.message == "shop/app.env:2:1: the quotes become part of the value of B"
 
@@ -137,7 +139,11 @@ def test_plan_warns_about_likely_mistakes_in_an_encrypted_env_file_only() -> Non
 
 def test_mounted_env_file_has_its_line_breaks_while_an_env_file_has_a_line_for_each_value() -> None:
     text = b"KEY='a\nb'\nJSON='a\\nb'\n"
-    stack = "{services: {web: {image: app, env_file: .env.live, secrets: [file]}}, secrets: {file: {file: .env.live}}}"
+    stack = """
+    services: {web: {image: app, env_file: .env.live, secrets: [file]}}
+    secrets: {file: {file: .env.live}}
+    x-stackd: {env_file: docker}
+    """
 
     async def story(manager: LiveManager) -> None:
         data = encrypt(text, ".env.live", [await key_of(manager)], NOW)
