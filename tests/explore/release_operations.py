@@ -225,6 +225,11 @@ async def release_database_that_converts_its_files_and_crashes(run):
     await commit(run, run.release._replace(database=Build(run.next_number(), "crash")))
 
 
+@listed_operation("database-widened-crash", lambda run: run.release.database_layout == "own")
+async def release_database_that_converts_its_files_through_their_parent_and_crashes(run):
+    await commit(run, run.release._replace(database=Build(run.next_number(), "crash"), database_layout="widened"))
+
+
 async def rearrange_database(run, layout):
     """Commit a crashing `web` together with another place for the database, whose own version works."""
     number = run.next_number()

@@ -445,7 +445,7 @@ def _with_released_database():
     operations = "database-crash database-removed database-renamed database-unmounted database-moved"
     for name, options in {"volume": {}, "nfs": {"on_file_server": True}, "folder": {"data_mount": FOLDER}}.items():
         yield _small(f"rearranged-{name}", operations, releases_database=True, is_usual=True, **_RETURNS, **options)
-    operations = "database-crash database-removed database-widened database-replaced"
+    operations = "database-crash database-removed database-widened database-widened-crash database-replaced"
     yield _small("rearranged-nested", operations, releases_database=True, is_usual=True, data_mount=NESTED, **_RETURNS)
 
 

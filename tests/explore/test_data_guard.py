@@ -142,7 +142,7 @@ SCENARIOS = (
     "rearranged-volume database-crash database-removed",
     "rearranged-nfs database-crash database-unmounted",
     "rearranged-folder database-moved",
-    "rearranged-nested database-replaced",
+    "rearranged-nested database-widened-crash",
 )
 
 

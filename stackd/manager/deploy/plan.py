@@ -55,6 +55,7 @@ from stackd.manager.views.hazards.finders import hazard_warnings
 from stackd.manager.views.images.image_lookups import lookup_warnings
 from stackd.manager.views.nodes.members import member_warnings
 from stackd.manager.views.releases.canaries import describe_planned_canary
+from stackd.manager.views.releases.later_images import kept_image_problems
 from stackd.manager.views.releases.rejected_values import rejected_value_warnings
 from stackd.manager.views.routes.ingress import wildcard_warnings
 from stackd.manager.views.services.closed_ports import planned_port_warnings
@@ -62,7 +63,6 @@ from stackd.manager.views.services.runs import planned_times
 from stackd.manager.views.stacks.warnings import warnings_of
 from stackd.manager.views.volumes.data_warnings import planned_data_warnings
 from stackd.manager.views.volumes.host_groups import placement_warnings
-from stackd.manager.views.volumes.later_images import kept_image_problems
 from stackd.manager.views.volumes.layer_files import layer_warnings
 from stackd.manager.views.volumes.shared_files import planned_file_warnings
 from stackd.manager.views.volumes.volume_options import changed_option_warnings

@@ -11,7 +11,7 @@ from stackd.engine.state.releases.history import current_manifest
 from stackd.engine.state.values.data_identity import ImageBuild
 from stackd.engine.state.view import View
 from stackd.manager.views.hazards.definitions import Definition
-from stackd.manager.views.volumes.later_images import LATER_DATA, way_back
+from stackd.manager.views.releases.later_images import LATER_DATA, way_back
 from stackd.spec.hazards import Hazard
 
 

@@ -18,7 +18,7 @@ from stackd.engine.state.releases.expired import history_around
 from stackd.engine.state.values import FailureEvidence, RevisionState
 from stackd.engine.state.values.canary import CanaryPhase
 from stackd.engine.state.view import View
-from stackd.manager.views.volumes.later_images import kept_image_problems
+from stackd.manager.views.releases.later_images import kept_image_problems
 
 
 class Finding(NamedTuple):

@@ -24,6 +24,7 @@ from stackd.manager.core.canary_counts import CanaryCounts
 from stackd.manager.views.nodes.outdated_nodes import describe_outdated_nodes
 from stackd.manager.views.releases.canaries import canary_progress, canary_view
 from stackd.manager.views.releases.ending import has_deadline
+from stackd.manager.views.releases.later_images import sync_warning
 from stackd.manager.views.releases.notices import kill_warning
 from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.services.health import is_converged, reported_health
@@ -31,7 +32,6 @@ from stackd.manager.views.services.phases import is_starting, watched_seconds
 from stackd.manager.views.services.problems import Troubles, service_problem
 from stackd.manager.views.services.runs import runs_view
 from stackd.manager.views.services.tasks import port_view
-from stackd.manager.views.volumes.later_images import sync_warning
 from stackd.spec.diff.changes import as_json
 from stackd.spec.stack import TaskSpec
 from stackd.spec.stack.redact import redact_values

@@ -43,6 +43,7 @@ from stackd.manager.views.hints import (
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
 from stackd.manager.views.releases.canaries import canary_problem
 from stackd.manager.views.releases.drift import has_left_definition, rollback_cause
+from stackd.manager.views.releases.later_images import later_image_problem
 from stackd.manager.views.releases.revisions import change_position, revision_label
 from stackd.manager.views.remedies import fix_of_stack, stack_rollback_command
 from stackd.manager.views.replica_counts import describe_task_counts
@@ -52,7 +53,6 @@ from stackd.manager.views.services.health import failure_cause, has_no_node, una
 from stackd.manager.views.services.placement import advice_on_placement
 from stackd.manager.views.services.ports import port_switch
 from stackd.manager.views.services.tasks import task_name
-from stackd.manager.views.volumes.later_images import later_image_problem
 
 Troubles = Mapping[ServiceId, ServiceCondition | None]
 """The reason why each service has not converged, or None if it has."""

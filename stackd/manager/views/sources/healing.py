@@ -8,7 +8,7 @@ from stackd.api.views import KNOW, ProblemView
 from stackd.engine.outcome.healing import describe_plan
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import undo_drift_step
-from stackd.manager.views.volumes.later_images import later_image_problem
+from stackd.manager.views.releases.later_images import later_image_problem
 
 
 def healing_problems(view: View) -> Iterator[ProblemView]:

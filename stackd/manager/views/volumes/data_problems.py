@@ -29,8 +29,8 @@ from stackd.engine.state.volumes.restore_history import (
     is_image_lost,
 )
 from stackd.manager.core.lookup import node_name
+from stackd.manager.views.releases.later_images import later_image_problems
 from stackd.manager.views.volumes.data_warnings import data_warnings
-from stackd.manager.views.volumes.later_images import later_image_problems
 from stackd.manager.volumes.views import volume_view
 
 
