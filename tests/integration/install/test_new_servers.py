@@ -116,7 +116,7 @@ def test_the_readme_gives_two_bare_servers_encryption_without_a_warning_or_an_un
         for server in laptop.servers:
             laptop.run(f"for try in 1 2 3 4 5 6; do curl -sSf -m 20 {server.address}:8080 || exit; done")
             assert int(server.run("wg show all transfer").split()[2])
-            assert server.run("systemctl is-active haproxy; systemctl is-enabled haproxy; true") == "inactive\ndisabled\n"
+            assert server.run("systemctl is-active haproxy || systemctl is-enabled haproxy || true") == "inactive\ndisabled\n"
             assert not {"needrestart", "libpam-cap"} & set(server.run("dpkg --get-selections").split())
         assert "to its commit" in " ".join(laptop.run(f"stackd node upgrade {laptop.servers[1].login} --dry-run").split())
 
