@@ -73,7 +73,17 @@ def test_worker_that_keeps_its_join_address_warns_of_another_manager_that_it_can
 
 
 @pytest.mark.needs("wireguard")
-def test_traffic_uses_an_advertised_name_and_address_until_the_address_is_lost(cluster: Cluster) -> None:
+@pytest.mark.parametrize(
+    ("option", "blocked"),
+    [
+        ("--no-encrypt-traffic", "udp dport 2377"),
+        ("--encrypt-traffic", "udp dport 2378 ct direction original"),  # WireGuard answers to a packet's source address
+    ],
+    ids=["clear", "encrypted"],
+)
+def test_traffic_uses_an_advertised_name_and_address_until_the_address_is_lost(
+    cluster: Cluster, option: str, blocked: str
+) -> None:
     manager, worker = cluster.nodes
     hosts = manager.home / "hosts"
     hosts.write_text("127.0.0.1 localhost\n192.168.7.1 manager.test\n")
@@ -89,11 +99,11 @@ def test_traffic_uses_an_advertised_name_and_address_until_the_address_is_lost(c
             *node.program,
         )
     cluster.start()
-    run(manager, "cluster", "init", "--advertise-addr", "manager.test")
+    run(manager, "cluster", "init", "--advertise-addr", "manager.test", option)
     add_address(worker, "192.168.7.20/24")
     assert "warning" not in join(cluster, worker, "--advertise-addr", "192.168.7.20")
     for address in (worker.host_of.address, "192.168.7.2"):
-        worker.host_of.run("nft", f"add rule inet cut input ip daddr {address} udp dport 2377-2378 drop")
+        worker.host_of.run("nft", f"add rule inet cut input ip daddr {address} {blocked} drop")
     deploy(cluster)
     wait_for_all_paths(cluster)
     assert {node.traffic_address for node in manager.nodes().values()} == {"192.168.7.1", "192.168.7.20"}
