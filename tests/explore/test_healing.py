@@ -40,6 +40,7 @@ def test_healing_keeps_the_guarantees(scenario):
 )
 def test_a_fault_is_found(monkeypatch, function, replacement, scenario, violation):
     monkeypatch.setattr("stackd.engine.admit.commands.releases.repairs._check_may_heal", lambda *_: None)
+    monkeypatch.setattr("stackd.engine.admit.commands.releases.kept_images.later_images", lambda *_: [])
     monkeypatch.setattr(function, lambda *_: replacement)
     assert violation in "".join(replay(scenario, checks_invariants=False))
 
