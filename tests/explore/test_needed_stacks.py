@@ -1,11 +1,13 @@
 """Alerts, `why` and the previews of commands follow `needs` to the platform."""
 
 import json
+import re
 from dataclasses import asdict
 
 import pytest
 
 from stackd.api.control.service import STATUS
+from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty
 from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.values import SYSTEM, Availability
@@ -14,7 +16,7 @@ from stackd.manager.deploy.command_plans import plan_commands
 from stackd.manager.notify.topics import topics_of
 from tests.explore.restores_support import User
 from tests.explore.search import simulation
-from tests.explore.shapes import NEIGHBOUR, SHAPES, STACK, Build, Shape, neighbour_files
+from tests.explore.shapes import NEIGHBOUR, SHAPES, STACK, WEB, Build, Shape, neighbour_files
 
 
 class OnPlatformWithData(Shape):
@@ -86,3 +88,25 @@ def test_a_rollback_with_data_and_a_rehearsal_say_that_they_leave_out_the_platfo
         for command in ("rollback app", "rollback"):
             assert "app needs blog, whose data is not rolled back" in user.stackd(f"{command} --with-data --dry-run")
         assert "Left out: the data of blog, which app needs." in user.stackd("rehearse app", None)
+
+
+def follow_hint(user, problem, *options):
+    (line,) = re.findall(r"`stackd ([^`]*)`", problem.next)
+    return user.stackd(" ".join((line, *options)), None)
+
+
+def test_the_hint_of_a_change_behind_a_failed_platform_deploys_it(user):
+    user.play("only-partner-crash")
+    (waiting,) = (
+        problem for problem in user.advance(user.world.call(STATUS, Empty())).problems if problem.kind == "stack-order"
+    )
+    assert waiting.why == "blog was rolled back"
+    follow_hint(user, waiting, "--yes")
+    assert [process.build for process in user.run.serving()] == [user.run.release.build]
+
+
+def test_the_hint_of_an_application_leads_to_the_platforms_problem(user):
+    user.stackd(f"stop {NEIGHBOUR}")
+    explained = user.advance(user.world.call(WHY, WhyRequest(name=WEB)))
+    (warning,) = (problem for problem in explained.warnings if problem.kind == "needed-stack")
+    assert "blog was stopped" in follow_hint(user, warning)

@@ -13,9 +13,11 @@ FOLLOWED_ELSEWHERE = {
     "certificate": "tests/age/test_expiry.py",
     "disk": "tests/integration/node/test_upkeep.py",
     "file-conflict": "tests/integration/node/test_writable_git_folders.py",
+    "needed-stack": "tests/explore/test_needed_stacks.py",
     "outside-volumes": "tests/integration/node/test_files_outside_volumes.py",
     "older-commit": "tests/explore/test_notices.py",
     "pushed-images": "tests/age/life.py",
+    "stack-order": "tests/explore/test_needed_stacks.py",
 }
 
 WITHOUT_STORY = {
