@@ -37,7 +37,7 @@ class LocalImagesRequest(QueryRequest, tag="local-images"):
 
 
 class LocalImage(Record):
-    """The image that a node has under a tag. `is_pulled` is False if it was built, loaded or tagged there."""
+    """The image that a node has under a tag. `is_pulled` is False if it may have been built, loaded or tagged there."""
 
     tag: str
     id: str

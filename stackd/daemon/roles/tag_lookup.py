@@ -20,8 +20,8 @@ from stackd.daemon.state.data_dir import DataDir
 from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.engine.state.view import View
 from stackd.images.logins import RegistryLogin
-from stackd.images.reference import has_repository_of
-from stackd.images.rejected_login import NODE_CREDENTIALS
+from stackd.images.reference import has_repository_of, is_official, parse_reference
+from stackd.images.rejected_login import NODE_CREDENTIALS, RejectedLoginError
 from stackd.manager.deploy.image_tags import REGISTRY_TIMEOUT_SECONDS
 from stackd.manager.images.registry_logins import login_for
 from stackd.util.threads import run_detached
@@ -86,7 +86,8 @@ class RegistryTagLookup:
 
         The classic image store gives an image a digest only for the repositories that it was pulled from or pushed to. The
         containerd store gives it one for each name, and only recent versions record pulls, so the registry is asked whether it
-        knows that digest.
+        knows that digest. Docker Hub denies access to a name that it lacks, so a denial counts as no, unless the image may
+        have been pulled from a private repository.
         """
         try:
             inspected = await engine.get(f"/images/{quote(image, safe='/:')}/json")
@@ -101,8 +102,12 @@ class RegistryTagLookup:
             return False
         try:
             await self._registry_digest(f"{image}@{inspected['Id']}")  # in this store, the ID is the digest
+        except RejectedLoginError:
+            raise
         except StackdError as error:
-            if error.code != "image.registry.missing":
+            may_be_private = not (inspected.get("Identity") or is_official(parse_reference(image)))
+            is_unknown_name = error.code == "image.registry.denied" and not may_be_private
+            if error.code != "image.registry.missing" and not is_unknown_name:
                 raise
             log.info("using the local image, because the registry doesn't have its digest: image=%s", image)
             return True

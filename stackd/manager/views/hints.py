@@ -64,6 +64,11 @@ ADVICE = (
         "push the image with `stackd image push`",
     ),
     _advice(
+        r"zstd layers, which need Docker",
+        "upgrade Docker Engine on {node}; Debian 13 has a version that is new enough",
+        "use an image with gzip layers",
+    ),
+    _advice(
         r", which had .*, is not mounted",
         "mount it on {node}; the task then starts by itself",
         "if that storage is gone for good, put a new file at the task's path",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import os
 import subprocess
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
@@ -12,14 +13,18 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from stackd.agent.executor.docker.engine.client import DockerApiClient, pull_image
+from stackd.agent.executor.docker.engine.client import DockerApiClient, DockerApiError, pull_image
+from stackd.api.agent.images import LocalImagesRequest
+from stackd.base.errors import StackdError
 from stackd.base.time import Instant
 from stackd.content.fetcher import ContentChunk, ContentFetcher
 from stackd.content.store import ContentStore
+from stackd.daemon.roles import tag_lookup
 from stackd.daemon.roles.tag_lookup import DISABLE_VARIABLE, RegistryTagLookup
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import PushedImage
 from stackd.images.rejected_login import RejectedLoginError
+from stackd.manager.views.hints import advice_on
 from tests.support.hosts.dockerd import USES_CONTAINERD_STORE, PrivateDockerd
 from tests.support.images.archives import Blobs, docker_archive, oci_archive, tar_of
 from tests.support.images.layered import LAYER_BYTES, LayerCluster, a_layer
@@ -55,6 +60,50 @@ def test_locally_built_image_wins_over_the_registrys_but_a_pulled_one_does_not(
         dockerd.docker("pull", image)
         assert resolve(image) == (newer, False)
     assert ("io.containerd.snapshotter" in dockerd.docker("info")) == USES_CONTAINERD_STORE
+
+
+def test_image_of_the_node_is_recorded_although_its_registry_denies_the_unknown_name(
+    bench: DockerHarness, run: Callable[..., None], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv(DISABLE_VARIABLE)
+    monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+    data_dir = SimpleNamespace(saved_identity=SimpleNamespace(executor="docker", docker_host=bench.dockerd.url))
+    lookup = RegistryTagLookup(data_dir, lambda: Store().view, lambda sealed, _: sealed)
+
+    async def scenario() -> None:
+        async with bench.executor() as executor:
+            report = await executor.images.find_local(LocalImagesRequest(tags=(official, personal)))
+        assert [image.is_pulled for image in report.images] == [False, False]
+        assert (await lookup.resolve(official)).is_local
+        assert (await lookup.resolve(personal)).is_denied == USES_CONTAINERD_STORE, "it may be from a private repository"
+
+    with PublicRegistry().serving() as address:
+        official, personal = "tool:1", f"{address}/ann/tool:1"
+        query = tag_lookup._query_registry
+        monkeypatch.setattr(
+            tag_lookup, "_query_registry", lambda image, login: query(f"{address}/{image.split('/')[-1]}", login)
+        )
+        for name in (official, personal):
+            bench.dockerd.import_image(name, tar_of({"version": name.encode()}))
+        run(scenario)
+
+
+@pytest.mark.parametrize("size", [8, 4096])
+def test_image_with_zstd_layers_is_pulled_or_the_error_names_the_engines_age(dockerd: PrivateDockerd, size: int) -> None:
+    registry = FakeRegistry()
+    layers = [tar_of({"version": os.urandom(size)})]
+    registry.tag(
+        "z", registry.blobs.put_image(layers, {}, pack=lambda data: subprocess.check_output(["zstd", "-c"], input=data))
+    )
+    with registry.serving() as address, DockerApiClient(dockerd.url) as client:
+        image = f"{address}/shop/web:z"
+        if int(client.version()["Version"].partition(".")[0]) >= 23:
+            pull_image(client, image, "", None)
+            assert dockerd.inspect(image)
+            return
+        with pytest.raises((DockerApiError, StackdError), match="need Docker Engine 23") as raised:
+            pull_image(client, image, "", None)
+    assert "upgrade Docker Engine" in advice_on(raised.value.message).remedies[0]
 
 
 @pytest.mark.parametrize("is_public", [True, False])

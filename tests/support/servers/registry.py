@@ -29,7 +29,8 @@ class FakeRegistry:
 
     With `login`, only that user may pull, using Basic authentication or, with `tokens`, a bearer token. `interruptions` is the
     number of layer downloads to abort halfway. `resumes` enables Range requests. `errors` maps a part of "METHOD PATH" to the
-    status to fail with. `/v2/shop/old` redirects to `/v2/shop/web`.
+    status to fail with. `/v2/shop/old` redirects to `/v2/shop/web`. Like Docker Hub, it denies access to any other repository,
+    and doesn't say that it lacks it.
     """
 
     def __init__(self, login: str = "", *, tokens: bool = False) -> None:
@@ -100,7 +101,7 @@ class FakeRegistry:
         basic = f"Basic {base64.b64encode(self.login.encode()).decode()}"
         if path == "/token":
             given = urllib.parse.parse_qs(query)
-            allowed = authorization == basic or given.get("refresh_token") == [self.login]
+            allowed = not self.login or authorization == basic or given.get("refresh_token") == [self.login]
             return _send_response(request, 200 if allowed else 401, json.dumps({"access_token": TOKEN}).encode())
         if self.login and authorization != (f"Bearer {TOKEN}" if self.tokens else basic):
             realm = f'Bearer realm="{self.scheme}://{self.address}/token",service="here",scope="repository:shop/web:pull"'
@@ -112,6 +113,10 @@ class FakeRegistry:
             return _send_response(request, status, body, {"Retry-After": "3600"} if status == 429 else {})
         if path.startswith("/v2/shop/old/"):
             return _send_response(request, 307, b"", {"Location": path.replace("/old/", "/web/")})
+        if not path.startswith("/v2/shop/web/"):
+            body = json.dumps({"errors": [{"code": "UNAUTHORIZED", "message": "authentication required"}]}).encode()
+            challenge = f'Bearer realm="{self.scheme}://{self.address}/token",service="here",error="insufficient_scope"'
+            return _send_response(request, 401, body, {"WWW-Authenticate": challenge})
         self.manifest_gets += request.command == "GET" and "/manifests/" in path
         _, kind, wanted = path.removeprefix("/v2/shop/web").split("/", 2)
         if kind == "blobs" and self.moved_to:
@@ -141,7 +146,7 @@ class FakeRegistry:
 
 
 class PublicRegistry(FakeRegistry):
-    """Like the large registries, it gives a token to anyone who sends no login, and refuses a wrong one."""
+    """Like Docker Hub, it gives a token to anyone who sends no login, and refuses a wrong one."""
 
     def __init__(self) -> None:
         super().__init__("nobody:knows", tokens=True)

@@ -37,13 +37,17 @@ def lookup_problems(view: View) -> Iterator[ProblemView]:
 def _problems(view: View, lookups: Iterable[TagLookup]) -> Iterator[ProblemView]:
     failed = {one.image: one for one in lookups if one.code}
     digests: dict[tuple[str, str], dict[str, str]] = defaultdict(dict)
+    unrecorded = set()
     for service, spec in submitted_specs(view) if failed else ():
         if spec.container.image in failed:
             digests[service.stack, spec.container.image][service.name] = spec.container.digest
+            if not spec.container.local_ids:
+                unrecorded.add((service.stack, spec.container.image))
     logins = {one.registry for one in view.cluster.logins} if view.cluster is not None else set()
     for (stack, image), by_service in sorted(digests.items()):
         lookup = failed[image]
-        is_refused_login = lookup.is_denied and registry_of(image) in logins  # Docker Hub also denies names that it lacks
+        # Docker Hub also denies names that it lacks, such as those of images that were built on a node.
+        is_refused_login = lookup.is_denied and registry_of(image) in logins and (stack, image) in unrecorded
         state = "does not exist in its registry" if lookup.is_missing else "could not be resolved"
         yield ProblemView(
             level=ACT if is_refused_login else KNOW,

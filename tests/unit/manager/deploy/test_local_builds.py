@@ -24,8 +24,9 @@ from stackd.api.control.service import (
 from stackd.api.rpc.method import Empty
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import RaiseLevel
-from stackd.images.reference import kept_ids
+from stackd.engine.admit.inputs import RaiseLevel, SetLogin
+from stackd.engine.state.values import SealedLogin
+from stackd.images.reference import DEFAULT_REGISTRY, kept_ids
 from stackd.manager.images.retention import retained_images
 from stackd.spec.stack import ServiceSettings, StackSpec
 from tests.support.builders.live_manager import ANN, NODE, LiveManager, play
@@ -138,9 +139,13 @@ def test_failed_lookup_records_an_image_that_a_worker_has_built_but_not_a_pulled
     async def story(manager: LiveManager) -> None:
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         manager.registry_errors[TAG] = "denied"
+        login = SealedLogin(registry=DEFAULT_REGISTRY, sealed=b"x", created_at=0)
+        await manager.submit(SetLogin(registry=DEFAULT_REGISTRY, login=login, principal=ANN.principal))
         build(manager, OLD, is_pulled=is_pulled)
         await manager.apply(app())
         assert recorded(manager) == ({} if is_pulled else {NODE: OLD})
+        problems = (await manager.calls.call(STATUS, Empty(), ANN)).problems
+        assert [one.level for one in problems if one.kind == "image"] == ["act" if is_pulled else "know"]
 
     play(story)
 

@@ -24,7 +24,7 @@ from docker.api import APIClient
 from docker.auth import resolve_repository_name
 from docker.errors import APIError, DockerException, InvalidRepository, NotFound
 from docker.types import CancellableStream
-from docker.utils import parse_host, parse_repository_tag
+from docker.utils import parse_host, parse_repository_tag, version_lt
 from docker.utils.config import find_config_file
 from urllib3.exceptions import HTTPError
 
@@ -38,7 +38,7 @@ from stackd.agent.executor.docker.engine.host_network import (
     start_gate_obstacle,
 )
 from stackd.agent.executor.docker.engine.log_frames import ChunkedDecoder
-from stackd.agent.executor.docker.engine.pull_errors import DENIED, transient_pull_error
+from stackd.agent.executor.docker.engine.pull_errors import DENIED, explain_pull_error, transient_pull_error
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.images.credentials import describe_refusal, docker_config_dir
 from stackd.images.logins import registry_of
@@ -51,6 +51,8 @@ log = logging.getLogger(__name__)
 CALL_SECONDS = 120
 """Timeout after which a Docker call counts as a connection failure. A container start takes seconds on a loaded machine."""
 PING_SECONDS = 3
+NEWEST_TESTED_API = "1.51"
+"""The API version of the newest Docker Engine that `make test-current` has run. Later versions may lack fields."""
 READ_BYTES = 65536
 """Read size for container logs."""
 
@@ -170,6 +172,25 @@ class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
         """The names of all components (containerd, runc) that dockerd has reported so far."""
         super().__init__(base_url=base_url, version="auto", timeout=timeout_seconds)
         self.trust_env = not base_url.startswith("unix:")  # looking for a proxy is a quarter of the work of a call
+
+    def _retrieve_server_version(self) -> str:
+        """Return the newest API version that both sides know, or the engine's oldest if there is none."""
+        try:
+            offered = self.version(api_version=False)
+            newest: str = offered["ApiVersion"]
+        except (KeyError, requests.RequestException) as error:
+            raise DockerException(f"Error while fetching server API version: {error}") from error
+        if version_lt(newest, NEWEST_TESTED_API):
+            return newest
+        oldest: str = offered.get("MinAPIVersion") or NEWEST_TESTED_API
+        return oldest if version_lt(NEWEST_TESTED_API, oldest) else NEWEST_TESTED_API
+
+    def managed_plugins(self) -> list[Body]:
+        """Return the plugins of `docker plugin ls`, which `GET /info` omits. Podman has no such list."""
+        try:
+            return list(self.plugins() or ())
+        except APIError:
+            return []
 
     def check_alive(self) -> None:
         """Ping dockerd with a short timeout."""
@@ -379,9 +400,10 @@ def _pull_with(client: DockerApiClient, image: str, platform: str, credentials: 
     try:
         call_translating_errors(client, pull)
     except DockerApiError as api_error:
-        if transient := transient_pull_error(image, api_error.message, has_login=bool(credentials)):
+        reason = explain_pull_error(api_error.message, client.api_version)
+        if transient := transient_pull_error(image, reason, has_login=bool(credentials)):
             raise transient from api_error
-        message = f"{api_error.message}{error_suffix}"
+        message = f"{reason}{error_suffix}"
         if error_suffix and DENIED.search(api_error.message):
             raise TaskFault("agent.docker.image", message, subject=NODE_CREDENTIALS) from api_error
         raise DockerApiError(api_error.status, message) from api_error

@@ -24,6 +24,17 @@ _UNAVAILABLE = re.compile(
 _LOGIN_REJECTED = re.compile(
     r"unauthorized: |401 Unauthorized|403 Forbidden|authentication required|denied: denied|token (has )?expired"
 )
+_NO_TAR = re.compile(r"invalid tar header|processing tar file.*: unexpected EOF")
+"""The second text is for a layer that is shorter than a header."""
+_FIRST_API_WITH_ZSTD = (1, 42)
+"""The API version of Docker Engine 23."""
+
+
+def explain_pull_error(message: str, api_version: str) -> str:
+    """Return Docker's `message`, with its likely cause if that is the engine's age. Managers match the text for a hint."""
+    if _NO_TAR.search(message) and tuple(map(int, api_version.split("."))) < _FIRST_API_WITH_ZSTD:
+        return f"the image probably has zstd layers, which need Docker Engine 23 or later: {message}"
+    return message
 
 
 def transient_pull_error(image: str, message: str, *, has_login: bool) -> StackdError | None:
