@@ -10,6 +10,7 @@ from stackd.spec.document import FileObjectDocument, IpamDocument, NetworkDocume
 from stackd.spec.read import keys
 from stackd.spec.read.extension import check_object_extension
 from stackd.spec.syntax import shorthand
+from stackd.spec.syntax.mounts import LOCAL_DRIVER
 from stackd.spec.syntax.shorthand import address
 from stackd.spec.yaml.value import EXTENSION, Fields, Keys, Value
 
@@ -123,11 +124,12 @@ def _volume(key: str, value: Value) -> VolumeDocument:
     if value.is_empty():
         return VolumeDocument()
     fields = value.fields(keys.VOLUME)
-    name, external = _identity("volume", key, value, fields)
+    driver = fields.read("driver", Value.text, "")
+    name, external = _identity("volume", key, value, fields, driver)
     _check_extension(fields)
     volume = VolumeDocument(
         name=name,
-        driver=fields.read("driver", Value.text, ""),
+        driver=driver,
         driver_opts=fields.read("driver_opts", Value.options, {}),
         external=external,
         labels=fields.read("labels", Value.labels, {}),
@@ -180,12 +182,14 @@ def _check_content(kind: str, value: Value, fields: Fields, found: FileObjectDoc
         fields[present[1]].key_error("spec.file.conflict", message, f"keep only one of {', '.join(present)}")
 
 
-def _identity(kind: str, key: str, value: Value, fields: Fields) -> tuple[str, bool]:
+def _identity(kind: str, key: str, value: Value, fields: Fields, driver: str = "") -> tuple[str, bool]:
     """Read the `name` and `external` keys of a network, volume, config or secret. Return its cluster-wide name ("" for the
     default, STACK_KEY) and whether it is external.
     """
-    external, old_name = _external(fields["external"]) if "external" in fields else (False, "")
+    external, old_name = _external(kind, fields["external"]) if "external" in fields else (False, "")
     check = shorthand.volume_name if kind == "volume" else shorthand.object_name
+    if kind == "volume" and (external or driver not in ("", LOCAL_DRIVER)):  # an external volume may be a plugin's
+        check = shorthand.plugin_volume_name
     name = fields.read("name", lambda field: field.sound_text(check), "")
     if old_name and name:
         message = f"{value.path} has both name and external.name"
@@ -193,12 +197,13 @@ def _identity(kind: str, key: str, value: Value, fields: Fields) -> tuple[str, b
     return name or old_name or (key if external else ""), external
 
 
-def _external(value: Value) -> tuple[bool, str]:
+def _external(kind: str, value: Value) -> tuple[bool, str]:
     """Read `external`, either a boolean or the legacy mapping with a name."""
     if not value.is_mapping():
         return value.boolean(), ""
     fields = value.fields(keys.EXTERNAL)
-    return True, fields.read("name", lambda field: field.sound_text(shorthand.object_name), "")
+    check = shorthand.plugin_volume_name if kind == "volume" else shorthand.object_name
+    return True, fields.read("name", lambda field: field.sound_text(check), "")
 
 
 def _warn_beside_external(value: Value, fields: Fields, names: Iterable[str]) -> None:

@@ -97,6 +97,8 @@ class Tmpfs:
 _STACK_NAME = re.compile(r"[a-z0-9][a-z0-9_-]*")
 _SERVICE_NAME = re.compile(r"[a-zA-Z0-9]+(?:[-_]+[a-zA-Z0-9]+)*")
 _OBJECT_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._-]*")
+_PLUGIN_VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._/:=,;+#-]*")
+_GO_TEMPLATE = re.compile(r"\{\{[^{}]*\}\}")
 _KEY = re.compile(r"[a-zA-Z0-9._-]+")
 _HOSTNAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9._-]*[a-zA-Z0-9])?")
 MAX_NAME = 63
@@ -320,10 +322,22 @@ def volume_name(text: str) -> str:
     """Return `text` if it is a valid volume name. A Go template such as `{{.Task.Slot}}` may stand for a part of it."""
     if "{{" not in text:
         return object_name(text)
-    if not _OBJECT_NAME.fullmatch(re.sub(r"\{\{[^{}]*\}\}", "x", text)):
+    if not _OBJECT_NAME.fullmatch(_GO_TEMPLATE.sub("x", text)):
         hint = "use letters, digits, - _ and . around the template, starting with a letter or digit"
         raise StackdError("spec.name.bad", f'"{shortened(text)}" is not a valid name', hint=hint)
     return text
+
+
+def plugin_volume_name(text: str) -> str:
+    """Return `text` if a volume plugin may accept it as a name, such as `share/site` or `name=db,size=10`. It must not look
+    like a host folder, or change as a part of a URL.
+    """
+    plain = _GO_TEMPLATE.sub("x", text)
+    has_plain_parts = {"", ".", ".."}.isdisjoint(plain.split("/"))
+    if _PLUGIN_VOLUME_NAME.fullmatch(plain) and has_plain_parts and len(plain) <= MAX_OBJECT_NAME:
+        return text
+    hint = f"use at most {MAX_OBJECT_NAME} letters, digits and - _ . : = , ; + #, in parts that single slashes separate"
+    raise StackdError("spec.name.bad", f'"{shortened(text)}" is not a valid name', hint=hint)
 
 
 def hostname(text: str) -> str:

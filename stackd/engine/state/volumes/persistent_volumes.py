@@ -27,7 +27,7 @@ def writable_mounts(spec: TaskSpec) -> set[Mount]:
 
 
 def is_folder(name: str) -> bool:
-    """Return True if the name of some data is the path of a host folder. No volume's name contains a slash."""
+    """Return True if the name of some data is the path of a host folder. No volume's name starts with a slash."""
     return name.startswith("/")
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec import structs
 
+from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE, SECOND
 from stackd.spec.compose.keys import effective_task
 from stackd.spec.stack import (
@@ -260,6 +261,23 @@ def test_volume_name_is_prefixed_with_the_stack_unless_named_or_external(definit
     text = service_file("volumes: ['data:/data:nocopy']", f"volumes: {{data: {definition}}}")
     (mount,) = load(text).spec.services[0].task.container.mounts
     assert mount == Mount(type=MountType.VOLUME, target="/data", source=source, no_copy=True)
+
+
+@pytest.mark.parametrize("name", ["shared-volume/caddy-ssl", "name=db,size=10", "remote:{{.Service.Name}}/files"])
+@pytest.mark.parametrize("definition", ["{driver: gluster, name: %r}", "{external: true, name: %r}", "{external: {name: %r}}"])
+def test_volume_of_a_plugin_may_have_a_name_that_the_local_driver_refuses(definition: str, name: str) -> None:
+    text = service_file("volumes: ['data:/data']", f"volumes: {{data: {definition % name}}}")
+    assert load(text).spec.services[0].task.container.mounts[0].source == name
+
+
+@pytest.mark.parametrize(
+    ("driver", "name"),
+    [("local", "a/b"), ("gluster", "/srv/a"), ("gluster", "a/../b"), ("gluster", "a//b"), ("gluster", "a b")],
+)
+def test_volume_name_that_could_be_taken_for_a_path_is_refused(driver: str, name: str) -> None:
+    text = service_file("volumes: ['data:/data']", f"volumes: {{data: {{driver: {driver}, name: '{name}'}}}}")
+    with pytest.raises(StackdError, match="is not a valid name"):
+        load(text)
 
 
 def test_ignored_mount_options_cause_warnings() -> None:

@@ -173,6 +173,10 @@ class DockerEngine:
         """Check that dockerd responds within PING_SECONDS. With `thorough`, also check containerd, at ten times the cost."""
         return self.submit(Lane.PING, DockerApiClient.check_components if thorough else DockerApiClient.check_alive)
 
+    def features(self) -> Future[tuple[str, ...]]:
+        """Return the features of the node's description, which change as plugins come and go."""
+        return self.submit(Lane.CONTROL, lambda client: parse_description(client.info(), client.managed_plugins()).features)
+
     def detect_network(self, client: DockerApiClient, info: Body, data_dir: Path) -> None:
         """Determine `network` and `network_obstacle`, given Docker's `GET /info` response. This blocks."""
         self.network, self.network_obstacle = detect_engine_network(self._base_url, client, info, data_dir)
@@ -399,9 +403,10 @@ class DockerEngine:
                 self.uses_containerd_store = uses_containerd_store(info)
                 self.parent_cgroup = prepare_parent_cgroup(choose_parent_cgroup(info)) if self._root else None
                 self.detect_network(client, info, data_dir)
+                description = parse_description(info, client.managed_plugins())
                 self._client = client
                 backoff.reset()
-                notify(listener.connected, parse_description(info))
+                notify(listener.connected, description)
                 for message in events:
                     notify(listener.event, parse_event(message))
             except CONNECTION_ERRORS:

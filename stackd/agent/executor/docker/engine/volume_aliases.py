@@ -23,7 +23,8 @@ class VolumeAliases:
 
     def resolve(self, name: str) -> str:
         """Return Docker's name of a volume."""
-        if self.directory is None or not (self.directory / name).is_symlink():
+        is_path = "/" in name  # a plugin's name for a volume, which must not lead to a link inside another volume
+        if self.directory is None or is_path or not (self.directory / name).is_symlink():
             return name
         volume = os.readlink(self.directory / name)
         return name if "/" in volume else volume  # an admin may have moved a volume to another disk

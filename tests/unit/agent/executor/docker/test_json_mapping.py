@@ -200,6 +200,20 @@ def test_node_offers_the_generic_resources_of_its_docker_engine() -> None:
     )
 
 
+def test_enabled_managed_plugins_count_as_drivers() -> None:
+    info = {"Name": "a", "OSType": "linux", "Architecture": "x86_64", "NCPU": 1, "MemTotal": 1, "ServerVersion": "28.5.2"}
+    plugins = [
+        {"Name": name, "Enabled": name != "off:1", "Config": {"Interface": {"Types": [f"docker.{kind}/1.0"]}}}
+        for name, kind in {
+            "loki:latest": "logdriver",
+            "a/b:1": "volumedriver",
+            "off:1": "volumedriver",
+            "opa:1": "authz",
+        }.items()
+    ]
+    assert parse_description(info, plugins).features == ("ports-map", "log:loki:latest", "network:overlay", "volume:a/b:1")
+
+
 def test_docker_info_is_parsed_to_a_node_description() -> None:
     description = parse_description(
         {
