@@ -101,7 +101,7 @@ lua: http-request lua.forwarded if {{ src,map_ip({folder}/{trusted}) -m found }}
 
   acl plain var(txn.route) -m end |-
   acl has_rules var(txn.route) -m end r
-  acl unusual_path url -m reg '^(?!(https?://[^/?#]*)?(/[a-z0-9_~-][a-z0-9._~-]*+)*+/?(\\?|$))'
+  acl unusual_path url -m reg '^(?!(https?://[^/?#]*+(?!\\?))?(/[a-z0-9_~-][a-z0-9._~-]*+)*+/?(\\?|$))'
   http-request track-sc0 var(txn.route),field(2,|) table {counters} if plain
   http-request allow if plain
   http-request set-var(txn.normalized) str(due) if {{ var(txn.route) -m end |a |ar }} \
