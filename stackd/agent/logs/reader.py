@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import time
 from collections.abc import Generator, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
 from itertools import chain
-from typing import BinaryIO
 
-from stackd.agent.executor.log_files import LogFiles, LogFormat
+from stackd.agent.executor.log_files import FilePart, LogFiles, LogFormat
 from stackd.agent.executor.log_formats import parse_chunks
 from stackd.api.agent.log_filter import SEARCH_THREADS, LineBlocks, LineMatcher
 from stackd.api.agent.logs import LogLine
@@ -25,9 +22,6 @@ STEP_SECONDS = 0.1
 _MTIME_LAG = 2 * SECOND
 """Maximum lag of a file's modification time behind its last line. File systems round that time."""
 
-_OpenFile = tuple[BinaryIO, int]
-"""A file and its size when it was opened. Later lines are ignored, so that a search ends even if the task writes faster."""
-
 Scan = Generator[Sequence[LogLine], None, None]
 
 
@@ -35,16 +29,11 @@ def scan(files: LogFiles, matcher: LineMatcher, tail: int = -1) -> Scan:
     """Yield the last `tail` lines (all if negative) that `matcher` selects, as one possibly empty block per chunk. Blocks on
     I/O. Raises OSError.
     """
-    with _opened(files, matcher.since) as opened:
-        start = excess = 0
-        if tail >= 0:  # count backwards, a file at a time, until there are enough lines
-            start, excess = len(opened), -tail
-            while start and excess < 0:
-                start -= 1
-                for block in _matching(opened[start : start + 1], files.format, matcher):
-                    excess += len(block)
-                    yield ()
-        for block in _matching(opened[start:], files.format, matcher):
+    with files.opened(matcher.since - _MTIME_LAG) as parts:
+        excess = 0
+        if tail >= 0:
+            parts, excess = yield from _find_tail(parts, files.format, matcher, tail)
+        for block in _matching(parts, files.format, matcher):
             yield block[max(excess, 0) :]
             excess -= len(block)
 
@@ -74,30 +63,35 @@ def _step(blocks: Scan) -> list[LogLine] | None:
     return found or None
 
 
-@contextmanager
-def _opened(files: LogFiles, since: int) -> Iterator[list[_OpenFile]]:
-    """Open the rotated files of a log that were modified since a given time, and yield them oldest first."""
-    by_inode: dict[int, _OpenFile] = {}  # a rotation meanwhile shows a file under two names
-    with ExitStack() as closing:
-        for file in map(closing.enter_context, files.open_newest_first()):
-            stat = os.fstat(file.fileno())
-            if stat.st_mtime_ns + _MTIME_LAG >= since:
-                by_inode.pop(stat.st_ino, None)
-                by_inode[stat.st_ino] = file, stat.st_size
-        yield list(reversed(by_inode.values()))
+def _find_tail(
+    files: Sequence[FilePart], log_format: LogFormat, matcher: LineMatcher, tail: int
+) -> Generator[Sequence[LogLine], None, tuple[list[FilePart], int]]:
+    """Return an end of the log that has `tail` matching lines if possible, and how many more it has. Yields empty blocks."""
+    parts: list[FilePart] = []
+    excess = -tail
+    for file in reversed(files):
+        size = file.end if matcher.needs_scan else CHUNK_BYTES  # a search is likely to need the whole file
+        while True:
+            part = file.last(size)
+            found = 0
+            for block in _matching([part], log_format, matcher):
+                found += len(block)
+                yield ()
+            if part == file or excess + found > 0:  # with one to spare, as Docker may have split the first line
+                break
+            size *= 4
+        parts.insert(0, part)
+        excess += found
+        if excess >= 0:
+            break
+    return parts, excess
 
 
-def _matching(files: Sequence[_OpenFile], log_format: LogFormat, matcher: LineMatcher) -> Iterator[list[LogLine]]:
+def _matching(parts: Sequence[FilePart], log_format: LogFormat, matcher: LineMatcher) -> Iterator[list[LogLine]]:
     since, until = matcher.since, matcher.until
-    for texts, line in parse_chunks(chain.from_iterable(_chunks(*file) for file in files), log_format):
+    for texts, line in parse_chunks(chain.from_iterable(part.chunks(CHUNK_BYTES) for part in parts), log_format):
         times = (line(0).at, line(-1).at) if texts else ()
         if not times or max(times) < since or min(times) > until:
             yield []
         else:
             yield [found for found in map(line, matcher.matching(texts)) if since <= found.at <= until]
-
-
-def _chunks(file: BinaryIO, size: int) -> Iterator[bytes]:
-    file.seek(0)
-    while (left := size - file.tell()) > 0 and (chunk := file.read(min(CHUNK_BYTES, left))):
-        yield chunk if chunk.endswith(b"\n") else chunk + file.readline()

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import time
 from pathlib import Path
 
 import pytest
 
+from stackd.spec.stack import Resources
 from tests.support.hosts.process_host import ProcessHarness, drive, lines_of, sh, until_logged
 
 pytestmark = pytest.mark.needs("root", "net")
@@ -90,5 +93,32 @@ def test_cancelling_a_log_follower_does_not_affect_the_task(tmp_path: Path) -> N
         following.cancel()
         await asyncio.gather(following, return_exceptions=True)
         assert await task.pid() > 0
+
+    drive(tmp_path, script)
+
+
+def cpu_seconds(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def test_flooding_task_can_be_tailed_and_its_monitor_keeps_to_its_cpu_limit(tmp_path: Path) -> None:
+    async def script(bench: ProcessHarness) -> None:
+        task = await bench.running(sh("exec yes flood", limits=Resources(nano_cpus=50_000_000)))
+        (record,) = tmp_path.glob("tasks/*/monitor")
+        monitor = int(record.read_text().split()[0])
+        began, before = time.monotonic(), cpu_seconds(monitor)
+        await asyncio.sleep(2)  # the period that is measured
+        assert cpu_seconds(monitor) - before < 0.05 * (time.monotonic() - began) + 0.1
+        assert [line.line for line in await lines_of(task, tail=10)] == [b"flood"] * 10
+
+    drive(tmp_path, script)
+
+
+def test_task_that_waits_for_its_cpu_limit_loses_no_line(tmp_path: Path) -> None:
+    async def script(bench: ProcessHarness) -> None:
+        task = await bench.running(sh("exec seq 300000", limits=Resources(nano_cpus=50_000_000)))
+        await task.wait()
+        assert [int(line.line) for line in await lines_of(task)] == list(range(1, 300_001))
 
     drive(tmp_path, script)

@@ -152,6 +152,8 @@ class MonitorPlan:
     """The names of programs that contain an encrypted variable. Errors are written to disk, so they must not quote them."""
     checks_program: bool = False
     """Refuse the task during its setup if its program is missing."""
+    cpus: float = 0.0
+    """The task's CPU limit, which also holds for copying its output. 0 means none."""
 
 
 def encode_plan(plan: MonitorPlan) -> bytes:

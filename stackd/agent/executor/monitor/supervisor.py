@@ -31,6 +31,7 @@ from stackd.agent.executor.monitor.files import oom_kills, read, write
 from stackd.agent.executor.monitor.identity import process_identity
 from stackd.agent.executor.monitor.init import TaskInit, setup_error_report
 from stackd.agent.executor.monitor.log_file import LogFile, NullLog
+from stackd.agent.executor.monitor.pacing import OutputPacer
 from stackd.agent.executor.monitor.ports import PortReservations
 from stackd.util.syscalls import pidfd_open
 
@@ -112,6 +113,8 @@ class TaskSupervisor:
         self._code: int | None = None
         self._error = ""
         self._deadline: float | None = None
+        self._pacer = OutputPacer(plan.cpus)
+        self._paused_until: float | None = None
         self._killed = False
         self._is_terminated = False
         self._client: AttachedClient | None = None
@@ -138,8 +141,15 @@ class TaskSupervisor:
         self._watch_outputs()
 
     def _watch_outputs(self) -> None:
+        """Read the task's output, unless it has to wait for its share of CPU time or for a slow client."""
+        if self._paused_until is not None or self._slow_client() is not None:
+            return
         for descriptor, stream in zip(self._outputs, "oe", strict=True):
             self._watch(descriptor, partial(self._copy, descriptor, stream))
+
+    def _unwatch_outputs(self) -> None:
+        for descriptor in self._outputs:
+            self._unwatch(descriptor)
 
     def serve(self) -> None:
         """Handle events until the task's init process exits, then write its exit status to disk."""
@@ -148,6 +158,9 @@ class TaskSupervisor:
                 if descriptor in self._handlers:
                     self._handlers[descriptor]()
             self._dns_sockets.on_timer()
+            if self._paused_until is not None and time.monotonic() >= self._paused_until:
+                self._paused_until = None
+                self._watch_outputs()
             if self._deadline is not None and time.monotonic() >= self._deadline:
                 self._kill()
         for descriptor, stream in zip(self._outputs, "oe", strict=True):
@@ -314,7 +327,7 @@ class TaskSupervisor:
             pass  # the init is exiting; EOF on the report pipe handles that
 
     def _poll_timeout_ms(self) -> int | None:
-        due = min(filter(None, (self._deadline, self._dns_sockets.due)), default=None)
+        due = min(filter(None, (self._deadline, self._paused_until, self._dns_sockets.due)), default=None)
         return None if due is None else max(0, int((due - time.monotonic()) * 1000) + 1)
 
     # Reports from the init
@@ -362,16 +375,24 @@ class TaskSupervisor:
     # Output and exit
 
     def _copy(self, descriptor: int, stream: str) -> None:
+        began = time.thread_time()
         data = os.read(descriptor, _READ_BYTES)
         if not data:
             self._unwatch(descriptor)
             return
         self._write_output(stream, data)
-        if self._client is not None and self._client.connection is not None and self._client.pending:
-            for output in self._outputs:  # the task waits for a slow client
-                self._unwatch(output)
-            waiting = self._client.connection.fileno()
+        self._paused_until = self._pacer.charge(time.thread_time() - began)
+        if self._paused_until is not None:
+            self._unwatch_outputs()
+        if self._client is not None and (waiting := self._slow_client()) is not None:
+            self._unwatch_outputs()
             self._watch(waiting, partial(self._flush_client, self._client, waiting), select.POLLOUT)
+
+    def _slow_client(self) -> int | None:
+        """Return the descriptor of the attached client if it has yet to take some output."""
+        if self._client is None or self._client.connection is None or not self._client.pending:
+            return None
+        return self._client.connection.fileno()
 
     def _flush_client(self, client: AttachedClient, descriptor: int) -> None:
         client.flush()

@@ -9,13 +9,11 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import os
-from collections import deque
 from collections.abc import AsyncIterator, Iterator, Sequence
-from itertools import chain
 from pathlib import Path
 from typing import BinaryIO
 
-from stackd.agent.executor.log_files import LogFiles, LogFormat
+from stackd.agent.executor.log_files import FilePart, LogFiles, LogFormat
 from stackd.agent.executor.process.monitor_client import MonitorClient
 from stackd.api.agent.logs import LogLine
 from stackd.base.time import Instant
@@ -40,18 +38,19 @@ async def read_log(
     reader = _RotatingLogReader(directory)
     try:
         if tail >= 0:
-            # Finding the tail requires reading the whole log, but only the last lines are kept.
-            found = await asyncio.to_thread(lambda: tuple(deque(chain.from_iterable(reader.blocks(since)), maxlen=tail)))
-            for part in _in_blocks(found):
+            for part in _in_blocks(await asyncio.to_thread(reader.last_lines, tail, since)):
                 yield part
-            if monitor is None:
-                return
+        elif monitor is None:
+            for block in reader.present_blocks(since):
+                yield block
+        if monitor is None:
+            return
         with _InotifyWatcher(directory) as wakeups:
             while True:
-                last = monitor is None or not monitor.running  # a read after the monitor's exit is complete
+                last = not monitor.running  # a read after the monitor's exit is complete
                 for block in reader.blocks(since):
                     yield block
-                if monitor is None or last:
+                if last:
                     return
                 await wakeups.next(monitor)
     finally:
@@ -76,13 +75,37 @@ class _RotatingLogReader:
         self._following: BinaryIO | None = None
         self._rest = b""
 
+    def last_lines(self, count: int, since: Instant) -> list[LogLine]:
+        """Return the last `count` lines, which are read from the end. `blocks` then continues after them."""
+        found: list[LogLine] = []
+        with self._files.opened() as parts:
+            if not parts:
+                return []
+            parts[-1] = newest = _complete_lines(parts[-1])
+            for chunk in _chunks_from_end(parts):
+                lines = _parse_all(chunk.split(b"\n")[:-1], Instant(0))
+                recent = [line for line in lines if line.at >= since]
+                found += reversed(recent)
+                if len(found) >= count or (lines and not recent):
+                    break
+            self._file = os.fdopen(os.dup(newest.file.fileno()), "rb")
+            self._file.seek(newest.end)
+        return found[:count][::-1]
+
+    def present_blocks(self, since: Instant) -> Iterator[list[LogLine]]:
+        """Yield blocks of the lines that the log has now."""
+        with self._files.opened() as parts:
+            for part in parts:
+                for chunk in part.chunks(_READ_BYTES):
+                    yield _parse_all(chunk.split(b"\n")[:-1], since)
+
     def blocks(self, since: Instant) -> Iterator[list[LogLine]]:
         """Yield blocks of the complete lines written since the previous call."""
         while True:
             self._open_following()  # first, because a file with a successor is complete
             while self._file is not None and (data := self._file.read(_READ_BYTES)):
                 *whole, self._rest = (self._rest + data).split(b"\n")
-                yield [line for text in whole if (line := _parse(text)) is not None and line.at >= since]
+                yield _parse_all(whole, since)
             if self._following is None:
                 return
             _close(self._file)
@@ -105,6 +128,32 @@ class _RotatingLogReader:
 def _close(file: BinaryIO | None) -> None:
     if file is not None:
         file.close()
+
+
+def _complete_lines(part: FilePart) -> FilePart:
+    """Return a file's part without the line that is still being written."""
+    end = part.end
+    while end > part.start:
+        start = max(part.start, end - _READ_BYTES)
+        if (newline := os.pread(part.file.fileno(), end - start, start).rfind(b"\n")) >= 0:
+            return part._replace(end=start + newline + 1)
+        end = start
+    return part._replace(end=part.start)
+
+
+def _chunks_from_end(parts: Sequence[FilePart]) -> Iterator[bytes]:
+    """Yield chunks of whole lines, the newest chunk first."""
+    for part in reversed(parts):
+        size = _READ_BYTES
+        while part.start < part.end:
+            last = part.last(size)
+            yield os.pread(last.file.fileno(), last.end - last.start, last.start)
+            size = _READ_BYTES if last.start < last.end else 2 * size  # no line begins there
+            part = part._replace(end=last.start)
+
+
+def _parse_all(texts: Sequence[bytes], since: Instant) -> list[LogLine]:
+    return [line for text in texts if (line := _parse(text)) is not None and line.at >= since]
 
 
 def _parse(text: bytes) -> LogLine | None:

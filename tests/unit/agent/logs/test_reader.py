@@ -62,3 +62,15 @@ def test_log_search_ends_although_the_task_keeps_writing_and_rotates_its_log(tmp
         file.write("3 o later\n")
     (tmp_path / "log").replace(tmp_path / "log.1")
     assert texts([first, *blocks]) == ["a", "b"]
+
+
+@pytest.mark.parametrize("log_format", [LogFormat.LINES, LogFormat.JSON])
+def test_tail_of_an_archived_log_takes_the_same_steps_for_any_size(tmp_path, log_format):
+    steps = set()
+    for count in (100, 3000):
+        (folder := tmp_path / str(count)).mkdir()
+        files = write_log(folder, [(1, f"{number:04}") for number in range(count)], log_format=log_format)
+        blocks = list(reader.scan(files, ALL, 10))
+        assert texts(blocks) == [f"{number:04}" for number in range(count - 10, count)]
+        steps.add(len(blocks))
+    assert len(steps) == 1

@@ -133,6 +133,7 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         stop_grace_seconds=container.stop_grace_ns / SECOND,
         log_bytes=log_bytes,
         log_files=log_files,
+        cpus=spec.limits.nano_cpus / 1e9,
         rights=resolve_privileges(container, isolated=allocation.isolated, has_image=bool(allocation.layers)),
         devices=tuple(DevicePlan(device.source, device.target) for device in container.devices),
         sysctls=sysctls_of(container.sysctls, host_network=host_network(spec)),
