@@ -192,8 +192,11 @@ def failure_action_yields(view: View, service: Service) -> bool:
     A service without data rolls back by default. But its image may have a volume (`unless_data`), and the version that it
     would return to may have one.
     """
-    data = ServiceData.of(view, service, spec_of(view, service.spec)).exclusive
-    if UnlessData.FAILURE_ACTION in service.settings.unless_data and data.anonymous:
+    spec = spec_of(view, service.spec)
+    data = ServiceData.of(view, service, spec).exclusive
+    # A file for Swarm that asks for a rollback counts on a new anonymous volume for each task.
+    asks_as_swarm = not spec.lifecycle and service.settings.update.failure_action is FailureAction.ROLLBACK
+    if (asks_as_swarm or UnlessData.FAILURE_ACTION in service.settings.unless_data) and data.anonymous:
         return True
     if service.previous is None or service.settings.update.failure_action is not FailureAction.ROLLBACK:
         return False

@@ -45,7 +45,7 @@ from stackd.spec.stack import (
     UpdateOrder,
 )
 from stackd.spec.stack.digest import blob_digest, spec_digest
-from stackd.spec.stack.service import Membership, OnFailure, UnlessData
+from stackd.spec.stack.service import Membership, OnFailure
 from tests.support.builders.spec import EVERY_KEY, FURTHER_KEYS, a_service, load, service_file
 
 SITE = blob_digest(b"listen 80;\n")
@@ -56,7 +56,6 @@ FILLED = ServiceSettings(
     pin_image=True,
     max_restart_delay_ns=MINUTE,
     holds_connections=True,
-    unless_data=(UnlessData.FAILURE_ACTION,),
 )
 """The settings of a service that has no data and no ports."""
 
