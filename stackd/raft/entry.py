@@ -9,6 +9,8 @@ from stackd.base.errors import Retry, StackdError
 MAX_ENTRY_BYTES = 1024 * 1024
 """Maximum size of one Raft log entry, chosen to stay far below the size of the pysyncobj library's replication batches."""
 
+TOO_LARGE = "raft.entry.too_large"
+
 
 @dataclass(frozen=True, slots=True)
 class Entry:
@@ -29,4 +31,5 @@ class StorageFailed(StackdError):
 def check_entry_size(data: bytes) -> None:
     """Raise StackdError("raft.entry.too_large") if `data` exceeds MAX_ENTRY_BYTES."""
     if len(data) > MAX_ENTRY_BYTES:
-        raise StackdError("raft.entry.too_large", f"a Raft entry of {len(data)} bytes exceeds the limit of {MAX_ENTRY_BYTES}")
+        message = f"a Raft entry of {len(data)} bytes exceeds the limit of {MAX_ENTRY_BYTES}"
+        raise StackdError(TOO_LARGE, message, hint="change fewer stacks or services at a time")
