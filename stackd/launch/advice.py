@@ -16,6 +16,8 @@ def advice_for(application: Application, encrypted: Iterable[str]) -> Iterator[t
     for finding in analyze(application, {}):
         if finding.topic == "unmigrated":  # many built services have no migrations, and nobody is asked here
             continue
+        if finding.topic == "unbuilt-dockerfile":  # another of the repository's stacks may build it
+            continue
         if finding.edits:
             yield finding.key, f"{finding.text}. {' '.join(map(_instruction, finding.edits))}"
         elif finding.kind in (Kind.OBSTACLE, Kind.NOTE):

@@ -34,6 +34,11 @@ def lone_dockerfiles(repository: Repository) -> list[str]:
     """Return the Dockerfiles of a repository without a Compose file, the likeliest first. Any other repository has none."""
     if any(is_conventional(path) or services_in(repository.read(path) or b"") for path in repository.tree.paths()):
         return []
+    return find_dockerfiles(repository)
+
+
+def find_dockerfiles(repository: Repository) -> list[str]:
+    """Return the Dockerfiles outside hidden folders, the likeliest first."""
     paths = [path for path in repository.files_in("") if _DOCKERFILE.fullmatch(posixpath.basename(path))]
     paths = [path for path in paths if not path.startswith(".")]
     return sorted(paths, key=lambda path: (path.count("/"), not words(path) & {"prod", "production"}, len(path)))

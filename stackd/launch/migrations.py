@@ -8,8 +8,10 @@ from stackd.launch import sharing, variants
 from stackd.launch.application import Application, Service
 from stackd.launch.files import MIGRATE, no_job_comment, overlay_path
 from stackd.launch.findings import NO, NONE, YES, Edit, Findings, bad_answer
+from stackd.launch.lifecycle import is_meant_to_finish
 from stackd.launch.programs import PROCFILE, split_command
 from stackd.spec.compose.depends_on import awaited_to_complete
+from stackd.spec.deploy import JOB_MODES, mode_of
 
 _MIGRATES = re.compile(r"(?<!make)migrat|upgrade head|db[: ](prepare|push|upgrade)|flyway|liquibase")
 _RUNS_ARGUMENTS = re.compile(r"\$\{?[@*]|\b(tini|dumb-init)( --)?$")
@@ -18,19 +20,54 @@ _RETRIES = 4
 
 
 def ask_for_migrations(application: Application, serving: list[Service], findings: Findings) -> None:
-    """Ask once for each built program, unless a service already migrates."""
-    texts = [" ".join((name, job.image, *job.command)) for name, job in application.loaded.document.services.items()]
-    texts += map(application.start_script, application.services.values())
-    if any(_MIGRATES.search(re.sub("#.*", "", text)) for text in texts):
+    """Ask once for each built program, or else for the likeliest ready-made one, unless the stack has a job that migrates."""
+    if _has_migration_job(application):
         return
     awaited = awaited_to_complete(application.loaded.document)
     programs: dict[str, list[Service]] = {}
     for service in (*serving, *(other for other in application.services.values() if other not in serving)):
-        if service.build and not (service.is_store or service.is_proxy or service.name in awaited):
-            programs.setdefault(service.build.dockerfile, []).append(service)
-    with_stores = [users for users in programs.values() if any(_stores_of(application, user) for user in users)]
-    for users in with_stores or programs.values():
-        _ask_for_command(application, users, findings)
+        if not (service.is_store or service.is_proxy or service.name in awaited):
+            programs.setdefault(service.build.dockerfile if service.build else service.document.image, []).append(service)
+    built = [users for users in programs.values() if users[0].build]
+    candidates = built or list(programs.values())
+    likely = [users for users in candidates if any(_stores_of(application, user) for user in users)] or candidates
+    if not built:
+        likely = likely[:1]  # the others are mostly tools, such as a mail catcher
+    for users in programs.values():
+        if users in likely or findings.is_answered(f"{users[0].name}.{MIGRATE}"):
+            _ask_for_command(application, users, findings)
+
+
+def _has_migration_job(application: Application) -> bool:
+    """Return True if a service that ends is there to migrate. An entrypoint from its image may be shared, and says nothing."""
+    awaited = awaited_to_complete(application.loaded.document)
+    for name, document in application.loaded.document.services.items():
+        command = " ".join((*document.entrypoint, *document.command))
+        is_job = name in awaited or mode_of(document) in JOB_MODES
+        texts = [name, document.image, command]
+        if service := application.services.get(name):
+            is_tool = _seems_to_migrate(document.image) and not service.written_ports
+            is_job = is_job or is_tool or is_meant_to_finish(service)
+            command = command or service.image.command or service.image.entrypoint
+            texts += (command, *map(application.repository.text, application.scripts_in(service, command)))
+        if is_job and not document.extension.run and any(map(_seems_to_migrate, texts)):
+            return True
+    return False
+
+
+def _migrating_script(application: Application, users: list[Service]) -> str:
+    """Name the script or command that seems to migrate when a program starts, or return "". It may never get that far."""
+    for service in users:
+        for path in application.scripts_in(service, service.command):
+            if _seems_to_migrate(application.repository.text(path)):
+                return path
+        if _seems_to_migrate(service.command):
+            return f"the command of {service.name}"
+    return ""
+
+
+def _seems_to_migrate(text: str) -> bool:
+    return bool(_MIGRATES.search(re.sub("#.*", "", text)))
 
 
 def _ask_for_command(application: Application, users: list[Service], findings: Findings) -> None:
@@ -44,9 +81,14 @@ def _ask_for_command(application: Application, users: list[Service], findings: F
     if offered:
         choices = f"{PROCFILE} for the Procfile's ({offered}), {choices}"
     text = f"Command that runs before each release of {service.name}, such as a migration, {choices}"
+    script = _migrating_script(application, users)
+    if script:
+        text += f" if {script}, which seems to migrate, does so in production"
     question = findings.ask(key, text, NONE, is_required=False)
     if question.answer is None:
         text = f"this and later releases run no migration without a job; `--answer {key}=COMMAND` adds one"
+        if script:
+            text = f"{script} seems to migrate; unless it does, {text}"
         findings.note(f"{service.name}.unmigrated", text)
     if question.answer is None or question.answer == NONE:
         return
@@ -81,8 +123,9 @@ def _job_edits(application: Application, service: Service, job: str, command: st
     if unchecked := [name for name in awaited if not application.services[name].document.healthcheck]:
         reason = f'without a health check, {unchecked[0]} may not listen yet; with one, write "no"'
         restart = Edit(restart.path, f"on-failure:{_RETRIES}", reason)
+    code = "build" if service.build else "image"
     return [
-        Edit(("services", job, "x-stackd", "based_on"), service.name, "with its build, variables and volumes"),
+        Edit(("services", job, "x-stackd", "based_on"), service.name, f"with its {code}, variables and volumes"),
         Edit(("services", job, key), command.replace("$", "$$"), "runs before each release that changes those"),
         restart,
         *(Edit(("services", job, "depends_on", name), {"condition": "service_healthy"}, "it starts first") for name in awaited),

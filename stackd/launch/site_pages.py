@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -57,6 +58,7 @@ class Page:
     text: str = ""
     server: str = ""
     location: str = ""
+    status: int = 0
 
     @property
     def is_markup(self) -> bool:
@@ -73,17 +75,26 @@ class Page:
 
 def visit(url: str, fetch: Callable[[str], Page]) -> Iterator[Page]:
     """Yield the pages to look at. `fetch` is only called for the origin of `url`."""
-    page = fetch(url)
-    yield page
-    for _ in range(MAX_REDIRECTS):
-        target = _within_origin(page.url, page.location)
-        if not page.location or target is None:
-            break
-        page = fetch(target)
+    for page in follow_redirects(url, fetch):
         yield page
-    yield fetch(url + MISSING_PATH)
+    yield from follow_redirects(url + MISSING_PATH, fetch)
     scripts = (_within_origin(page.url, page.markup.base, script) for script in page.markup.scripts)
     yield from map(fetch, list(dict.fromkeys(filter(None, scripts)))[:MAX_SCRIPTS])
+
+
+def follow_redirects(url: str, fetch: Callable[[str], Page]) -> Iterator[Page]:
+    """Yield a page, and those of the same origin that it redirects to."""
+    page = fetch(url)
+    yield page
+    origin = urlsplit(url)
+    for _ in range(MAX_REDIRECTS):
+        # A program behind a proxy often names http, from which a visitor is sent back.
+        location = re.sub(f"^http(?=://{re.escape(origin.netloc)}/)", origin.scheme, page.location)
+        target = _within_origin(page.url, location)
+        if not location or target is None:
+            return
+        page = fetch(target)
+        yield page
 
 
 def _within_origin(url: str, *references: str) -> str | None:

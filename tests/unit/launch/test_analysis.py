@@ -324,3 +324,18 @@ def test_entrypoint_of_the_compose_file_replaces_that_of_the_image():
 )
 def test_only_a_certificate_client_is_left_out_for_its_name(image, runs):
     assert ("other" in Launch({"web": WEB, "other": {"image": image}}).deploy()) == runs
+
+
+@pytest.mark.parametrize(
+    ("services", "is_noted"),
+    [
+        ({"web": {"image": "shop:1"}, "db": DB}, True),
+        ({"web": {"image": "shop:1"}, "front": {"build": "front"}}, True),
+        ({"web": WEB}, False),
+        ({"web": {"build": {"context": ".", "dockerfile": "front/Dockerfile"}}}, False),
+        ({"db": DB}, False),
+    ],
+)
+def test_dockerfile_that_nothing_builds_is_named(services, is_noted):
+    findings = Launch(services, {"front/Dockerfile": DOCKERFILE}).findings.values()
+    assert any(finding.text.startswith("Dockerfile is never built") for finding in findings) == is_noted

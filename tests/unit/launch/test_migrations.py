@@ -7,6 +7,7 @@ from stackd.launch.analysis import analyze
 from tests.support.builders.launch import DB, DOCKERFILE, MOUNTED, WEB, Launch, mounts
 
 ANSWER = {"web.migrate": "./manage.py upgrade"}
+AWAITS = {"depends_on": {"prepare": {"condition": "service_completed_successfully"}}}
 
 
 def awaited_by(service):
@@ -55,9 +56,19 @@ def test_job_replaces_an_entrypoint_that_would_ignore_its_command(script, entryp
 @pytest.mark.parametrize(
     ("services", "more", "expected"),
     [
-        ({"web": {"image": "shop:1"}}, {}, []),
+        ({"web": {"image": "shop:1", "ports": ["80:80"]}, "mail": {"image": "mailpit"}}, {}, ["web.migrate"]),
+        ({"web": WEB, "admin": {"image": "adminer", "depends_on": ["db"]}, "db": DB}, {}, ["web.migrate"]),
+        ({"web": {"image": "nginx", "ports": ["80:80"]}, "db": DB}, {}, []),
+        ({"web": WEB, "migrate": {"build": ".", "command": "./upgrade"}}, {}, []),
+        ({"web": WEB | AWAITS, "prepare": {"build": ".", "command": "./start"}}, {"start": "alembic upgrade head"}, []),
+        (
+            {"web": WEB | AWAITS, "prepare": {"build": ".", "command": "collect"}},
+            {"Dockerfile": f'{DOCKERFILE}ENTRYPOINT ["./start"]', "start": '[ "$1" = serve ] && migrate'},
+            ["web.migrate"],
+        ),
+        ({"web": WEB, "migration-api": {"image": "api", "ports": ["81:80"]}}, {}, ["web.migrate"]),
         ({"web": WEB, "schema": {"image": "flyway/flyway"}}, {}, []),
-        ({"web": WEB | {"command": "./start"}}, {"start": "./manage.py migrate\nserve"}, []),
+        ({"web": WEB | {"command": "./start"}}, {"start": "./manage.py migrate\nserve"}, ["web.migrate"]),
         ({"web": WEB | {"command": "./start"}}, {"start": "# ./manage.py migrate\nserve"}, ["web.migrate"]),
         (
             {"web": WEB, "api": {"build": "api", "depends_on": ["db"]}, "db": DB},
@@ -66,7 +77,7 @@ def test_job_replaces_an_entrypoint_that_would_ignore_its_command(script, entryp
         ),
     ],
 )
-def test_question_is_for_a_built_program_that_nothing_migrates(services, more, expected):
+def test_question_is_asked_unless_a_job_migrates(services, more, expected):
     assert [key for key in Launch(services, more).findings if key.endswith(".migrate")] == expected
 
 
@@ -90,3 +101,21 @@ def test_database_on_an_anonymous_volume_is_out_of_the_jobs_reach():
 def test_job_is_retried_only_if_nothing_tells_when_the_database_listens(keys, condition):
     job = Launch({"web": WEB, "db": DB | keys}, answers=ANSWER).deploy()["migrate"]
     assert (job.settings.mode, job.task.restart.condition) == ("replicated-job", condition)
+
+
+@pytest.mark.parametrize(("command", "named"), [("./start", "start"), ("sh -c 'migrate && serve'", "the command of web")])
+def test_script_that_seems_to_migrate_is_named_and_takes_no_decision(command, named):
+    services = {"web": WEB | {"command": command}}
+    more = {"start": '[ "$PREPARE" ] && ./manage.py migrate\nserve'}
+    unanswered = Launch(services, more)
+    assert f"or none if {named}, which seems to migrate" in unanswered.findings["web.migrate"].text
+    assert unanswered.findings["web.unmigrated"].text.startswith(f"{named} seems to migrate")
+    assert list(unanswered.deploy()) == ["web"]
+    assert "migrate" in Launch(services, more, ANSWER).deploy()
+
+
+def test_ready_made_image_gets_a_job_of_that_image_also_if_another_is_likelier():
+    services = {"web": {"image": "shop:1", "ports": ["80:80"]}, "api": {"image": "api:1"}}
+    stack = Launch(services, answers={"api.migrate": "upgrade"}).deploy()
+    assert stack["migrate"].task.container.image == "api:1"
+    assert [list(awaited_by(stack[name])) for name in ("web", "api")] == [[], ["migrate"]]

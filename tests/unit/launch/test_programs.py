@@ -114,9 +114,10 @@ def test_invalid_answer_is_refused(answer):
 
 def test_script_is_the_one_that_the_dockerfile_copies():
     more = {"local/start": "migrate; runserver", "live/start": "serve"}
-    for folder, expected in (("live", {"web.migrate"}), ("local", {"web.command"})):
+    for folder, expected in (("live", {"web.migrate"}), ("local", {"web.command", "web.migrate"})):
         launch = Launch({"web": WEB | {"command": "/start"}}, more | {"Dockerfile": f"{DOCKERFILE}COPY {folder}/start /start"})
         assert launch.findings.keys() & {"web.migrate", "web.command"} == expected
+        assert ("seems to migrate" in launch.findings["web.migrate"].text) == (folder == "local")
 
 
 def test_every_service_behind_an_omitted_proxy_is_offered_a_route():

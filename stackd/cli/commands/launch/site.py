@@ -14,7 +14,7 @@ from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
 from stackd.cli.commands.launch.release import Release
 from stackd.cli.commands.launch.session import Session
-from stackd.cli.commands.launch.site_client import REQUEST_ERRORS, SiteClient
+from stackd.cli.commands.launch.site_client import REQUEST_ERRORS, ErrorPage, SiteClient
 from stackd.cli.core.width import wrap
 from stackd.cli.wait.poll import poll_until
 from stackd.engine.state.model import ENTRY_LABEL
@@ -39,7 +39,7 @@ def request_sites(session: Session, release: Release) -> tuple[list[str], list[S
         sites |= {_url_of(session, route): name for route in routes_of(service.document) if not route.host.startswith("*")}
     warnings = []
     for url, name in sites.items():
-        client, status = _await_answer(session, release, url, tls_context(root))
+        client, status = _await_answer(session, release, name, url, tls_context(root))
         pages, unread = client.look_at(url)
         if signs := find_signs(release.application, name, pages):
             click.echo(f"{url} is online, but doesn't look ready for visitors. See the warnings below.")
@@ -74,8 +74,8 @@ def _url_of(session: Session, route: Route) -> str:
     return origin + route.path.rstrip("/")
 
 
-def _await_answer(session: Session, release: Release, url: str, tls: ssl.SSLContext) -> tuple[SiteClient, int]:
-    failures: dict[str, str] = {}
+def _await_answer(session: Session, release: Release, service: str, url: str, tls: ssl.SSLContext) -> tuple[SiteClient, int]:
+    failures: dict[SiteClient, Exception] = {}
 
     def try_nodes() -> tuple[SiteClient, int] | None:
         for address in session.target.web_addresses():
@@ -83,12 +83,16 @@ def _await_answer(session: Session, release: Release, url: str, tls: ssl.SSLCont
             try:
                 return client, client.status_of(url)
             except REQUEST_ERRORS as error:
-                failures[address] = str(error)
+                failures[client] = error
         return None
 
     session.invocation.show_progress(f"Requesting {url}")
     if answer := poll_until(try_nodes, min(_WAIT_SECONDS, session.options.timeout / SECOND or _WAIT_SECONDS), 1):
         return answer
-    causes = "; ".join(f"{address}: {cause}" for address, cause in failures.items())
+    causes = "; ".join(f"{client.address}: {cause}" for client, cause in failures.items())
     hint = f"see `stackd status` and `stackd logs {release.name}`, and check that a firewall lets ports 80 and 443 through"
+    if reached := next((client for client, cause in failures.items() if isinstance(cause, ErrorPage)), None):
+        pages, _ = reached.look_at(url)
+        print_site_warnings(find_signs(release.application, service, pages))
+        hint = f"run `stackd logs {release.name}` to see the error, which may be a migration that hasn't run"
     raise StackdError("launch.unanswered", f"{release.name} is deployed, but {url} doesn't work ({causes})", hint=hint)

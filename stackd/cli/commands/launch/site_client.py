@@ -12,13 +12,17 @@ from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 from stackd.base.own_requests import OWN_USER_AGENT
-from stackd.launch.site_pages import Page, visit
+from stackd.launch.site_pages import Page, follow_redirects, visit
 
 MAX_PAGE_BYTES = 8 * 1024 * 1024
 REQUEST_ERRORS = (OSError, http.client.HTTPException)
 
 _REQUEST_SECONDS = 15
 _LOOK_SECONDS = 30
+
+
+class ErrorPage(http.client.HTTPException):
+    """The site was reached, and has answered with a server error."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,14 +32,19 @@ class SiteClient:
     connect: Callable[[tuple[str, int], float], socket.socket] = socket.create_connection
 
     def status_of(self, url: str) -> int:
-        """Return the status of a page. Raises one of REQUEST_ERRORS if it doesn't work."""
+        """Return the status of a page after its redirects. Raises one of REQUEST_ERRORS if it doesn't work."""
+        first, *later = follow_redirects(url, self._read_head)
         parts = urlsplit(url)
+        if first.location == parts._replace(path=parts.path or "/").geturl():
+            raise http.client.HTTPException("it redirects to itself; let the application trust X-Forwarded-Proto")
+        last = later[-1] if later else first
+        if last.status >= http.client.INTERNAL_SERVER_ERROR:
+            raise ErrorPage(f"status {last.status} at {urlsplit(last.url).path}" if later else f"status {last.status}")
+        return last.status
+
+    def _read_head(self, url: str) -> Page:
         with self._request(url, _REQUEST_SECONDS) as response:
-            if response.status >= http.client.INTERNAL_SERVER_ERROR:
-                raise http.client.HTTPException(f"status {response.status}")
-            if response.getheader("Location") == parts._replace(path=parts.path or "/").geturl():
-                raise http.client.HTTPException("it redirects to itself; let the application trust X-Forwarded-Proto")
-            return response.status
+            return Page(url, location=response.getheader("Location", ""), status=response.status)
 
     def look_at(self, url: str, seconds: float = _LOOK_SECONDS) -> tuple[list[Page], list[str]]:
         """Return a site's pages, and the URLs of those that couldn't be read to their end."""
@@ -57,7 +66,7 @@ class SiteClient:
             if is_cut or response.getheader("Content-Encoding", "identity") != "identity":
                 unread.append(target)
             text = data.decode("utf-8-sig", errors="replace")
-            return Page(target, text, response.getheader("Server", ""), response.getheader("Location", ""))
+            return Page(target, text, response.getheader("Server", ""), response.getheader("Location", ""), response.status)
 
         return list(visit(url, fetch)), unread
 

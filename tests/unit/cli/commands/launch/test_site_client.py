@@ -1,19 +1,24 @@
 """Tests the look at a running site, against a server on a loopback port."""
 
+import socket
 import ssl
 import threading
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
 
 import pytest
 
+from stackd.base.errors import StackdError
 from stackd.base.own_requests import OWN_USER_AGENT
+from stackd.cli.commands.launch.site import _await_answer
 from stackd.cli.commands.launch.site_client import MAX_PAGE_BYTES, SiteClient
-from stackd.launch.site_pages import MAX_REDIRECTS, MAX_SCRIPTS, MISSING_PATH
+from stackd.launch.site_pages import MAX_REDIRECTS, MAX_SCRIPTS, MISSING_PATH, Page, follow_redirects
 from stackd.launch.site_signs import find_signs
 from tests.support.builders.launch import WEB, Launch
 
 SCRIPT = '<script src="/main.js"></script>'
+DEBUG = "<p>You're seeing this error because you have <code>DEBUG = True</code>"
 API = {"image": "api:1", "ports": ["4000:80"], "x-stackd": {"route": "api.test:80"}}
 
 
@@ -21,7 +26,7 @@ class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         self.server.requests.append((self.path, self.headers["User-Agent"]))
         answer = self.server.pages.get(self.path, "")
-        self.send_response_only(200)
+        self.send_response_only(500 if self.path.startswith("/broken") else 200)
         if isinstance(answer, tuple):
             self.send_header(*answer)
             answer = ""
@@ -69,7 +74,8 @@ def test_site_for_production_gets_no_warning(server, pages):
 @pytest.mark.parametrize(
     ("pages", "sign"),
     [
-        ({MISSING_PATH: "<p>You're seeing this error because you have <code>DEBUG = True</code>"}, "debug-page"),
+        ({MISSING_PATH: DEBUG}, "debug-page"),
+        ({MISSING_PATH: ("Location", f"{MISSING_PATH}/"), f"{MISSING_PATH}/": DEBUG}, "debug-page"),
         ({"/": 'Blocked request. This host ("shop.test") is not allowed.'}, "development-server"),
         ({"/": ("Server", "Werkzeug/3.0")}, "development-server"),
         ({"/": ("Location", "/login?a=b"), "/login?a=b": '<script src="/@vite/client">'}, "development-server"),
@@ -105,3 +111,24 @@ def test_huge_or_endless_page_is_reported_as_unread(server):
     pages, unread = look(server, {"/": "." * (MAX_PAGE_BYTES + 1)})
     assert (len(pages[0].text), unread) == (MAX_PAGE_BYTES, [pages[0].url])
     assert look(server, {"/": None}, seconds=0.1)[1][0] == pages[0].url
+
+
+def test_redirect_to_plain_http_is_followed_over_https():
+    locations = {"https://shop.test/a": "http://shop.test/a/", "https://shop.test/a/": "http://other.test/"}
+    pages = follow_redirects("https://shop.test/a", lambda url: Page(url, location=locations[url]))
+    assert [page.url for page in pages] == list(locations)
+
+
+def test_error_page_behind_a_redirect_fails_the_launch_and_is_read(server, capsys):
+    server.pages = {"/": ("Location", "/broken"), "/broken": DEBUG}
+    server.requests = []
+    session = SimpleNamespace(
+        target=SimpleNamespace(web_addresses=lambda: ["127.0.0.1"], connect_web=socket.create_connection),
+        invocation=SimpleNamespace(show_progress=print),
+        options=SimpleNamespace(timeout=1),
+    )
+    release = SimpleNamespace(name="shop", application=Launch({"web": WEB}).application)
+    with pytest.raises(StackdError, match="status 500 at /broken") as raised:
+        _await_answer(session, release, "web", f"http://shop.test:{server.server_port}", ssl.create_default_context())
+    assert raised.value.hint.startswith("run `stackd logs shop`")
+    assert "shows debug pages" in capsys.readouterr().out
