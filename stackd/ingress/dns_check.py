@@ -1,6 +1,7 @@
-"""Check that the TXT record for an ACME dns-01 challenge has reached a domain's name servers.
+"""Ask DNS what an ACME server will find: a name's addresses, and the TXT record for a dns-01 challenge.
 
-It queries the zone's authoritative name servers, because recursive resolvers cache negative responses. All calls block.
+For that record it queries the zone's authoritative name servers, because recursive resolvers cache negative responses.
+All calls block.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ from typing import NamedTuple
 QUERY_TIMEOUT_SECONDS = 2.0
 MAX_NAME_SERVERS = 8
 _MAX_CNAME_DEPTH = 8
+_RESOLVED_STUB = "127.0.0.53"
+_RESOLVED_UPSTREAMS = Path("/run/systemd/resolve/resolv.conf")
 
 
 class DnsRecord(NamedTuple):
@@ -52,6 +55,14 @@ def has_txt_record(name: str, text: str, known: Sequence[str] | None = None) -> 
 def find_alias(name: str) -> str:
     """Return the target of a name's CNAME record, or "" if it has none."""
     return next((one.text for one in _resolve(name, "CNAME", host_resolvers()) if one.kind == "CNAME"), "")
+
+
+def find_addresses(name: str) -> list[str]:
+    """Return the addresses that DNS has for a name, whatever this host's /etc/hosts says."""
+    resolvers = host_resolvers()
+    if _RESOLVED_STUB in resolvers:  # systemd-resolved answers from that file too
+        resolvers = host_resolvers(_RESOLVED_UPSTREAMS)
+    return sorted({record.text for kind in ("A", "AAAA") for record in _resolve(name, kind, resolvers) if record.kind == kind})
 
 
 def _authoritative_servers(name: str, resolvers: Sequence[str]) -> Iterator[str]:

@@ -12,6 +12,7 @@ from ipaddress import ip_address
 
 from stackd.base.errors import StackdError
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL, TLS_ALPN_01, is_challenge_certificate
+from stackd.ingress.dns_check import find_addresses
 
 PROBE_TIMEOUT_SECONDS = 5.0
 PATH = "/.well-known/acme-challenge/"
@@ -28,11 +29,20 @@ class DnsNotReady(StackdError):
 
 
 def addresses_of(host: str) -> list[str]:
-    """Return the IP addresses of a host name, or an empty list if it doesn't resolve."""
+    """Return the IP addresses of a host name as others see them, or an empty list if it doesn't resolve.
+
+    A server that is named like its site resolves that name to itself, as cloud-init's hosts file does with 127.0.1.1.
+    """
     try:
-        return sorted({str(found[4][0]) for found in socket.getaddrinfo(host, 80, type=socket.SOCK_STREAM)})
+        found = sorted({str(entry[4][0]) for entry in socket.getaddrinfo(host, 80, type=socket.SOCK_STREAM)})
     except OSError:
         return []
+    if not any(map(_is_local, found)) or host in found or "." not in host:
+        return found
+    by_hand = [address for address in found if not ip_address(address).is_loopback]
+    if by_hand and not any(map(_is_local, by_hand)):  # a second line in the hosts file, for a router without hairpin NAT
+        return by_hand
+    return find_addresses(host) or found
 
 
 def check_reachable(
@@ -62,6 +72,8 @@ def check_reachable(
     if ingress_addresses and any(map(_is_public, found)) and not any(map(_is_public, ingress_addresses)):
         line = f"{min(ingress_addresses)} {host}"
         message += f". If a router forwards that address here, but only from outside, add `{line}` to each manager's /etc/hosts"
+    if any(map(_is_local, found)):
+        message += ". If the record exists, remove the name from each manager's /etc/hosts"
     raise DnsNotReady(message)
 
 
