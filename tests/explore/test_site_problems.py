@@ -38,10 +38,18 @@ class VisitedCluster(ProgramCluster):
         return [problem for problem in await self.problems() if problem["down"]]
 
 
-def play(story, **keys):
+PROGRAMS = {
+    "web": Program(ports=(8000,)),
+    "slow": Program(ports=(8000,), load_seconds=20),
+    "stuck": Program(ports=(8000,), load_seconds=200),
+}
+
+
+def play(story, first="web:1", **keys):
     async def main():
-        async with VisitedCluster({"web": Program(ports=(8000,))}, nodes=1).running() as cluster:
-            assert (await cluster.apply("web:1", **keys)).exit_code == 0
+        async with VisitedCluster(PROGRAMS, nodes=1).running() as cluster:
+            if first:
+                assert (await cluster.apply(first, **keys)).exit_code == 0
             await story(cluster)
 
     run(main())
@@ -159,3 +167,50 @@ def test_errors_of_replaced_tasks_do_not_keep_a_site_without_visitors_down():
         assert await cluster.problems() == []
 
     play(story)
+
+
+STOP_FIRST = {"deploy": {"update_config": {"order": "stop-first"}}}
+
+
+async def states_while_applying(cluster, image, answer, seconds, **keys):
+    """Return the application's states in turn, while visitors get this answer every 5 seconds."""
+    applying = asyncio.create_task(cluster.apply(image, **keys))
+    states = []
+    for _ in range(seconds // 5):
+        await asyncio.sleep(5)
+        cluster.activity.record(TrafficReport(routes=((HOST, answer),)), {HOST}, cluster.simulated.view)
+        states.append((await cluster.run("status")).output.splitlines()[1].split()[1])
+    return applying, list(dict.fromkeys(states))
+
+
+def test_site_is_down_during_a_release_once_requests_have_waited_in_vain():
+    async def story(cluster):
+        applying, states = await states_while_applying(cluster, "stuck:2", ONE_BAD, 45, **STOP_FIRST)
+        assert states == ["deploying", "down"]
+        (problem,) = await cluster.outages()
+        assert problem["what"] == f"{HOST} is down: shop_web has no task that answers"
+        assert "listen" in problem["why"]
+        assert problem["level"] == "act"
+        assert (await applying).exit_code == 0
+        assert await cluster.problems() == []
+
+    play(story, **STOP_FIRST)
+
+
+@pytest.mark.parametrize(
+    ("first", "image", "answer", "keys"),
+    [
+        ("", "stuck:1", ONE_BAD, STOP_FIRST),
+        ("web:1", "slow:2", ONE_BAD, STOP_FIRST),
+        ("web:1", "stuck:2", (0, 0, 0, 0), STOP_FIRST),
+        ("web:1", "stuck:2", ONE_BAD, {}),
+    ],
+    ids=["first deployment", "short pause", "no visitors", "the old version serves"],
+)
+def test_release_is_no_outage(first, image, answer, keys):
+    async def story(cluster):
+        applying, states = await states_while_applying(cluster, image, answer, 45, **keys)
+        assert "down" not in states
+        await applying
+
+    play(story, first, **keys)

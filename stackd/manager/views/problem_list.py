@@ -14,6 +14,7 @@ import msgspec
 from stackd.api.views import ACT, KNOW, ProblemView, SourceView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.outcome.revisions import FAILURES
+from stackd.engine.state.model import Service
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.view import View
@@ -47,6 +48,7 @@ from stackd.manager.views.services.ports import port_problems
 from stackd.manager.views.services.problems import Troubles
 from stackd.manager.views.services.ready_answers import answer_problems
 from stackd.manager.views.services.runs import run_problems
+from stackd.manager.views.services.unanswered import with_unanswered_site
 from stackd.manager.views.sources.builds import build_problems
 from stackd.manager.views.sources.cluster_file import cluster_file_problems
 from stackd.manager.views.sources.healing import healing_problems
@@ -143,7 +145,7 @@ def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[So
             for source in sources
             for one in source_problems(source, found_at.get(source.name), fixes.get(source.name))
         ),
-        *filter(None, (show.problem(service, troubles[service.id]) for service in services)),
+        *_service_problems(show, services, troubles),
         *(one for stack in stacks if stack.warnings for one in stack_problems(stack)),
     )
     problems = [_with_source(view, problem) for problem in found]
@@ -159,6 +161,14 @@ def current_problems(show: ContainedViews, troubles: Troubles) -> tuple[ProblemV
     """Return the problems that `stackd status` lists, for a caller that doesn't need the rest of the status."""
     sources = [show.source(source, (), None) for source in show.view.sources.values()]
     return list_problems(show, overview_of(show, troubles), sources)
+
+
+def _service_problems(show: ContainedViews, services: Iterable[Service], troubles: Troubles) -> Iterable[ProblemView]:
+    own = [(service, show.problem(service, troubles[service.id])) for service in services]
+    found = (
+        one for service, problem in own for one in with_unanswered_site(show.view, service, problem, show.activity, show.now)
+    )
+    return show.part("the sites that don't answer", lambda: found) or [problem for _, problem in own if problem]
 
 
 def _with_source(view: View, problem: ProblemView) -> ProblemView:

@@ -39,5 +39,10 @@ def has_only_newer_tasks(view: View, service: Service, series: Series) -> bool:
     return bool(serving) and all(view.status_of(task.id).running_at > failed_until for task in serving)
 
 
+def last_error_at(series: Series) -> int:
+    """Return the start of the newest sample with a server error, or 0."""
+    return next((sample.at for sample in reversed(series.samples) if _count(sample, "5xx")), 0)
+
+
 def _count(sample: Sample, *classes: str) -> int:
     return sum(count for name, count in zip(STATUS_CLASSES, sample.counts, strict=False) if name in classes)
