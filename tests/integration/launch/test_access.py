@@ -16,6 +16,7 @@ pytestmark = [
 ]
 
 FILES = {"compose.yaml": "services: {worker: {image: 'base:1', command: sleep 1000, stop_signal: SIGKILL}}\n"}
+NO_MIGRATION = ("before each release", "\n")
 ACCEPT = [("Press Enter to accept", "\n"), ("Go on?", "y\n")]
 
 
@@ -24,7 +25,8 @@ def test_mac_asks_again_for_a_wrong_token_keeps_a_good_one_and_replaces_a_refuse
         laptop.create_repository("shop", FILES)
         command = laptop.launch_command().replace("stackd", f"{sys.executable} -P {macos_client.__file__}", 1)
         token = ("Token that may read", f"{laptop.gitea.token}\n")
-        laptop.converse(command, [(token[0], "mistyped\n"), token, ("user name", "\n"), ACCEPT[0], ("Go on?", "n\n")])
+        mistyped = [(token[0], "mistyped\n"), token, ("user name", "\n")]
+        laptop.converse(command, [*mistyped, NO_MIGRATION, ACCEPT[0], ("Go on?", "n\n")])
         assert laptop.converse(command, ACCEPT)[0] == 0
         assert not list(laptop.folder.glob(".git/stackd-access-*"))
 
@@ -48,8 +50,8 @@ def test_remote_with_an_ssh_alias_gets_a_deploy_key(tmp_path):
                     keys.write("ssh-ed25519" + screen.partition("ssh-ed25519")[2].splitlines()[0] + "\n")
                 return "\n"
 
-            dialogue = [("create a deploy key", "\n"), ("once it is added", "\n"), ("once it is added", add_key), *ACCEPT]
-            assert laptop.converse(laptop.launch_command(), dialogue)[0] == 0
+            dialogue = [("create a deploy key", "\n"), ("once it is added", "\n"), ("once it is added", add_key)]
+            assert laptop.converse(laptop.launch_command(), [*dialogue, NO_MIGRATION, *ACCEPT])[0] == 0
             (source,) = json.loads(laptop.run("stackd source ls -o json"))["items"]
             assert source["location"] == f"ssh://root@{forge.name}:{SSH_PORT}{forge}/shop.git"
             assert "already launched" in laptop.run(f"{laptop.launch_command()} --yes")
