@@ -198,7 +198,7 @@ def test_dashboard_reports_a_failed_deployment_until_a_later_one_succeeds(browse
     deploy("v1")
     deploy(BAD)
     with running_dashboard(cluster) as server:
-        assert "No problems" not in browser.open(server.link(), "1 release has failed")
+        assert "No problems" not in browser.open(server.link(), "was rolled back")
         assert len(browser.run(CARDS)) == 1
         server.apply_change(lambda _: deploy("v2"))
         assert "No problems" in browser.wait_for("All stacks are healthy")

@@ -74,6 +74,7 @@ const way = (source) =>
 
 function stage(source) {
   const revision = revisionOf(source.label, source.name);
+  const standing = (source.standing === 'rolling' && source.progress) || source.standing;
   return h(
     'li.stage',
     { key: source.name },
@@ -85,7 +86,7 @@ function stage(source) {
     ),
     source.preview_of && h('p.muted', {}, `Preview of pull request ${source.pull_request}: ${source.ref.replace('refs/heads/', '')}`),
     h('p', {}, deploymentLink({ source: source.name, commit: source.label, tag: source.tag }) || 'Nothing deployed yet', ' ', revision?.subject),
-    h('p.muted', {}, source.label && source.state && badge(source.progress || source.state), 'Last polled: ', ago(source.seen_at)),
+    h('p.muted', {}, standing && badge(standing), 'Last polled: ', ago(source.seen_at)),
     gates(source).map(([status, ...text]) => h('p.gate', {}, labelled(status, text))),
   );
 }

@@ -6,7 +6,7 @@ import { changeList } from './changes.js';
 import { pipeline, pipelines } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
-import { ago, authorOf, badge, clock, duration, evidence, ownResult, plural, principalName, resultBadge, shortHash, showAllButton, withCode } from './format.js';
+import { ago, authorOf, badge, clock, duration, evidence, ownResult, plural, principalName, resultBadge, shortHash, showAllButton, survivors, withCode } from './format.js';
 import { deploymentHref, deploymentLink, externalLink, forgeLink } from './links.js';
 import { rollout } from './overview.js';
 import { isRolling, isUndoneByRollback } from './problems.js';
@@ -39,6 +39,7 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
       { key: 'title' },
       h('h1.subject', { title: revision.subject }, revision.subject || `Deployment ${shortHash(revision.commit)}`),
       resultBadge(revision),
+      survivors(revision),
       h('p.actions', {}, approve, rollbackButtons(revision, source, live)),
     ),
     steps(revision, builds, live.length > 0),

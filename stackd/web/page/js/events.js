@@ -5,7 +5,7 @@ import { state } from './store.js';
 import { ago, principalName, withImageLabels } from './format.js';
 
 const KINDS = { '': 'All', users: 'Users and sources', bad: 'Failures' };
-const BAD = /failed|unplaceable|paused|rolled_back|rollback_started/;
+const BAD = /failed|error|refused|unplaceable|paused|rolled_back|rollback_started/;
 export const eventLabel = (event) =>
   event.kind
     .replace('.', ' ')
@@ -36,7 +36,7 @@ export function eventsView(ui) {
       (event) =>
         (ui.kind !== 'users' || isUserAction(event)) &&
         (ui.kind !== 'bad' || BAD.test(event.kind)) &&
-        (!text || `${event.kind} ${event.subject} ${event.message} ${event.principal}`.toLowerCase().includes(text)),
+        (!text || `${event.kind} ${eventLabel(event)} ${event.subject} ${event.message} ${event.principal}`.toLowerCase().includes(text)),
     );
   return [
     h('header.title', { key: 'title' }, h('h1', {}, 'Events')),

@@ -100,19 +100,19 @@ export const STATUS_CLASS = {
   rolling: 'progress',
   rolled_back: 'warn',
   refused: 'bad',
+  held: 'warn',
+  'held-back': 'decision',
+  'awaiting-approval': 'decision',
   building: 'progress',
   built: 'ok',
   build_failed: 'bad',
   passed: 'ok',
 };
 
-export const badge = (word) => h('span.badge', {}, icon(STATUS_CLASS[word] ?? 'idle'), word.replaceAll('_', ' '));
+export const badge = (word) => h('span.badge', {}, icon(STATUS_CLASS[word] ?? 'idle'), word.replace(/[_-]/g, ' '));
 
 /** Return a revision's ending. A commit that was not deployed has none. */
-export function endingOf({ ending, result, rolled_back_by: by }) {
-  if (ending) return ending;
-  return by && result !== 'rolled_back' ? { state: 'rolled_back', earlier_state: result } : { state: result };
-}
+export const endingOf = ({ ending, result }) => ending ?? { state: result };
 
 /** Return how a revision ended before anyone rolled it back. */
 export function ownResult(revision) {
@@ -128,6 +128,14 @@ export function resultBadge(revision) {
   if (!states.includes('failed') && !states.includes('building')) return badge(result);
   const phase = badge(states.includes('failed') ? 'build_failed' : 'building');
   return ['waiting', 'overtaken'].includes(result) ? phase : h('span', {}, badge(result), ' ', phase);
+}
+
+/** Name the stacks that run a commit although it has failed, or was rolled back, in others. */
+export function survivors(revision) {
+  if (revision.back_from || !['failed', 'rolled_back'].includes(endingOf(revision).state)) return null;
+  const runsIt = ({ live }) => live?.source === revision.source && live.commit === revision.commit;
+  const names = [...state.stacks.values()].filter(runsIt).map((stack) => stack.name);
+  return names.length > 0 && h('p.survivors', {}, `Still live in ${names.join(', ')}`);
 }
 
 /** Render a short text with the icon of its status. */

@@ -5,13 +5,21 @@ import { field, visibleChanges } from './changes.js';
 import { h } from './dom.js';
 import { filterMenus, sourcePasses } from './filters.js';
 import { deploymentLink } from './links.js';
+import { loaded } from './requests.js';
 import { state } from './store.js';
-import { ago, authorOf, duration, resultBadge, shortHash } from './format.js';
+import { ago, authorOf, duration, resultBadge, shortHash, survivors } from './format.js';
+
+/** Return the rows of `stackd history`. Without a leader, return the revisions that the page has instead. */
+function historyRows(ui) {
+  const found = loaded(ui, 'history', {}, state.historyVersion);
+  if (found?.error) return [...state.revisions.values()].sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
+  return found?.items.filter((row) => !row.newer || row.builds?.length);
+}
 
 export function historyView(ui) {
-  const revisions = [...state.revisions.values()]
-    .filter((revision) => sourcePasses(revision.source))
-    .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
+  const rows = historyRows(ui)?.filter((row) => sourcePasses(row.source));
+  if (!rows) return h('p.loading', {}, 'Loading…');
+  const revisions = rows.filter((row) => row.id); // the others were never deployed, so they can't be compared
   const before = revisions.slice(1).find((revision) => revision.source === revisions[0].source) ?? revisions[1];
   const isListed = (id) => revisions.some((revision) => revision.id === id);
   const [to, from] = ui.pair?.every(isListed) ? ui.pair : [revisions[0]?.id, before?.id];
@@ -25,7 +33,7 @@ export function historyView(ui) {
       onchange: () => pick(which, revision.id),
     });
   const title = h('header.title', { key: 'title' }, h('h1', {}, 'History'), filterMenus('environment', 'source'));
-  if (!revisions.length) return [title, h('p', { key: 'why' }, 'No recent deployments.')];
+  if (!rows.length) return [title, h('p', { key: 'why' }, 'No recent deployments.')];
   return [
     title,
     h(
@@ -45,12 +53,11 @@ export function historyView(ui) {
           h(
             'ol.rows.revisions',
             {},
-            revisions.map((revision) =>
+            rows.map((revision) =>
               h(
                 'li',
-                { key: revision.id },
-                radio(1, revision),
-                radio(0, revision),
+                { key: revision.id || `${revision.source} ${revision.commit}` },
+                revision.id ? [radio(1, revision), radio(0, revision)] : [h('span'), h('span')],
                 h(
                   'div',
                   {},
@@ -66,6 +73,7 @@ export function historyView(ui) {
                     resultBadge(revision),
                     revision.duration_seconds != null && h('span.muted', {}, ` in ${duration(revision.duration_seconds)}`),
                   ),
+                  survivors(revision),
                   h('p.muted', {}, revision.message),
                 ),
               ),

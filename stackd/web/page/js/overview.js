@@ -6,8 +6,8 @@ import { sourcesSection } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
 import { deploymentLink } from './links.js';
-import { clusterStatus, failedReleases, isRolling, problemCard, problemsOf, releaseCard } from './problems.js';
-import { cluster, now, problems, state } from './store.js';
+import { clusterStatus, isRolling, problemCard, problemsOf } from './problems.js';
+import { cluster, now, state } from './store.js';
 import { ago, duration, icon, labelled, lastRevisionOf, plural, principalName, showAllButton, squares, versions } from './format.js';
 
 const CARDS_SHOWN = 6; // of each kind, so that many of one kind don't hide the others
@@ -34,7 +34,6 @@ export function overviewView(ui) {
         {},
         cards(ui, 'Needs attention', problemsOf('bad'), problemCard, 'urgent'),
         cards(ui, 'Waiting for a decision', decisions, problemCard, 'urgent'),
-        cards(ui, 'Failed releases', failedReleases().filter((revision) => !hasProblemCard(revision)), releaseCard),
         cards(ui, 'Rollouts', services.filter(isRolling), rollout),
         cards(ui, 'Warnings', problemsOf('warn'), problemCard),
         status === 'ok' && h('p.no-problems', { key: 'none' }, icon('ok'), 'No problems, and no decision is waiting.'),
@@ -53,8 +52,6 @@ function nodeLoss() {
   const kinds = cluster().single_points;
   return kinds && h('p.muted', {}, `A node's loss would affect ${kinds.join(', ') || 'only its tasks'}; see `, h('code', {}, 'stackd plan --without any'));
 }
-
-const hasProblemCard = (revision) => problems().some((problem) => problem.failure?.startsWith(revision.id + '-'));
 
 function cards(ui, title, items, card, kind = '') {
   const isOpen = ui.open.has(title);

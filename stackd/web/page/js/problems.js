@@ -1,12 +1,12 @@
-// The cluster's overall status, and the cards that show its problems and failed releases.
+// The cluster's overall status, and the cards that show its problems.
 
 import { actionButton } from './actions.js';
 import { field, visibleChanges } from './changes.js';
 import { h } from './dom.js';
 import { deploymentHref, deploymentLink } from './links.js';
-import { problems, state } from './store.js';
+import { cluster, problems, state } from './store.js';
 import { whyButton } from './why.js';
-import { ago, authorOf, evidence, icon, ownResult, plural, revisionOf, shortHash, withCode } from './format.js';
+import { ago, authorOf, evidence, icon, plural, revisionOf, withCode } from './format.js';
 
 export const isRolling = (service) => service.rollout?.state === 'updating' || service.rollout?.state === 'rollback_started';
 
@@ -43,62 +43,24 @@ function urgency(problem) {
 /** Return the failures ('bad'), the decisions ('decision'), the running builds ('progress') or the warnings ('warn'). */
 export const problemsOf = (severity) => folded(problems()).filter((problem) => severityOf(problem) === severity);
 
-/** Return the cluster's overall status and a one-line summary. Also used for the tab's title and icon. */
+/** Return the cluster's status and a one-line summary, from the problems, health and sync of `stackd status`. */
 export function clusterStatus() {
-  const stacks = [...state.stacks.values()];
-  const urgent = problemsOf('bad').length;
-  const decisions = problemsOf('decision').length;
-  const building = problemsOf('progress').length;
-  const failed = failedReleases().length;
-  const unhealthy = stacks.filter((stack) => stack.health === 'degraded' || stack.health === 'failed').length;
-  const rolling = [...state.services.values()].filter(isRolling).length;
-  const starting = stacks.filter((stack) => stack.health === 'progressing').length;
-  const differ = stacks.filter((stack) => stack.source && stack.sync !== 'synced').length;
-  const are = (count) => plural(count, 'stack is', 'stacks are');
+  const { health, sync } = cluster();
+  const [urgent, decisions, building, warnings] = ['bad', 'decision', 'progress', 'warn'].map((severity) => problemsOf(severity).length);
   if (urgent) return { status: 'bad', text: `${plural(urgent, 'problem needs', 'problems need')} attention` };
-  if (failed && !building) return { status: 'warn', text: `${plural(failed, 'release has', 'releases have')} failed` };
-  if (unhealthy) return { status: 'warn', text: `${are(unhealthy)} degraded` };
+  if (health === 'failed') return { status: 'bad', text: 'A stack has failed' };
+  if (health === 'degraded') return { status: 'warn', text: 'The cluster is degraded' };
   if (decisions) return { status: 'decision', text: `${plural(decisions, 'decision is', 'decisions are')} waiting` };
-  if (rolling) return { status: 'progress', text: `Rolling out ${plural(rolling, 'service')}` };
   if (building) return { status: 'progress', text: `Building ${plural(building, 'image')}` };
-  if (starting) return { status: 'progress', text: `${are(starting)} progressing` };
-  if (differ) return { status: 'warn', text: `${are(differ)} out of sync` };
-  if (problems().length) return { status: 'warn', text: plural(problemsOf('warn').length, 'warning') };
-  if (!stacks.length) return { status: 'idle', text: 'Nothing is deployed yet' };
-  const stopped = stacks.filter((stack) => stack.health === 'stopped').length;
-  if (stopped) return { status: 'idle', text: `${are(stopped)} stopped` };
+  if (health === 'progressing') return { status: 'progress', text: 'Changes are in progress' };
+  if (warnings) return { status: 'warn', text: plural(warnings, 'warning') };
+  if (!state.stacks.size) return { status: 'idle', text: 'Nothing is deployed yet' };
+  if (sync === 'unknown') return { status: 'idle', text: 'A source has not been read yet' };
+  if (sync !== 'synced') return { status: 'warn', text: 'The cluster is out of sync' };
+  const stopped = [...state.stacks.values()].filter((stack) => stack.health === 'stopped').length;
+  if (stopped) return { status: 'idle', text: `${plural(stopped, 'stack is', 'stacks are')} stopped` };
   return { status: 'ok', text: 'All stacks are healthy' };
 }
-
-/** Return the revisions that failed, and that are the latest attempt to deploy one of the stacks. A rollback is no attempt. */
-export function failedReleases() {
-  const attempts = [...state.revisions.values()]
-    .filter((revision) => !revision.back_from)
-    .sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
-  const latest = new Map();
-  for (const revision of attempts) for (const stack of revision.changed ?? revision.stacks) if (!latest.has(stack)) latest.set(stack, revision);
-  const current = new Set([...state.stacks.keys()].map((stack) => latest.get(stack)));
-  return attempts.filter((revision) => current.has(revision) && ['failed', 'rolled_back'].includes(ownResult(revision)));
-}
-
-export const releaseCard = (revision) =>
-  h(
-    'article.problem.warn',
-    { key: revision.id },
-    icon('warn'),
-    h(
-      'div',
-      {},
-      h(
-        'h3',
-        {},
-        h('a', { href: deploymentHref(revision) }, `Release ${shortHash(revision.commit)} ${ownResult(revision) === 'failed' ? 'failed' : 'was rolled back'}`),
-        h('span.muted', {}, ago(revision.finished_at ?? revision.deployed_at, '')),
-      ),
-      h('p', {}, revision.message),
-      h('p.muted', {}, revision.subject && [h('q', {}, revision.subject), ' '], 'by ', authorOf(revision), revision.source && `, in ${revision.source}`),
-    ),
-  );
 
 /** Render the problems that `matches` accepts, for the top of a view. */
 export function problemSection(matches, inServiceView = false) {

@@ -17,7 +17,7 @@ const KEYS = {
 /** Delay before a stream is opened again after an HTTP error, such as a proxy's during a failover. Browsers give up then. */
 export const RECONNECT_MS = 1000;
 
-export const state = { live: 'connecting', lastUpdate: 0, lost: '', authError: '', me: {} };
+export const state = { live: 'connecting', lastUpdate: 0, historyVersion: 0, lost: '', authError: '', me: {} };
 for (const table in KEYS) state[table] = new Map();
 /** Tasks by service and slot, newest first, and unfinished tasks by node ('' for unassigned tasks). A value is replaced
  *  whenever one of its tasks changes, so that views can detect changes by identity. */
@@ -82,6 +82,7 @@ function applyMessage(message) {
       state[name].delete(key);
     }
   if (services.size) group(services, nodes);
+  if (message.whole || message.revisions || message.sources || message.gone?.revisions) state.historyVersion++;
   if (message.stacks) collectImageLabels();
 }
 

@@ -20,7 +20,7 @@ from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.networks import NETWORKS
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.releases import RELEASES, ReleasesRequest
-from stackd.api.control.service import EVENTS, INSPECT, EventsRequest, NameRequest
+from stackd.api.control.service import EVENTS, HISTORY, INSPECT, EventsRequest, HistoryRequest, NameRequest
 from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, StatsHistoryRequest
 from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.why import WHY, WhyRequest
@@ -67,7 +67,7 @@ DOCKER = {
 }
 DASHBOARD = {
     "viewer": "watch, logs, usage, host-usage, why, plan, node-loss, releases, definition, urls, "
-    "deployment, variables, build-logs, build-log",
+    "history, deployment, variables, build-logs, build-log",
     "deployer": "sync, prune, approve, follow, revision, release, rollback, restart, scale, pause, resume, run, stop, start",
     "admin": "drain, activate",
 }
@@ -79,6 +79,7 @@ DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
     "releases": (RELEASES, ReleasesRequest(stack="shop")),
     "definition": (INSPECT, NameRequest(name="x")),
     "urls": (URLS, UrlsRequest(stacks=("shop",))),
+    "history": (HISTORY, HistoryRequest(passed=True)),
     "deployment": (DEPLOYMENT, DeploymentRequest(source="x", commit="abc")),
     "variables": (VARIABLES, VariablesRequest(stack="shop")),
     "build-logs": (BUILD_LOGS, BuildLogsRequest(stack="shop")),
