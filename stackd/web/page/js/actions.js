@@ -153,7 +153,6 @@ function confirmAction(name, params) {
         'form',
         { key, method: 'dialog', onsubmit: send },
         h('div.bar', {}, h('h2', { id: 'dialog-title' }, action.title(params)), h('span.muted', {}, 'Cluster ', h('b', {}, clusterName()))),
-        error && h('p.error-message', { key: 'error', role: 'alert' }, error),
         action.value &&
           h(
             'label.number',
@@ -167,28 +166,34 @@ function confirmAction(name, params) {
               value,
               oninput: (event) => {
                 value = event.target.value;
-                loadPlan();
+                loadPlan(event.target.validationMessage);
               },
             }),
           ),
         h('div.description', { key: 'plan', 'aria-live': 'polite' }, planDetails(plan), action.note && h('p', {}, action.note)),
         h('p.muted', { key: 'cli' }, 'CLI equivalent: ', h('code', {}, action.cli(params, value))),
         h(
-          'p.actions',
-          { key: 'buttons' },
+          'footer',
+          { key: 'footer' },
+          error && h('p.error-message', { key: 'error', role: 'alert' }, error),
           h(
-            'button' + (action.danger ? '.danger' : '.strong'),
-            { type: 'submit', 'aria-disabled': canSend() ? null : 'true' },
-            action.label.replace('…', ''),
+            'p.actions',
+            { key: 'buttons' },
+            h(
+              'button' + (action.danger ? '.danger' : '.strong'),
+              { type: 'submit', 'aria-disabled': canSend() ? null : 'true' },
+              action.label.replace('…', ''),
+            ),
+            h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel'),
           ),
-          h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel'),
         ),
       ),
     );
-  const loadPlan = async () => {
+  const loadPlan = async (fieldError) => {
     const request = ++requests;
-    plan = undefined;
+    plan = fieldError ? { error: fieldError } : undefined;
     show();
+    if (fieldError) return;
     const found = await post('plan/' + name, body());
     if (request !== requests || !isShown()) return;
     plan = found;

@@ -41,7 +41,7 @@ async function openLoss(node) {
         h('h2', { id: 'dialog-title' }, `If ${node} is lost`),
         h('div', {}, lossDetails(loss)),
         h('p.muted', {}, 'CLI equivalent: ', h('code', {}, `stackd plan --without ${node}`)),
-        h('p.actions', {}, h('button.strong', { type: 'submit' }, 'Close')),
+        h('footer', { key: 'footer' }, h('p.actions', {}, h('button.strong', { type: 'submit' }, 'Close'))),
       ),
     );
   show();

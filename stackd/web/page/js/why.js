@@ -18,7 +18,7 @@ async function open(name) {
         h('h2', { id: 'dialog-title' }, 'Status of ', name),
         content,
         h('p.muted', {}, 'CLI equivalent: ', h('code', {}, `stackd why ${name}`)),
-        h('p.actions', {}, h('button.strong', { type: 'submit' }, 'Close')),
+        h('footer', { key: 'footer' }, h('p.actions', {}, h('button.strong', { type: 'submit' }, 'Close'))),
       ),
     );
   show(h('p', {}, 'Loading…'));
