@@ -33,6 +33,7 @@ The reasons to wait:
 Further checks:
 
 - `hazard_stops`: the hazards that a commit introduces.
+- `commit_size`: a commit that doesn't fit into one Raft log entry.
 - `global_losses`: global services that would stop on every node.
 - `preview_images`: the images that a pull request may use.
 - `reserved_claims`: keeps an environment from taking the claims of a later environment.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.base.errors import StackdError
-from stackd.manager.sources import commit_size
+from stackd.manager.sources.deciding import commit_size
 from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
 from tests.support.builders.sources import a_snapshot
