@@ -39,6 +39,7 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.ids import NodeId
 from stackd.daemon.allocator import trim_heap_when_idle, use_one_arena
 from stackd.daemon.executors import PROCESS
+from stackd.daemon.heap import HeapFreezer
 from stackd.daemon.listeners.no_dashboard import NoDashboard
 from stackd.daemon.local_api.host_shutdown import HostShutdownHandlers
 from stackd.daemon.local_api.images import ImageHandlers
@@ -326,6 +327,7 @@ def _set_up_process(options: UpOptions) -> None:
     oom_score.protect(os.getpid())
     sys.setswitchinterval(SWITCH_SECONDS)
     gc.set_threshold(GC_ALLOCATIONS)
+    gc.callbacks.append(HeapFreezer())
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(
         resource.RLIMIT_NOFILE, (hard_limit, hard_limit)
