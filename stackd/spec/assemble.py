@@ -189,6 +189,7 @@ class _Assembler:
         written = file.written
         if written.extension.env_file and not place.include_chain:
             self.env_file_format = written.extension.env_file
+        self.env_files.check_total_size([entry for service in written.services.values() for entry in service.env_files], place)
         services = {name: self._service(file, name, 0) for name in written.services}
         own = StackDocument(
             name=written.name,

@@ -6,6 +6,7 @@ shared, and its position is that of its definition.
 
 from __future__ import annotations
 
+import bisect
 import difflib
 import re
 from collections.abc import Iterable
@@ -143,11 +144,17 @@ def describe(node: Node) -> str:
             return "something else"
 
 
+_MAX_COMPARED = 1000
+"""Number of names that `nearest` compares. Of more, it takes the neighbours in the alphabet."""
+
+
 def nearest(text: str, choices: Iterable[str]) -> str | None:
     """Return the closest match to `text` among `choices`, if any. Upper case in `text` is ignored."""
     folded = text[:80].lower()
     known = {choice if text[:80] == folded else choice.lower(): choice for choice in choices}
-    close = difflib.get_close_matches(folded, list(known), n=1)
+    names = sorted(known)
+    start = max(0, bisect.bisect(names, folded) - _MAX_COMPARED // 2) if len(names) > _MAX_COMPARED else 0
+    close = difflib.get_close_matches(folded, names[start : start + _MAX_COMPARED], n=1)
     return known[close[0]] if close else None
 
 

@@ -45,7 +45,7 @@ def _report_undefined(
     The list syntax (`is_short`) gives only a warning: Swarm ignores it, so existing files often have unnoticed mistakes there.
     """
     path = f"{service.path}.depends_on"
-    near = nearest(name, document.services)
+    near = nearest(name, document.services) if problems.wants_hints else None
     message = f'{path}: undefined service "{name}"'
     hint = f'did you mean "{near}"?' if near else "remove the dependency, or define the service"
     if name in document.inactive:

@@ -17,6 +17,10 @@ class PathProblems:
         self._sources = sources
 
     @property
+    def wants_hints(self) -> bool:
+        return self._problems.wants_hints
+
+    @property
     def form_is_wrong(self) -> bool:
         return self._problems.form_is_wrong
 

@@ -18,6 +18,10 @@ MAX_SHOWN = 50
 MAX_KEPT = 2000
 """Maximum number of problems stored, so that a large file full of errors cannot exhaust memory."""
 
+MAX_SEARCHED = 200
+"""Number of problems after which no more hints are searched for. A search is slow, and few of those problems are shown."""
+
+_LIMITS = ("spec.limit.depth", "spec.limit.files", "spec.limit.values")
 
 _LOOKALIKE = "spec.text.lookalike"
 """Code of the warning about a lookalike Unicode character. The warning is dropped if an error at the same position already
@@ -112,6 +116,16 @@ class Problems:
     def codes(self) -> frozenset[str]:
         """Return the codes of all errors so far."""
         return frozenset(problem.code for problem in self._kept.values() if problem.severity == "error")
+
+    @property
+    def wants_hints(self) -> bool:
+        return len(self._kept) < MAX_SEARCHED
+
+    @property
+    def exceeds_limit(self) -> bool:
+        """Return True if a limit has cut the stack short, or if there are more errors than can be stored."""
+        codes = self.codes
+        return not codes.isdisjoint(_LIMITS) or bool(codes and self._left_out)
 
     @property
     def form_is_wrong(self) -> bool:

@@ -87,10 +87,13 @@ class ReferenceResolver:
         names = list(known)
         if key in names:
             return True
-        self._problems.error_at(
-            "spec.reference.undefined", f'{said.path}: undefined {kind} "{key}"', said, _undefined_hint(kind, key, names)
-        )
+        hint = self._undefined_hint(kind, key, names)
+        self._problems.error_at("spec.reference.undefined", f'{said.path}: undefined {kind} "{key}"', said, hint)
         return False
+
+    def _undefined_hint(self, kind: str, key: str, names: list[str]) -> str:
+        near = nearest(key, names) if self._problems.wants_hints else None
+        return f'did you mean "{near}"?' if near else f"define the {kind} at the top level, under {kind}s"
 
     # Networks
 
@@ -107,7 +110,7 @@ class ReferenceResolver:
         network = self._document.networks.get(key)
         if network is None and key != DEFAULT_NETWORK:
             path = f"{service.path}.networks.{key}"
-            hint = _undefined_hint("network", key, list(self._document.networks))
+            hint = self._undefined_hint("network", key, list(self._document.networks))
             self._problems.key_error("spec.reference.undefined", f'{path}: undefined network "{key}"', path, hint)
             return None
         said = said or AttachmentDocument()
@@ -250,7 +253,7 @@ class ReferenceResolver:
         self.used.add(("config", said.config))
         if said.config not in self._document.configs:
             message = f'{path}: undefined config "{said.config}"'
-            hint = _undefined_hint("config", said.config, list(self._document.configs))
+            hint = self._undefined_hint("config", said.config, list(self._document.configs))
             self._problems.error("spec.reference.undefined", message, f"{path}.config", hint)
         return CredentialSpec(config=file_object_name(self._stack, said.config, self._document.configs.get(said.config)))
 
@@ -263,8 +266,3 @@ def networks_of(service: ServiceDocument) -> Mapping[str, AttachmentDocument | N
 def _target(text: str) -> str:
     """Normalize a mount target. Invalid targets were already reported during parsing."""
     return posixpath.normpath(text) if text else text
-
-
-def _undefined_hint(kind: str, key: str, names: list[str]) -> str:
-    near = nearest(key, names)
-    return f'did you mean "{near}"?' if near else f"define the {kind} at the top level, under {kind}s"

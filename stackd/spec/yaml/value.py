@@ -322,6 +322,8 @@ class Value(msgspec.Struct, frozen=True):
         elif name in keys.later:
             hint = keys.later[name] or "remove the key, or move it under a key that starts with x-"
             value.key_error("spec.key.unsupported", f'the key "{name}" {location} is not supported yet', hint)
+        elif not self.problems.wants_hints:
+            value.key_error("spec.key.unknown", f'unknown key "{shortened(name)}" {location}')
         else:
             near = (
                 _line_number_hint(value)

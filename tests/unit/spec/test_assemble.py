@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import difflib
 from collections.abc import Mapping
 from pathlib import Path
 from textwrap import dedent
@@ -497,3 +498,27 @@ def test_extends_merges_x_stackd_and_keeps_settings_that_only_the_base_service_h
     assert (b.task.executor, b.task.fence) == ("process", True)
     assert b.task.restart.condition is RestartCondition.ON_FAILURE
     assert [mount.type for mount in b.task.container.mounts] == [MountType.TMPFS]
+
+
+def test_extends_that_is_too_deep_reports_only_the_limit_and_not_the_missing_image() -> None:
+    services = ", ".join(f"s{n}: {{extends: s{n + 1}}}" for n in range(40))
+    assert {problem.code for problem in problems_of(f"services: {{{services}, s40: {{image: x}}}}")} == {"spec.limit.depth"}
+
+
+def test_env_files_that_are_too_large_together_are_refused_before_any_is_parsed(monkeypatch) -> None:
+    files = {"big.env": "A=" + "x" * 1_000_000, "small.env": "A=b"}
+    services = ", ".join(f"s{n}: {{image: x, env_file: FILE}}" for n in range(70))
+    assert len(load(f"services: {{{services}}}".replace("FILE", "small.env"), files=files).spec.services) == 70
+    monkeypatch.setattr("stackd.spec.env.env_file.parse", lambda *_, **__: pytest.fail("a file was parsed"))
+    assert problem_of(f"services: {{{services}}}".replace("FILE", "big.env"), files=files).code == "spec.limit.files"
+
+
+@pytest.mark.parametrize("mistake", ["imagee: x", "depends_on: {ss0: {condition: service_started}}", "networks: [bakc]"])
+def test_hints_are_searched_only_for_the_first_of_many_errors(monkeypatch, mistake: str) -> None:
+    searches, search = [], difflib.get_close_matches
+    monkeypatch.setattr(difflib, "get_close_matches", lambda *given, n: searches.append(given[0]) or search(*given, n=n))
+    monkeypatch.setattr("stackd.spec.diagnostics.problems.MAX_SEARCHED", 60)
+    services = ", ".join(f"s{n}: {{image: x, {mistake}}}" for n in range(120))
+    *shown, _more = problems_of(f"networks: {{back: }}\nservices: {{{services}}}")
+    assert "did you mean" in shown[0].hint
+    assert len(searches) <= 60
