@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
+from stackd.api.control.backups import MOVE_VOLUME, MovedView, MoveProgress
+from stackd.api.control.service import SERVICES, Services
 from stackd.api.control.volumes import ReleaseVolumeRequest, RemoveVolumeRequest
 from stackd.api.views import BackupView, VolumeView
 from tests.support.fakes.cli_runner import CliRunner
-from tests.support.fakes.control_service import a_node
+from tests.support.fakes.control_service import a_node, a_service
 
 
 def a_copy(node: str = "east", **fields: object) -> VolumeView:
@@ -76,3 +80,20 @@ def test_volume_ls_says_never_if_every_backup_has_failed(stackd: CliRunner) -> N
     backup = BackupView(volume="shop_data", node="east", target="nas", failed_at=None, error="disk full", **nothing)
     stackd.control.volume_list = (a_copy(backup=backup),)
     assert stackd("volume", "ls").out.endswith(" never (last attempt failed)\n")
+
+
+@pytest.mark.parametrize(
+    ("failures", "code"),
+    [([4, 4, 4, 5], 5), ([4, 4, 4, 0], 0), ([0, 1, 2, 0], 0)],
+    ids=["fails-again", "recovers", "fails-only-while-it-starts"],
+)
+def test_volume_move_ends_early_only_if_a_failing_service_fails_again(stackd: CliRunner, monkeypatch, failures, code) -> None:
+    states = iter(a_service("shop_db", converged=not count, failures=count) for count in failures)
+    monkeypatch.setattr("stackd.cli.wait.poll.POLL_INTERVAL_SECONDS", 0)
+    stackd.control.volume_list = (a_copy(),)
+    moved = MovedView(volumes=("shop_data",), node="west", source="east")
+    stackd.control.handlers[SERVICES] = lambda _: Services(items=(next(states),))
+    stackd.control.handlers[MOVE_VOLUME] = lambda _: iter([MoveProgress(moved=moved)])
+    ended = stackd("volume", "move", "shop_data", "--to", "west")
+    assert (ended.code, next(states, None)) == (code, None)
+    assert ("the volume is ready, but shop_db still fails" in ended.err) == bool(code)
