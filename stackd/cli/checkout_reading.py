@@ -12,7 +12,7 @@ from stackd.cli.checkout import checkout_tree
 from stackd.cli.stack_files import StackLoadResult
 from stackd.cli.stack_loading import StackFile
 from stackd.cli.stack_search import display_path, relative_to_root
-from stackd.gitops.reader import StackReader
+from stackd.gitops.reader import LoadStack, StackReader
 from stackd.gitops.snapshot import ReadResult
 from stackd.gitops.sources.end_to_end_stacks import without_end_to_end_stacks
 from stackd.gitops.trees.git_tree import GitTree
@@ -65,7 +65,13 @@ class CheckoutReading:
 
 
 def read_checkout(
-    folder: Path, environment: NamedEnvironment, variables: Mapping[str, str], *, name: str = "", with_tests: bool = False
+    folder: Path,
+    environment: NamedEnvironment,
+    variables: Mapping[str, str],
+    *,
+    name: str = "",
+    with_tests: bool = False,
+    load: LoadStack | None = None,
 ) -> CheckoutReading:
     """Read `folder` for one environment. Raises StackdError if git has no such directory.
 
@@ -73,7 +79,7 @@ def read_checkout(
     `with_tests` keeps the stacks of end-to-end tests, for a cluster that knows which of them run.
     """
     tree = checkout_tree(folder)
-    reader = StackReader(variables, named_environment=environment)
+    reader = StackReader(variables, named_environment=environment, load=load)
     found = reader.read(tree, name or folder.resolve().name)
     if not with_tests:
         found = without_end_to_end_stacks(found, {})

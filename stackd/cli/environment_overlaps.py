@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from stackd.base.errors import Problem
 from stackd.base.masking import Mask
-from stackd.cli.stack_files import check_stacks
+from stackd.cli.stack_files import StackFile, check_stacks
 from stackd.cli.stack_search import listed_environments, relative_to_root
 from stackd.cli.stack_selection import StackSelection
 from stackd.spec.load import LoadedStack
@@ -16,9 +16,17 @@ from stackd.spec.named_environment import NamedEnvironment
 
 
 def local_overlaps(
-    selection: StackSelection, variables: Mapping[str, str], *, as_source: bool = False, hide_values: bool = False
+    selection: StackSelection,
+    variables: Mapping[str, str],
+    *,
+    as_source: bool = False,
+    hide_values: bool = False,
+    loaded: Mapping[StackSelection, Sequence[StackFile]] | None = None,
 ) -> tuple[Problem, ...]:
-    """Return a warning for all that the selected environment, or else any listed one, would share with another."""
+    """Return a warning for all that the selected environment, or else any listed one, would share with another.
+
+    `loaded` has the stacks that the caller has read from the disk already.
+    """
     if len(listed := listed_environments(selection.paths)) < 2:
         return ()
     from stackd.cli.checkout_reading import read_checkout  # lazy imports: they load the engine's records
@@ -33,7 +41,8 @@ def local_overlaps(
             stacks = list(read_checkout(folder, environment, variables).found.stacks)
         else:
             selected = replace(selection, environment=environment.name, suffix=environment.suffix)
-            stacks = [one.loaded for one in check_stacks(selected, variables).stacks]
+            files = loaded[selected] if loaded and selected in loaded else check_stacks(selected, variables).stacks
+            stacks = [one.loaded for one in files]
         used.update(*(one.variables for one in stacks))
         return stacks
 

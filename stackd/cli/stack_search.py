@@ -156,7 +156,7 @@ def _in_directory(root: Path, selection: StackSelection, environment: Mapping[st
     ignored: dict[str, tuple[Problem, ...]] = {}
     unnamed = replace(selection, name=None, project_name=None)  # with a name, an override file may load as a stack
     for file in found.files:
-        files, path = _RecordingFiles(root, file.folder), display_path(root / file.path)
+        files, path = RecordingFiles(root, file.folder), display_path(root / file.path)
         candidate = Candidate(
             files, posixpath.basename(file.path), path, display_path(file.name), settings=settings, root=root, in_source=file
         )
@@ -194,7 +194,7 @@ def _excluded_from_above(stacks: Mapping[str, Candidate]) -> dict[str, str]:
     return {path: reason for path, reason in reasons.items() if reason}
 
 
-class _RecordingFiles(DirectoryFiles):
+class RecordingFiles(DirectoryFiles):
     """Reads the files that a stack file references, and records their `paths`."""
 
     def __init__(self, root: Path, base: str) -> None:

@@ -51,7 +51,7 @@ from stackd.manager.deploy.plan_failures import crash_outcomes, describe_revert,
 from stackd.manager.deploy.plan_ports import proxy_port_warnings
 from stackd.manager.deploy.plan_requests import describe_readiness, describe_requests, describe_stops
 from stackd.manager.deploy.staging import PreparedStacks
-from stackd.manager.views.hazards.finders import hazard_warnings
+from stackd.manager.views.hazards.reports import hazard_warnings
 from stackd.manager.views.images.image_lookups import lookup_warnings
 from stackd.manager.views.nodes.members import member_warnings
 from stackd.manager.views.releases.canaries import describe_planned_canary

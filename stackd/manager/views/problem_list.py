@@ -20,7 +20,7 @@ from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import is_rehearsal_copy
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.hazards.finders import hazard_problems
+from stackd.manager.views.hazards.reports import hazard_problems
 from stackd.manager.views.images.image_lookups import lookup_problems
 from stackd.manager.views.images.pushed_images import pushed_image_problems
 from stackd.manager.views.nodes.disks import disk_problems

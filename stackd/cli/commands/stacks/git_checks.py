@@ -16,8 +16,9 @@ from stackd.cli.checkout_reading import CheckoutReading, read_checkout
 from stackd.cli.checkout_review import review_checkout
 from stackd.cli.commands.stacks.env_file_checks import env_file_problems, with_ignored_copy
 from stackd.cli.enclosing_source import enclosing_source
+from stackd.cli.local_readings import LocalReadings
 from stackd.cli.local_repository import repository_root
-from stackd.cli.stack_files import StackLoadResult
+from stackd.cli.stack_files import StackFile, StackLoadResult
 from stackd.cli.stack_search import relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS, HOST, HOST_GRANTS, cluster_allow_command
 from stackd.gitops.builds.secrets import missing_secret_warnings
@@ -59,15 +60,18 @@ def check_as_source(root: Path, environment: NamedEnvironment, now: Instant, exp
     return replace(result, problems=tuple(problems))
 
 
-def git_source_warnings(root: Path, known: Sequence[Problem], environment: NamedEnvironment, now: Instant) -> Iterator[Problem]:
+def git_source_warnings(
+    root: Path, known: Sequence[Problem], environment: NamedEnvironment, now: Instant, loaded: Sequence[StackFile] = ()
+) -> Iterator[Problem]:
     """Yield the problems that the checkout `root` would have if it were deployed from git, except those already `known`.
 
-    They are warnings, because the files may be deployed in another way. A directory outside a repository has none.
+    They are warnings, because the files may be deployed in another way. A directory outside a repository has none. The stacks
+    that were `loaded` without the shell's variables aren't loaded again if git has the same files.
     """
     if repository_root(root.resolve()) is None:
         return
     try:
-        reading = read_checkout(root, environment, {})
+        reading = read_checkout(root, environment, {}, load=LocalReadings(loaded).load)
     except StackdError:
         return  # the directory is ignored by git, so it isn't deployed from there
     seen = {(problem.code, problem.position) for problem in known}

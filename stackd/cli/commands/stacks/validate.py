@@ -13,6 +13,7 @@ from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, file_options, output_option, path_arguments
 from stackd.cli.environment_overlaps import local_overlaps
+from stackd.cli.local_readings import WatchedShell
 from stackd.cli.render.humanize import count, format_times
 from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
 from stackd.cli.stack_loading import named_environment
@@ -87,8 +88,11 @@ def _check_all(invocation: Invocation, selection: StackSelection, roots: list[Pa
     if selection.paths or not named:
         selections = {name: replace(selection, environment=name) for name in _environments(selection)}
         known = problems if folders else None
-        findings = _combined({name: _check(invocation, one, roots, from_git, known) for name, one in selections.items()})
-        problems += local_overlaps(selection, invocation.environment, as_source=from_git) if findings.files else ()
+        results = {name: _check(invocation, one, roots, from_git, known) for name, one in selections.items()}
+        findings = _combined(results)
+        if findings.files:
+            loaded = {selections[name]: result.stacks for name, result in results.items()}
+            problems += local_overlaps(selection, invocation.environment, as_source=from_git, loaded=loaded)
     return replace(findings, files=findings.files + len(folders), problems=(*findings.problems, *problems))
 
 
@@ -108,6 +112,8 @@ def _cluster_problems(folder: Path, now: Instant) -> Sequence[Problem]:
 
 def _stack_problems(stacks: Sequence[LoadedStack], environment: NamedEnvironment, now: Instant) -> Iterator[Problem]:
     """Yield what a cluster or an editor would object to in each stack alone. Only a source deploys them together."""
+    if not stacks:
+        return
     from stackd.manager.sources.plans.empty_cluster import EmptyCluster
 
     cluster = EmptyCluster(now)
@@ -131,8 +137,9 @@ def _check(
     """Check one environment. `known` has the problems of the cluster files, or is None if there is no such file."""
     if from_git and selection.is_plain:
         return _check_as_source(invocation, selection, roots, known)
+    shell = WatchedShell(invocation.environment)
     try:
-        findings = check_stacks(selection, invocation.environment, checks_settings=True)
+        findings = check_stacks(selection, shell, checks_settings=True)
     except StackdError as error:
         if known is None or error.code != "cli.files.none":
             raise
@@ -144,10 +151,11 @@ def _check(
     if from_git:  # no source has the other options, so the files are checked both with and without them
         problems += _unknown(_check_as_source(invocation, selection, roots, ()).problems, [*problems, *(known or ())])
         return replace(findings, problems=tuple(problems))
+    loaded = () if shell.is_used else findings.stacks
     for root in roots:
         from stackd.cli.commands.stacks.git_checks import git_source_warnings  # lazy import: single files don't need it
 
-        problems += git_source_warnings(root, (*problems, *(known or ())), environment, invocation.now())
+        problems += git_source_warnings(root, (*problems, *(known or ())), environment, invocation.now(), loaded)
     return replace(findings, problems=tuple(problems))
 
 

@@ -6,9 +6,8 @@ To stop a new kind of hazard, write a function that finds it in a definition, an
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 
-from stackd.api.views import KNOW, ProblemView, WarningView
 from stackd.engine.state.view import View
 from stackd.manager.views.hazards.backup_folders import find_unnamed_folders
 from stackd.manager.views.hazards.database_ports import database_port_hazards
@@ -45,19 +44,3 @@ def running_hazards(view: View, name: str) -> tuple[Hazard, ...]:
     if not stack.owner.source:
         hazards += stack.file_hazards or ()
     return tuple(distinct(hazards))
-
-
-def hazard_warnings(view: View, stacks: Iterable[str]) -> Iterator[WarningView]:
-    for stack in stacks:
-        for hazard in running_hazards(view, stack):
-            yield WarningView(message=f"{stack}: {hazard.message}", hint=hazard.hint)
-
-
-def hazard_problems(view: View) -> Iterator[ProblemView]:
-    calls = {stack.name: (stack.name,) for stack in view.stacks.values()}
-    for stack, hazards in view.memoized(running_hazards, calls).items():
-        for hazard in hazards:
-            what = f"{stack}: {hazard.message}"
-            yield ProblemView(
-                level=KNOW, kind="hazard", code=hazard.code, subject=stack, stack=stack, what=what, next=hazard.hint
-            )

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.slots.volumes.data_guard import describe_later_images, later_images
+from stackd.engine.state.model import Service
 from stackd.engine.state.releases.definitions import is_same_spec
 from stackd.engine.state.releases.history import current_manifest
+from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.values.data_identity import ImageBuild
 from stackd.engine.state.view import View
 from stackd.manager.views.hazards.definitions import Definition
-from stackd.manager.views.releases.later_images import LATER_DATA, way_back
 from stackd.spec.hazards import Hazard
+
+LATER_DATA = "volume.later_data"
 
 
 def find_outdated_images(view: View, definition: Definition) -> Iterator[Hazard]:
@@ -39,3 +43,9 @@ def find_outdated_images(view: View, definition: Definition) -> Iterator[Hazard]
                 ),
                 key=f"services.{wanted.name}.image",
             )
+
+
+def way_back(view: View, service: Service, image: str) -> str:
+    """Return the way to ask for an image although later code has opened the data."""
+    override = " --override" if source_of(view, service.stack) else ""
+    return f"to start {image} on that data, run `stackd service update {service.name} --image {shlex.quote(image)}{override}`"

@@ -10,9 +10,7 @@ from stackd.engine.state.routes.lookups import cluster_middlewares, has_ingress_
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.view import View
-from stackd.ingress.acme_challenges import challenge_for
 from stackd.manager.views.hazards.definitions import DefinedService, Definition
-from stackd.security.internal_ca import is_private_name
 from stackd.spec.hazards import Hazard
 from stackd.spec.names import scoped
 from stackd.spec.routing.router import Middleware, Router, Routing, is_below, is_public_entry_point, middleware_key, router_of
@@ -83,6 +81,9 @@ class _StackRoutes:
 
     def can_get_certificate(self, host: str) -> bool:
         """Return True if a host name has a certificate or can get one, here or in a proxy that the cluster trusts."""
+        from stackd.ingress.acme_challenges import challenge_for  # lazy imports: `stackd validate` needs no cryptography
+        from stackd.security.internal_ca import is_private_name
+
         view = self._view
         cluster = view.cluster
         if is_private_name(host) or served_certificate(view, host):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Collection, Iterator
 
 from stackd.api.views import ACT, KNOW, ProblemView, WarningView
@@ -14,8 +13,7 @@ from stackd.engine.state.releases.history import current_manifest, current_relea
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import awaits_request
-
-LATER_DATA = "volume.later_data"
+from stackd.manager.views.hazards.later_images import LATER_DATA, way_back
 
 
 def later_image_problems(view: View) -> Iterator[ProblemView]:
@@ -109,9 +107,3 @@ def _definition_of(view: View, stack: str, name: str) -> ServiceManifest | None:
     manifest = current_manifest(view, stack)
     services = manifest.services if manifest is not None else ()
     return next((wanted for wanted in services if view.full_service_name(stack, wanted.name) == name), None)
-
-
-def way_back(view: View, service: Service, image: str) -> str:
-    """Return the way to ask for an image although later code has opened the data."""
-    override = " --override" if source_of(view, service.stack) else ""
-    return f"to start {image} on that data, run `stackd service update {service.name} --image {shlex.quote(image)}{override}`"

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.engine.admit.inputs import PutCertificates, RaiseLevel
 from stackd.engine.state.model import Certificate
-from stackd.manager.views.hazards.finders import hazard_problems
+from stackd.manager.views.hazards.reports import hazard_problems
 from stackd.manager.views.routes.ingress import name_problems, name_views
 from stackd.spec.stack import Route
 from tests.support.builders.manager import NOW

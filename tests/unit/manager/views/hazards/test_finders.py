@@ -16,7 +16,7 @@ from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.values import SYSTEM, Acme
 from stackd.engine.state.values.data_identity import DataMount
 from stackd.manager.cluster.first_entry import check_first_entry
-from stackd.manager.views.hazards.finders import hazard_problems
+from stackd.manager.views.hazards.reports import hazard_problems
 from tests.support.builders.live_manager import NODE, play
 from tests.support.builders.managed_cluster import ManagedCluster
 from tests.support.builders.planned_source import PlannedSource
