@@ -27,15 +27,22 @@ SEEDS = (*range(1, 21), *REGRESSION_SEEDS)
 LONG_SEEDS = tuple(pytest.param(seed, marks=pytest.mark.long) for seed in range(21, 201) if seed not in SEEDS)
 PROCESSES = 2
 
+_WRITES_NO_FILES = "these tasks write no files; tests/unit/engine/volumes/test_written_files.py has those that do"
+
 UNREACHABLE = {
     "branch: lifecycle.advance_slot: not (slots.service.one_off is None or not slots.service.one_off.awaits_client)": (
         "no simulated client attaches to a one-off command"
     ),
     "branch: rollout.describe_failure: status.state is TaskState.RUNNING": "no simulated task runs on while it is unhealthy",
-    "branch: rollout.failure_action_yields: UnlessData.FAILURE_ACTION in service.settings.unless_data and data.anonymous": (
+    "branch: rollout.failure_action_yields: yields_to_data and data.anonymous": (
         "these images have no volumes; tests/unit/engine/volumes/test_unless_data.py has those that do"
     ),
     "branch: rollout.roll_back: previous is None": "the caller has already checked this",
+    "branch: turns._give_way_for_ports: any((task.id in leaving for task in replica.old))": (
+        "these services exchange no ports; tests/unit/engine/update/test_port_exchange.py has those that do"
+    ),
+    "branch: turns._withdraw_overlapping: has_data and new.order is None": _WRITES_NO_FILES,
+    "branch: turns.give: self._withdraw_overlapping(replicas)": _WRITES_NO_FILES,
     "branch: turns.give: not (not awaits_answers)": (
         "these programs answer no requests; tests/explore/test_ready.py has those that do"
     ),

@@ -196,7 +196,8 @@ def failure_action_yields(view: View, service: Service) -> bool:
     data = ServiceData.of(view, service, spec).exclusive
     # A file for Swarm that asks for a rollback counts on a new anonymous volume for each task.
     asks_as_swarm = not spec.lifecycle and service.settings.update.failure_action is FailureAction.ROLLBACK
-    if (asks_as_swarm or UnlessData.FAILURE_ACTION in service.settings.unless_data) and data.anonymous:
+    yields_to_data = asks_as_swarm or UnlessData.FAILURE_ACTION in service.settings.unless_data
+    if yields_to_data and data.anonymous:
         return True
     if service.previous is None or service.settings.update.failure_action is not FailureAction.ROLLBACK:
         return False

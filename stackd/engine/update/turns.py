@@ -138,7 +138,8 @@ class Turns:
             new = replica.new
             if new is None or not self._starts_first(replica) or self._draft.status_of(new.id).state >= TaskState.RUNNING:
                 continue
-            if self._order_for(replica).reason in (OrderReason.KEPT_VOLUME, OrderReason.OUTSIDE_DATA) and new.order is None:
+            has_data = self._order_for(replica).reason in (OrderReason.KEPT_VOLUME, OrderReason.OUTSIDE_DATA)
+            if has_data and new.order is None:
                 self._slots.remove(new, "the task that it replaces has written data, and must stop first")
                 has_removed = True
         return has_removed
