@@ -21,8 +21,7 @@ from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.values.data_identity import DiskState, ExpectedCopy, FoundCopy, find_mismatch, later_writers
 from stackd.engine.state.values.filesystems import Filesystem
-from stackd.engine.state.volumes.persistent_volumes import is_folder, is_generated_name
-from stackd.engine.state.volumes.service_data import Data, ServiceData
+from stackd.engine.state.volumes.persistent_volumes import is_folder, is_generated_name, names_overlap
 from stackd.util.retry import wait_event
 
 log = logging.getLogger(__name__)
@@ -68,8 +67,8 @@ class VolumeInventory:
 
     def is_disputed(self, names: Iterable[str]) -> bool:
         """Return True if a user still has to decide whether any of these copies holds the data to keep."""
-        disputed = ServiceData(_data_named(name) for name, one in self._expected.items() if one.is_disputed)
-        return disputed.overlaps(map(_data_named, names))
+        disputed = [name for name, expected in self._expected.items() if expected.is_disputed]
+        return any(names_overlap(name, other) for name in names for other in disputed)
 
     async def check(self, names: Iterable[str]) -> None:
         """Raise TaskFault unless the volumes hold the data that the cluster has recorded for them."""
@@ -185,7 +184,3 @@ class VolumeInventory:
             log.warning("failed to write the identity of a volume: volume=%s error=%s", found.name, error)
             return found
         return replace(found, mark=mark)
-
-
-def _data_named(name: str) -> Data:
-    return Data(path=name) if is_folder(name) else Data(volume=name)

@@ -70,3 +70,10 @@ def kept_volume_name(service_id: str, service: str, slot: int, target: str) -> s
     """
     digest = hashlib.sha256(f"{service_id} {posixpath.normpath(target)}".encode()).hexdigest()[:12]
     return f"{service}.{slot}.{digest}"
+
+
+def names_overlap(first: str, second: str) -> bool:
+    """Return True if two volumes or directories are the same, or one directory is inside the other."""
+    ours = normalize_name(first).rstrip("/") + "/"
+    theirs = normalize_name(second).rstrip("/") + "/"
+    return ours.startswith(theirs) or theirs.startswith(ours)

@@ -21,7 +21,7 @@ from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.sources.ownership import expand_volume_name
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.persistent_volumes import is_folder, kept_volume_name, normalize_name
+from stackd.engine.state.volumes.persistent_volumes import is_folder, kept_volume_name, names_overlap, normalize_name
 from stackd.engine.state.volumes.slot_volumes import has_slot_template, kept_copies, with_slot
 from stackd.spec.stack import Mount, MountType, TaskSpec
 from stackd.spec.volumes.mount_kinds import HOST_PATHS, LASTING_VOLUMES, VOLUMES, MountKind, is_socket_name, mount_kind
@@ -94,8 +94,7 @@ class Data(NamedTuple):
         """Return True if both are the same, or one directory is inside the other."""
         if self.is_same(other):
             return True
-        pairs = ((f"{ours}/", f"{theirs}/") for ours in self._directories for theirs in other._directories)
-        return any(ours.startswith(theirs) or theirs.startswith(ours) for ours, theirs in pairs)
+        return any(names_overlap(ours, theirs) for ours in self._directories for theirs in other._directories)
 
     @property
     def _directories(self) -> set[str]:
