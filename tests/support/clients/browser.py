@@ -26,7 +26,7 @@ _OPTIONS = (
 
 
 class Browser:
-    """One browser tab.
+    """A browser, with one current tab.
 
     `console` collects console messages, including Content Security Policy violations. `requested_urls` lists the loaded URLs
     without their scheme. `enter` is a command prefix for running on another host, and `more` holds extra Chromium options.
@@ -54,9 +54,9 @@ class Browser:
         self._session = ""
         targets = self._call("Target.getTargets")["targetInfos"]
         target = next(one["targetId"] for one in targets if one["type"] == "page")
-        self._session = self._call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
-        for domain in ("Page", "Runtime", "Log", "Network"):
-            self._call(f"{domain}.enable")
+        self.tab = ""
+        """The ID of the tab that the methods act on."""
+        self.switch_to(target)
 
     def __enter__(self) -> Browser:
         return self
@@ -85,6 +85,21 @@ class Browser:
                 self._call("Page.navigate", url=url)
             else:
                 self._call("Page.reload")
+
+    def new_tab(self) -> None:
+        """Open an empty tab in front of the others, and act on it from now on."""
+        self.switch_to(self._call("Target.createTarget", url="about:blank")["targetId"])
+
+    def switch_to(self, tab: str, *, in_front: bool = True) -> None:
+        self.tab, self._session = tab, ""
+        if in_front:
+            self._call("Target.activateTarget", targetId=tab)
+        self._session = self._call("Target.attachToTarget", targetId=tab, flatten=True)["sessionId"]
+        for domain in ("Page", "Runtime", "Log", "Network"):
+            self._call(f"{domain}.enable")
+
+    def close_tab(self, tab: str) -> None:
+        self._call("Target.closeTarget", targetId=tab)
 
     def reset(self) -> None:
         """Leave the current page, and forget its messages and requests, including those that are still on their way."""

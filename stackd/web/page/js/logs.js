@@ -1,7 +1,8 @@
 // The log pane: merged logs of several tasks. It bypasses the virtual DOM, because it handles thousands of lines.
 
 import { clock } from './format.js';
-import { RECONNECT_MS, state } from './store.js';
+import { state } from './store.js';
+import { openStream, whileShown } from './streams.js';
 
 const MAX_LINES = 2000;
 
@@ -11,7 +12,7 @@ const make = (tag, props = {}, ...children) => {
   return el;
 };
 
-/** Stream the logs of `services` into `root` until it is removed from the document. */
+/** Stream the logs of `services` into `root` while it is shown. */
 export function logPane(root, services) {
   const search = make('input', { type: 'search', placeholder: 'Search the logs', ariaLabel: 'Search the logs' });
   const filter = make('input', { type: 'checkbox' }),
@@ -98,15 +99,11 @@ export function logPane(root, services) {
   search.oninput = filter.onchange = stderr.onchange = applyFilters;
 
   // Every connection, including a reconnect, starts with the last lines of each task, so clear the list first.
-  const connect = () => {
-    const stream = new EventSource('logs?services=' + services.map(encodeURIComponent).join(','));
-    stream.onopen = () => {
-      list.replaceChildren();
-      shown = [];
-    };
-    stream.onmessage = (message) => (root.isConnected ? add(JSON.parse(message.data)) : stream.close());
-    stream.onerror = () => stream.readyState === EventSource.CLOSED && root.isConnected && !state.authError && setTimeout(connect, RECONNECT_MS);
+  const clear = () => {
+    list.replaceChildren();
+    shown = [];
   };
-  connect();
+  const url = 'logs?services=' + services.map(encodeURIComponent).join(',');
+  whileShown(root, () => openStream(url, { onOpen: clear, onMessage: add, onRefused: () => state.authError }));
   requestAnimationFrame(bottom);
 }

@@ -1,6 +1,8 @@
 // The dashboard's copy of the cluster state. One Server-Sent Events stream updates it: each message lists the changed and
 // deleted records. Views only read from this store.
 
+import { openStream, shareAmongTabs } from './streams.js';
+
 const KEYS = {
   clusters: 'cluster_id',
   sources: 'name',
@@ -13,9 +15,6 @@ const KEYS = {
   revisions: 'id',
   events: 'seq',
 };
-
-/** Delay before a stream is opened again after an HTTP error, such as a proxy's during a failover. Browsers give up then. */
-export const RECONNECT_MS = 1000;
 
 export const state = { live: 'connecting', lastUpdate: 0, historyVersion: 0, lost: '', authError: '', me: {} };
 for (const table in KEYS) state[table] = new Map();
@@ -40,24 +39,28 @@ export const problems = () => cluster().problems ?? [];
 /** Subscribe to state updates, calling `changed` after each message. Every connection starts with a full snapshot, so
  *  updates missed during a disconnect don't matter. */
 export function connect(changed) {
-  const stream = new EventSource('watch');
-  stream.onmessage = (message) => {
-    applyMessage(JSON.parse(message.data));
-    if (state.lost) state.live = 'lost';
+  shareAmongTabs(watch, ({ message, authError = '' }) => {
+    state.authError = authError;
+    if (message) applyMessage(message);
+    if (!message || state.lost) state.live = 'lost';
     else if (state.lastUpdate) state.live = 'live';
     else return; // only the user's identity has arrived so far
     changed();
-  };
-  stream.onerror = async () => {
-    state.live = 'lost';
-    changed();
-    if (stream.readyState !== EventSource.CLOSED) return; // EventSource reconnects automatically
-    const response = await fetch('why').catch(() => null);
-    state.authError = response?.status === 403 ? await response.text() : '';
-    if (!state.authError) setTimeout(connect, RECONNECT_MS, changed);
-    changed();
-  };
+  });
 }
+
+/** Publish each message of the cluster. News without a message means that the connection is lost. */
+const watch = (publish) =>
+  openStream('watch', {
+    onMessage: (message) => publish({ message }),
+    onLost: () => publish({}),
+    onRefused: async () => {
+      const response = await fetch('why').catch(() => null);
+      if (response?.status !== 403) return false;
+      publish({ authError: await response.text() });
+      return true;
+    },
+  });
 
 function applyMessage(message) {
   if (message.whole) for (const table of [...Object.keys(KEYS).map((name) => state[name]), slotsByService, tasksByNode]) table.clear();
