@@ -111,7 +111,7 @@ class HourlyCluster:
         raise Refused("api.access.denied", "the test is over")
 
 
-@pytest.mark.parametrize("path", ["watch", "logs?services=web"])
+@pytest.mark.parametrize("path", ["watch", "logs?name=web"])
 def test_dashboard_stream_ends_when_its_session_expires(path: str) -> None:
     async def browse() -> list[str]:
         cluster, address = HourlyCluster(), ""

@@ -5,6 +5,7 @@ import { state } from './store.js';
 import { openStream, whileShown } from './streams.js';
 
 const MAX_LINES = 2000;
+const TYPING_MS = 300; // a search reads the whole log, so it waits for a pause
 
 const make = (tag, props = {}, ...children) => {
   const el = Object.assign(document.createElement(tag), props);
@@ -12,11 +13,12 @@ const make = (tag, props = {}, ...children) => {
   return el;
 };
 
-/** Stream the logs of `services` into `root` while it is shown. */
-export function logPane(root, services) {
-  const search = make('input', { type: 'search', placeholder: 'Search the logs', ariaLabel: 'Search the logs' });
-  const filter = make('input', { type: 'checkbox' }),
+/** Stream the logs of the stack or service `name` into `root` while it is shown. */
+export function logPane(root, name, hasSeveralServices) {
+  const search = make('input', { type: 'search', placeholder: 'Search the logs', ariaLabel: 'Search the logs', maxLength: 200 });
+  const filter = make('input', { type: 'checkbox', checked: true }),
     stderr = make('input', { type: 'checkbox' });
+  const notes = make('p', { className: 'muted notes' });
   const found = make('span', { className: 'muted', role: 'status' });
   const list = make('ol', { tabIndex: 0, ariaLabel: 'Log lines, oldest first' });
   const latest = make('button', { type: 'button', className: 'latest', hidden: true, textContent: 'Jump to latest' });
@@ -30,6 +32,7 @@ export function logPane(root, services) {
       make('label', {}, stderr, ' Only stderr'),
       found,
     ),
+    notes,
     list,
     latest,
   );
@@ -50,7 +53,7 @@ export function logPane(root, services) {
       { className: line.stream, title: line.stream },
       make('time', { textContent: clock(line.at), dateTime: line.at }),
       make('b', {
-        textContent: services.length > 1 ? line.task : line.task.slice(line.task.lastIndexOf('.') + 1),
+        textContent: hasSeveralServices ? line.task : line.task.slice(line.task.lastIndexOf('.') + 1),
         title: `${line.task} on ${line.node}`,
       }),
       make('span'),
@@ -58,7 +61,7 @@ export function logPane(root, services) {
     mark(el, line);
     return el;
   };
-  // Highlight a search match in place. Other lines stay visible unless "Only matches" is checked.
+  // Highlight a search match in place.
   const mark = (el, line) => {
     const text = search.value.toLowerCase(),
       at = text ? line.line.toLowerCase().indexOf(text) : -1;
@@ -71,13 +74,12 @@ export function logPane(root, services) {
             line.line.slice(at + text.length),
           ]),
     );
-    el.hidden = (filter.checked && text && at < 0) || (stderr.checked && line.stream !== 'stderr');
-    return at >= 0;
+    el.hidden = stderr.checked && line.stream !== 'stderr';
   };
 
   let shown = [];
   const add = (more) => {
-    const fresh = more.map((line) => [show(line), line]);
+    const fresh = more.slice(-MAX_LINES).map((line) => [show(line), line]);
     if (!fresh.length) return;
     list.append(...fresh.map(([el]) => el));
     const last = shown.at(-1)?.[1].at ?? '';
@@ -89,21 +91,48 @@ export function logPane(root, services) {
     for (const [el] of shown.splice(0, Math.max(0, shown.length - MAX_LINES))) el.remove();
     if (follow) bottom();
   };
-  const applyFilters = () => {
-    const hits = shown.filter(([el, line]) => mark(el, line)).length;
-    found.textContent = search.value ? `${hits} found` : '';
-    if (search.value && hits && !filter.checked)
-      list.querySelector('li:not([hidden]) mark:last-of-type')?.scrollIntoView({ block: 'nearest' });
-    else if (follow) bottom();
-  };
-  search.oninput = filter.onchange = stderr.onchange = applyFilters;
 
-  // Every connection, including a reconnect, starts with the last lines of each task, so clear the list first.
-  const clear = () => {
-    list.replaceChildren();
-    shown = [];
+  // With "Only matches", the nodes search their stored logs. Without it, matches are marked among the last lines.
+  const isSearch = () => Boolean(search.value) && filter.checked;
+  const open = () => {
+    const searches = isSearch(),
+      warnings = new Set();
+    let total = null; // until the stored log has been searched
+    const describe = () => {
+      const scope = searches
+        ? total > shown.length && `The last ${shown.length} matches are shown.`
+        : 'Starts with the last 200 lines of each task. A search with "Only matches" covers the whole log.';
+      notes.textContent = [scope, ...warnings].filter(Boolean).join('\n');
+      if (searches) found.textContent = total === null ? 'Searching…' : `${total} found`;
+      else found.textContent = search.value && `${list.querySelectorAll('li:not([hidden]) mark').length} in the lines below`;
+    };
+    // Every connection, including a reconnect, starts from the beginning.
+    const onOpen = () => {
+      list.replaceChildren();
+      warnings.clear();
+      [shown, total] = [[], null];
+      describe();
+    };
+    const onMessage = ({ lines = [], omitted, error }) => {
+      const output = lines.filter((line) => !line.warning);
+      for (const line of lines) if (line.warning) warnings.add(`${line.task}: ${line.warning}`);
+      if (error) warnings.add(`The log can't be read: ${error}`);
+      if (omitted !== undefined) total = omitted;
+      if (total !== null) total += output.length;
+      add(output);
+      describe();
+    };
+    const query = { name, ...(searches && { search: search.value }), ...(searches && stderr.checked && { stderr: 1 }) };
+    onOpen();
+    follow = true;
+    return openStream(`logs?${new URLSearchParams(query)}`, { onOpen, onMessage, onRefused: () => state.authError });
   };
-  const url = 'logs?services=' + services.map(encodeURIComponent).join(',');
-  whileShown(root, () => openStream(url, { onOpen: clear, onMessage: add, onRefused: () => state.authError }));
+  const reopen = whileShown(root, open);
+  let typing;
+  search.oninput = () => {
+    clearTimeout(typing);
+    typing = setTimeout(reopen, TYPING_MS);
+  };
+  filter.onchange = stderr.onchange = reopen;
   requestAnimationFrame(bottom);
 }

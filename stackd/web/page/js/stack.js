@@ -120,7 +120,7 @@ export function stackView(ui, name, only) {
         shown.map((each) => slots(ui, each, !only)),
         placement(shown),
       ),
-      h('section.logs', { key: 'logs ' + names, 'aria-label': 'Logs', ref: (el) => logPane(el, names) }),
+      h('section.logs', { key: `logs ${only} ${names}`, 'aria-label': 'Logs', ref: (el) => logPane(el, only ?? name, names.length > 1) }),
     ),
   ];
 }

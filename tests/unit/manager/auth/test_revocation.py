@@ -154,7 +154,7 @@ def test_dashboard_streams_end_when_their_user_loses_the_role(role: UserRole | N
             await started.wait()
             return [item async for item in stream]
 
-        reading = asyncio.gather(read(follow_updates(session)), read(follow_logs(session, ["shop_web"])))
+        reading = asyncio.gather(read(follow_updates(session)), read(follow_logs(session, "shop_web")))
         await started.wait()
         await users.set_role("admin", role)
         updates, _ = await reading
