@@ -75,12 +75,14 @@ class Browser:
         """
         until = time.monotonic() + seconds
         self._call("Page.navigate", url=url)
+        patience = 5.0
         while True:
             try:
-                return self.wait_for(text, 5)
+                return self.wait_for(text, patience)
             except AssertionError:
                 if time.monotonic() > until:
                     raise
+            patience *= 2  # on a busy machine, a reload would interrupt every load
             if self.run("location.pathname") in ("/", "blank"):
                 self._call("Page.navigate", url=url)
             else:
