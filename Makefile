@@ -92,13 +92,17 @@ test-lowest:     ## run the unit tests and one deployment with the oldest allowe
 	$(call environment,build/lowest,requirements-lowest.txt)
 	build/lowest/bin/pytest -q $(PARALLEL) -p no:cacheprovider tests/unit $(DEPLOY)
 
-# SAMPLE=1 leaves out most tests, HAProxy, and the engine, which comes from Debian unstable and may change any day.
+# SAMPLE=1 leaves out most tests, and HAProxy and the engine, which come from Debian unstable and may change any day.
 CURRENT := build/current
 CURRENT_PYTHON := 3.14
 CURRENT_TESTS := tests/unit tests/integration/security tests/integration/backup tests/integration/images \
   tests/integration/docker tests/integration/takeover tests/integration/ingress tests/integration/node/test_encrypted_secrets.py \
   tests/integration/node/test_host_shutdown.py tests/integration/cluster/test_volume_backups.py $(DEPLOY)
+CURRENT_RENTED := tests/integration/first_hour/test_quickstart.py tests/integration/first_hour/test_rented_server.py
 CURRENT_SAMPLE := tests/unit/util tests/integration/security tests/integration/backup/test_restic.py $(DEPLOY)
+CURRENT_PYTEST = PATH="$(abspath $(CURRENT))/bin:$(abspath $(CURRENT))/engine/bin:$(abspath $(CURRENT))/haproxy/bin:$$PATH" \
+  STACKD_CONTAINERD_STORE=1 STACKD_RENTED_SERVERS=1 STACKD_REQUIRE="$${STACKD_REQUIRE:+$$STACKD_REQUIRE,}sops,restic,root,docker" \
+  $(CURRENT)/venv/bin/pytest -q -p no:cacheprovider
 
 $(CURRENT)/.installed: override PYTHON := $(CURRENT)/conda/bin/python
 $(CURRENT)/.installed: export PIP_COMPILE := false
@@ -114,10 +118,9 @@ $(CURRENT)/engine/bin/dockerd:
 $(CURRENT)/haproxy/bin/haproxy:
 	tests/current-haproxy.sh $(CURRENT)/haproxy
 
-test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/dockerd $(CURRENT)/haproxy/bin/haproxy)  ## test with current Python, Docker, HAProxy, SOPS and restic (TESTS=PATHS); needs root and micromamba
-	PATH="$(abspath $(CURRENT))/bin:$(abspath $(CURRENT))/engine/bin:$(abspath $(CURRENT))/haproxy/bin:$$PATH" STACKD_CONTAINERD_STORE=1 \
-	  STACKD_REQUIRE=sops,restic,root,docker $(CURRENT)/venv/bin/pytest -q -p no:cacheprovider \
-	  $(or $(TESTS),$(if $(SAMPLE),$(CURRENT_SAMPLE),$(CURRENT_TESTS))) $(ARGS)
+test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/dockerd $(CURRENT)/haproxy/bin/haproxy)  ## test with current Python, Docker, HAProxy, SOPS and restic, on hosts like rented ones (TESTS=PATHS); needs root and micromamba
+	$(if $(TESTS),STACKD_LONG=1) $(CURRENT_PYTEST) $(or $(TESTS),$(if $(SAMPLE),$(CURRENT_SAMPLE),$(CURRENT_TESTS))) $(ARGS)
+	$(if $(TESTS)$(SAMPLE),,STACKD_LONG=1 $(CURRENT_PYTEST) $(CURRENT_RENTED) $(ARGS))
 
 test-vm: $(STAMP) deb  ## test the package on Debian 13 virtual machines (ARGS='-k apparmor', TESTS=PATHS); needs root and QEMU
 	PATH="$$PATH:/usr/sbin:/sbin" STACKD_VM=1 STACKD_LONG=1 $(BIN)/pytest -v --timeout=0 --durations=10 $(or $(TESTS),tests/vm) $(ARGS)

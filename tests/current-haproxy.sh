@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Provide the HAProxy of Debian 13 in FOLDER/bin. It runs on Debian 12, with the libraries of Debian 13.
+# Provide the HAProxy of a newer Debian release in FOLDER/bin. It runs on Debian 12, with the libraries of that release.
 #
-#   tests/current-haproxy.sh FOLDER
+#   tests/current-haproxy.sh FOLDER [SUITE]
 set -euo pipefail
 folder=$(realpath -m "$1")
-"$(dirname "$0")/unpack-debian.sh" "$folder" trixie haproxy patchelf libc6 libcrypt1 libgcc-s1 libjemalloc2 liblua5.4-0 \
+"$(dirname "$0")/unpack-debian.sh" "$folder" "${2:-sid}" haproxy patchelf libc6 libcrypt1 libgcc-s1 libjemalloc2 liblua5.4-0 \
   libopentracing-c-wrapper0t64 libopentracing1 libpcre2-8-0 libssl3t64 libstdc++6 libzstd1 zlib1g
 libraries=$folder/root/usr/lib/$(uname -m)-linux-gnu
 loader=$(echo "$libraries"/ld-linux-*)

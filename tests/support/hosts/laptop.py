@@ -14,6 +14,7 @@ from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.dockerd import PATH, private_dockerd
 from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.hosts.node import STACKD
+from tests.support.hosts.rented import ARE_SERVERS_RENTED, rented_server
 from tests.support.images.rootfs import busybox_archive
 from tests.support.servers.git import SSH_PORT, ssh_server
 from tests.support.servers.gitea import gitea_server
@@ -102,7 +103,7 @@ class Laptop:
 
 
 @contextmanager
-def laptop_with_servers(home, count, program=STACKD):
+def laptop_with_servers(home, count, program=STACKD, *, is_rented=ARE_SERVERS_RENTED):
     """Provide a laptop, and `count` servers whose daemons run but have no cluster. Each has `base:1` and `store:1`."""
     with ExitStack() as exits:
         network = exits.enter_context(network_of_hosts(count + 1))
@@ -111,12 +112,17 @@ def laptop_with_servers(home, count, program=STACKD):
         for number, host in enumerate(servers, 1):
             host.run("ip", "route", "replace", "default", "via", network.hosts[-1].address)
             engine = exits.enter_context(private_dockerd(namespace=host.namespace, hostname=f"node{number}", firewall=True))
+            if is_rented:
+                site = "shop.test" if number == 1 else f"node{number}.test"
+                engine.stop()
+                engine.wrapper = exits.enter_context(rented_server(host, home / f"rented{number}", f"node{number}", site))
+                engine.start()
             engine.import_image("base:1", busybox_archive())
             engine.docker("tag", "base:1", "store:1")
             engines.append(engine)
         cluster = exits.enter_context(cluster_of(count + 1, engines=engines, network=network, started=False))
         for number, host in enumerate(servers):
-            cluster[number].program = program
+            cluster[number].program = (*engines[number].wrapper, *program) if is_rented else program
             _start_server(cluster[number], home / host.address, exits)
         yield Laptop(home, cluster, network.hosts, exits)
 
@@ -125,10 +131,11 @@ def _start_server(node, folder, exits):
     folder.mkdir()
     node.environment = build_client(folder)
     node.start()
-    exits.enter_context(ssh_server(node.where, folder))
+    exits.enter_context(ssh_server((*node.where, *node.engine.wrapper), folder))
     (folder / "known_hosts").write_text(f"[{folder.name}]:{SSH_PORT} {(folder / 'host.pub').read_text()}")
     path = f"{Path(STACKD[0]).parent}:{node.environment['PATH']}"
     variables = shlex.join((f"PATH={path}", f"HOME={folder}", f"STACKD_DATA_DIR={node.data}", f"DOCKER_HOST={node.engine.url}"))
-    (folder / "login").write_text(f'exec env {variables} sh -c "$SSH_ORIGINAL_COMMAND"\n')
+    plugins = shlex.quote(f"DOCKER_CONFIG={node.environment['DOCKER_CONFIG']}")  # a server has buildx where every user finds it
+    (folder / "login").write_text(f'exec env {variables} {plugins} sh -c "$SSH_ORIGINAL_COMMAND"\n')
     key = folder / "deploy.pub"
     key.write_text(f'command="sh {folder}/login" {key.read_text()}')

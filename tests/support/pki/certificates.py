@@ -35,12 +35,17 @@ class Authority:
         return self._write(f"{self.name}.crt", builder.sign(self._key, hashes.SHA256()).public_bytes(_PEM))
 
     def issue(
-        self, name: str, *, valid: datetime.timedelta = datetime.timedelta(hours=1), address: str = "127.0.0.1"
+        self,
+        name: str,
+        *,
+        valid: datetime.timedelta = datetime.timedelta(hours=1),
+        address: str = "127.0.0.1",
+        host: str = "localhost",
     ) -> tuple[Path, Path]:
         """Issue a certificate and return the paths of it and its key. A negative `valid` makes it already expired."""
         key = ec.generate_private_key(ec.SECP256R1())
         builder = _builder(_name(name), _name(self.name), key.public_key(), valid)
-        names = [x509.DNSName("localhost"), x509.IPAddress(ipaddress.ip_address(address))]
+        names = [x509.DNSName(host), x509.IPAddress(ipaddress.ip_address(address))]
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
         certificate = builder.sign(self._key, hashes.SHA256()).public_bytes(_PEM)
         private = key.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
