@@ -14,6 +14,7 @@ _KEYS = {
     "when_lost": "x-stackd.volumes.when_lost",
     "lifecycle": "x-stackd.dialect",
     "x-stackd.backup.stops": "x-stackd.backup.hold",
+    "x-stackd.backup.skips_folders": "x-stackd.backup.folders",
     "deploy.update_config.progress_deadline": "x-stackd.update.progress_deadline",
     "deploy.rollback_config.progress_deadline": "x-stackd.update.progress_deadline (of a rollback)",
     "endpoint_mode": "deploy.endpoint_mode",
@@ -57,6 +58,7 @@ _ITEM_KEYS = {
 
 _CHOICES = {
     "x-stackd.volumes.when_missing": {"false": "empty", "true": "restore"},
+    "x-stackd.backup.skips_folders": {"false": UNSET, "true": "[]"},
     "x-stackd.backup.stops": {"false": "pause", "true": "stop"},
     "x-stackd.run": {"false": "on-change", "true": "each-deploy"},
     "x-stackd.drain": {"false": UNSET, "true": "(set)"},

@@ -70,7 +70,7 @@ def test_service_is_not_called_healthy_while_an_unhealthy_task_is_left_running()
 
 @pytest.mark.parametrize(("top", "warnings"), [("", 1), ("x-stackd: {dialect: swarm}", 0), (COMPOSE, 0), (IMPLIED, 0)])
 def test_file_that_relies_on_compose_gets_one_warning_until_it_chooses(top: str, warnings: int) -> None:
-    assert len(load(service_file("volumes: [/one, /two]", top), name="shop").warnings) == warnings
+    assert len(load(service_file("volumes: [/one, /two]\ndeploy: {replicas: 2}", top), name="shop").warnings) == warnings
 
 
 def test_only_short_binds_that_are_no_sockets_are_created() -> None:
