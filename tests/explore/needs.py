@@ -108,10 +108,7 @@ class Outcomes(Check):
         if release.is_good and release.partner.is_good and not self.run.rejected:
             self.require(is_live, "a good commit keeps waiting", *_deployed(self.world))
             self.require(state == "converged", "a good commit hasn't converged", state)
-        *earlier, _ = (commit.build for commit in self.run.commits.values())
-        has_change = STACK in self.run.pushes[self.run.newest_commit].stacks
-        is_held = not release.build.is_good and release.build in earlier  # a rollback keeps it out, whatever it needs
-        if has_change and not is_held and _deployed(self.world)[0] != release.build:
+        if STACK in self.run.pushes[self.run.newest_commit].stacks and _deployed(self.world)[0] != release.build:
             self.require(state in ("refused", "failed", "rolled_back"), "a commit that can't go on hasn't failed", state)
         for command in self.run.commands:
             self.require(command.exit_code is not None, "a command keeps waiting", command)

@@ -103,3 +103,15 @@ def test_failure_names_the_secret_that_was_rolled_back(tell, tmp_path):
         assert "mistyped" not in output
 
     tell(story)
+
+
+def test_commit_that_returns_from_a_waiting_change_to_a_rejected_version_fails(tell):
+    async def story(team):
+        nowhere = "deploy: {placement: {constraints: [node.labels.none == here]}}, x-stackd: {update: {progress_deadline: 20s}}"
+        rejected = app("app:2", nowhere)
+        await team.wait(await team.push(shop=rejected), 6)
+        await team.push(shop=app("app:3"), **{".stackd": "stacks: {shop: {approval: manual}}"})
+        await team.wait(await team.push(shop=rejected), 6)
+        await team.wait(await team.push(blog=app("app:2")), 0)
+
+    tell(story)
