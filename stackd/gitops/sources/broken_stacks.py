@@ -12,6 +12,7 @@ from dataclasses import replace
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Problem, StackdError
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
+from stackd.spec.hazards import Hazard, without_warnings_of
 from stackd.spec.stack.digest import blob_digest
 
 STACKS_SKIPPED = "source.stack.skipped"
@@ -31,7 +32,22 @@ def without_stacks(snapshot: SourceSnapshot, problems: Mapping[str, Problem], fi
         stacks=tuple(stack for stack in snapshot.stacks if stack.spec.name not in problems),
         refused=(*snapshot.refused, *refused),
         broken=(*snapshot.broken, *broken),
+        warnings=_unreported_warnings(snapshot, problems),
     )
+
+
+def _unreported_warnings(snapshot: SourceSnapshot, problems: Mapping[str, Problem]) -> tuple[Problem, ...]:
+    """Leave out the warnings about hazards that the `problems` of skipped stacks report, unless another stack has them too."""
+    reported: set[Hazard] = set()
+    others: set[tuple[str, str]] = set()
+    for stack, hazards in snapshot.file_hazards.items():
+        for hazard in hazards:
+            if stack in problems and hazard.message in problems[stack].message:
+                reported.add(hazard)
+            else:
+                others.add((hazard.code, hazard.subject))
+    only_reported = (hazard for hazard in reported if (hazard.code, hazard.subject) not in others)
+    return tuple(without_warnings_of(only_reported, snapshot.warnings))
 
 
 def skipped_error(broken: Sequence[BrokenStack], held: Container[str]) -> StackdError:

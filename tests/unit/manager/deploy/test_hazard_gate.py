@@ -136,6 +136,7 @@ def test_source_skips_only_the_stack_with_hazards_and_names_them_all():
         assert source.images() == {"shop": "web:1", "blog": "blog:2"}
         assert NOT_SET in status(source).error
         assert "web.env:1: Swarm takes the value of A literally" in status(source).error
+        assert status(source).warnings == ()
 
         await source.push({".env": "PASSWORD=", ".stackd.yaml": "env_file: compose"})
         assert (source.images()["shop"], running(manager).env, status(source).error) == ("web:2", ("A=x",), "")
