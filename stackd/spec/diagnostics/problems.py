@@ -33,6 +33,8 @@ class Problems:
     """A collector for the errors and warnings found while loading a stack."""
 
     def __init__(self) -> None:
+        self.hazards: list[Hazard] = []
+        """The hazards of keys. Each has a warning too, for the commands that don't reach the gate."""
         self.assigned_hazards: dict[tuple[str, str], tuple[Hazard, ...]] = {}
         """The hazards of the lines of env files, by name and value. They count only where such a value reaches the stack."""
         self._kept: dict[object, Problem] = {}

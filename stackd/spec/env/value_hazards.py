@@ -1,4 +1,5 @@
-"""Finds the keys of a stack whose value comes from an unset variable, or from an ambiguous line of an env file.
+"""Finds the keys of a stack whose value comes from an unset variable, an ambiguous line of an env file, or
+another hazard.
 
 Only what reaches the stack counts: not a value that a later file replaces, an inactive service or an ignored key.
 """
@@ -29,14 +30,15 @@ def value_hazards(document: StackDocument, sources: SourceMap, problems: Problem
     """Return the hazards of a loaded stack's values, one for each key. `builds` is True if its images are going to be built."""
     warnings = problems.warnings()
     hints = {warning.subject: warning.hint for warning in warnings if warning.code == UNSET}
-    if not hints and not problems.assigned_hazards:
+    if not (hints or problems.assigned_hazards or problems.hazards):
         return ()
     unused = [service.path for service in document.inactive_services]
     unused += [warning.key for warning in warnings if warning.code == "spec.key.ignored" and not warning.key.endswith(".build")]
     if not builds:
         unused += [f"services.{name}.build" for name in document.services]
     hazards: dict[tuple[str, str, str], Hazard] = {}
-    for key, found in (*_in_stack_files(sources).items(), *_in_env_files(document, problems)):
+    of_keys = ((hazard.key, [hazard]) for hazard in problems.hazards)
+    for key, found in (*_in_stack_files(sources).items(), *_in_env_files(document, problems), *of_keys):
         if any(_is_within(key, path) for path in unused):
             continue
         for hazard in found:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import PortDocument, ServiceDocument, StackDocument
+from stackd.spec.hazards import Hazard
 from stackd.spec.syntax.port_ranges import ranges_of, target_of
 
 
@@ -35,8 +36,11 @@ def with_public_ports(stack: StackDocument, sources: SourceMap, problems: Proble
             services[name] = _with_closed_ports(service)
         elif not any(entry.value.service == name for entry in entries):
             message = f"x-stackd.public_ports cannot close the ports of {name}, which uses the host's network"
-            hint = f"give it `ports` instead, or accept that with the line `- {name}:1-65535` under that key"
-            problems.warning("spec.public_ports.host", message, sources.key(service.path), hint)
+            choices = ("give it `ports` instead", f"accept that with the line `- {name}:1-65535` under that key")
+            key = f"services.{name}.networks"
+            hazard = Hazard(code="spec.public_ports.host", subject=name, message=message, choices=choices, key=key)
+            problems.warning(hazard.code, message, sources.key(service.path), hazard.hint, subject=name)
+            problems.hazards.append(hazard)
     _warn_of_unused_entries(stack, problems)
     return replace(stack, services=services)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from stackd.spec.document import BindDocument, Located, MountDocument, ReferenceDocument, TmpfsDocument, VolumeOptionsDocument
+from stackd.spec.hazards import Hazard
 from stackd.spec.nodes import Scalar, shortened
 from stackd.spec.read import keys
 from stackd.spec.stack import MountType
@@ -14,6 +15,7 @@ from stackd.spec.yaml.scalars import resolve
 from stackd.spec.yaml.value import Fields, Value
 
 _LARGEST_MODE = 0o7777
+_DECIMAL = "spec.mode.decimal"
 _LOOKS_OCTAL = re.compile(r"[1-7][0-7]{2,3}")
 
 
@@ -155,5 +157,16 @@ def permissions(value: Value) -> int:
     mode = value.integer(0, _LARGEST_MODE)
     if isinstance(node, Scalar) and _LOOKS_OCTAL.fullmatch(node.written):
         message = f"{value.path}: {node.written} is a decimal number, which is mode 0{mode:o}"
-        value.warning("spec.mode.decimal", message, f"did you mean 0{node.written}?")
+        value.warning(_DECIMAL, message, f"did you mean 0{node.written}?", subject=node.written)
+        if not _is_usual_mode(mode):
+            choices = (f"write 0{node.written}", f"write 0{mode:o} if that is meant")
+            hazard = Hazard(code=_DECIMAL, subject=node.written, message=message, choices=choices, key=value.path)
+            value.problems.hazards.append(hazard)
     return mode
+
+
+def _is_usual_mode(mode: int) -> bool:
+    """Return True for a mode such as 0644, which JSON files write as 420: nobody may do more than the owner, or only write."""
+    owner, group, others = mode >> 6, mode >> 3 & 7, mode & 7
+    is_ordered = group | owner == owner and others | group == group
+    return is_ordered and {owner, group, others} <= {0, 4, 5, 6, 7}

@@ -5,6 +5,7 @@ import pytest
 from stackd.spec.hazards import distinct
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import FileText, LoadContext
+from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.spec import DictFiles, load
 
 UNSET = "spec.variable.unset"
@@ -106,3 +107,33 @@ def test_plain_line_is_no_hazard(line):
 )
 def test_quotes_are_no_hazard_once_a_syntax_is_chosen_or_the_value_is_replaced(service, rest):
     assert hazards(stack(service, rest), env='A="s3cret"') == []
+
+
+@pytest.mark.parametrize(
+    ("mode", "stops"), [("400", True), ("444", True), ("600", True), ("0400", False), ("256", False), ("420", False)]
+)
+def test_decimal_mode_is_a_hazard_unless_it_is_a_usual_one(mode, stops):
+    text = stack(f"configs: [{{source: site, mode: {mode}}}]", "configs: {site: {content: text}}")
+    assert [code for code, _, _ in hazards(text)] == ["spec.mode.decimal"] * stops
+
+
+@pytest.mark.parametrize(("entries", "stops"), [("", True), ("'web:1-65535'", False)])
+def test_host_network_is_a_hazard_under_public_ports_unless_it_is_listed(entries, stops):
+    assert bool(hazards(stack("network_mode: host", f"x-stackd: {{public_ports: [{entries}]}}"))) == stops
+
+
+@pytest.mark.parametrize(
+    ("service", "staging", "stops"),
+    [
+        ("env_file: .env", "DB=staging", True),
+        ("env_file: [.env, .env.staging]", "DB=staging", False),
+        ("env_file: .env", "OTHER=staging", False),
+        ("env_file: .env", "DB=live", False),
+        ("env_file: .env, command: 'run ${DB}'", "DB=staging", False),
+        ("env_file: .env, environment: {DB: live}", "DB=staging", False),
+    ],
+)
+def test_value_that_an_environment_sets_in_vain_is_a_hazard(service, staging, stops):
+    files = DictFiles({".env": b"DB=live", ".env.staging": staging.encode()})
+    context = LoadContext("stack.yaml", None, files, {}, named_environment=NamedEnvironment("staging"))
+    assert bool(load_stack(stack(service).encode(), context).hazards) == stops
