@@ -47,7 +47,7 @@ SHAPES.update(
     for shape in (
         _linked("needs", "only-partner-crash partner-typo partner-rollback git-revert urgent", names_commit=True),
         _linked("needs-paused", "only-partner-crash git-revert", failure_action="pause", reverts=False),
-        _linked("group", "partner-typo", names_commit=True, is_group=True),
+        _linked("revert-group", "partner-typo", names_commit=True, is_group=True),
     )
 )
 

@@ -13,13 +13,13 @@ SCENARIOS = (
     "needs only-partner-crash +new-leader both-good 7+new-leader",
     "needs partner-typo urgent +new-leader good",
     "needs-paused only-partner-crash new-leader git-revert",
-    "group partner-typo new-leader both-good",
-    "group both-crash new-leader partner-typo",
+    "revert-group partner-typo new-leader both-good",
+    "revert-group both-crash new-leader partner-typo",
 )
 
 BUGS = {
     f"{ORDER}.is_settled": (True, "needs both-good +good", "a stack goes before"),
-    f"{ORDER}.order_changes": ([], "group partner-typo", "a group is deployed in half"),
+    f"{ORDER}.order_changes": ([], "revert-group partner-typo", "a group is deployed in half"),
     "stackd.manager.sources.deciding.selection.order_state": ([], "needs both-good", "a good commit keeps waiting"),
 }
 """For each function: a wrong result, the scenario that reveals it, and the beginning of the violation."""

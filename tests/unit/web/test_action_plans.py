@@ -49,7 +49,9 @@ class Dashboard:
     def __init__(self, manager):
         self.manager, self.source, self.caller = manager, PlannedSource(manager), ANN
         self.params = ActionParams(service="shop_web", source="main", node="host1", value=3)
-        sources = SimpleNamespace(sync_now=lambda _name, insist, **options: self.source.sync(**options), last_polls=dict)
+        sources = SimpleNamespace(
+            sync_now=lambda _name, insist, **options: self.source.sync(**options), last_polls=dict, sources_in_grace=set
+        )
         identity = ManagerIdentity(node_id=NODE, version="1", data_dir="", pid=1)
         unused = dict.fromkeys(("session_of", "node_idle", "stop"))
         control = Control(
