@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -27,7 +28,7 @@ from stackd.api.views import NodeView, TaskView
 from stackd.base.errors import StackdError
 from stackd.engine.state.values import Role
 from stackd.ingress.haproxy_process import stop_proxy
-from stackd.net.overlay.wireguard import WireGuard
+from stackd.net.constants import WIREGUARD_DEVICE_PREFIX
 from tests.support.hosts.dockerd import PrivateDockerd
 from tests.support.hosts.namespaces import Host, Network, network_of_hosts
 from tests.support.hosts.node import WAIT_SECONDS, RunningNode, alive, poll_until
@@ -175,8 +176,10 @@ class ClusterNode(RunningNode):
 
     def _end_encryption(self) -> None:
         """Stop wireguard-go by deleting its device. It outlives the daemon, and would keep the network namespace alive."""
-        with contextlib.suppress(subprocess.CalledProcessError):  # most nodes have no WireGuard device
-            self.host_of.run("ip", "link", "delete", WireGuard(self.data / self.executor).device)
+        with contextlib.suppress(subprocess.CalledProcessError):  # the host may be gone
+            # A test that has changed the data directory leaves a device of another name.
+            for device in re.findall(rf"\b{WIREGUARD_DEVICE_PREFIX}\w+", self.host_of.run("ip", "-brief", "link")):
+                self.host_of.run("ip", "link", "delete", device)
 
     def _is_killed(self) -> bool:
         """Kill the node's remaining processes. Return True if there were none."""
