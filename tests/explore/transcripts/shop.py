@@ -28,6 +28,7 @@ from tests.explore.transcripts.recording import COLUMNS
 from tests.explore.world import Command
 from tests.support.simulator.host import ImageBehaviour
 from tests.support.simulator.loop import VirtualClock, run
+from tests.support.simulator.reconciler import LoopReconciler
 
 COMPOSE = """\
 services:
@@ -74,6 +75,7 @@ class Shop(Server):
     async def running(self):
         with (
             mock.patch("stackd.manager.builds.runner.import_in_thread"),
+            mock.patch("stackd.ingress.reconciler.ReconcilerThread", LoopReconciler),
             mock.patch("tests.explore.simulated.Control", partial(Control, builds=self.progress)),
             mock.patch("tests.explore.virtual_cli.Invocation", partial(Invocation, columns=COLUMNS)),
         ):
