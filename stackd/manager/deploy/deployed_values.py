@@ -26,8 +26,14 @@ def is_deployed_value(key: str, old: _Version, new: _Version) -> bool:
         return False
     # A volume or a top-level `x-stackd` has no record of its own: its values are in the services that use it.
     own_key = "volumes" if section == "volumes" else key
-    kept = (service for service in new_definition.services if service.name in before)
-    return all(_is_same(own_key, before[service.name], service) for service in kept)
+    for service in new_definition.services:
+        if service.name in before:
+            is_same = _is_same(own_key, before[service.name], service)
+        else:
+            is_same = section == "volumes" and not service.task.container.mounts
+        if not is_same:
+            return False
+    return True
 
 
 def _is_same(key: str, old: DefinedService, new: DefinedService) -> bool:

@@ -214,3 +214,16 @@ def test_local_override_file_is_no_hazard_if_git_ignores_it_or_the_user_names_th
         assert bool(manager.view.stacks) != stops
 
     play(story)
+
+
+@pytest.mark.parametrize(("added", "stops"), [("volumes: ['data:/data']", True), ("user: app", False)])
+def test_unset_variable_in_a_volume_stops_a_new_service_that_mounts_it(run, added, stops):
+    volumes = "volumes: {data: {name: 'data${SUFFIX}'}}"
+
+    async def story(manager):
+        await run(manager, "apply", "--detach", text=shop(keys="user: app"))
+        text = shop(keys="user: app", rest=f"  db: {{image: 'db:1', {added}}}\n{volumes}")
+        command = await run(manager, "apply", "--detach", text=text)
+        assert (manager.view.service_named("shop_db") is None) == stops, command.output
+
+    play(story)
