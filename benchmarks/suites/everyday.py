@@ -29,6 +29,7 @@ from benchmarks.suites.against import PROJECT, compile_sources, export, has_read
 from benchmarks.support.example_application import ExampleApplication
 from benchmarks.support.figures import figure, ratio
 from benchmarks.support.samples import Samples
+from benchmarks.support.turns import Turns
 from benchmarks.support.visitors import SITE, Site
 from stackd.base.time import SECOND
 from tests.support.hosts.cluster import ClusterNode, cluster_of
@@ -76,7 +77,7 @@ done
 """Asks every replica that the service's name leads to, until `$0` different ones have answered."""
 
 TARGETS = {
-    ("create_10", "kubernetes"): 1.0,
+    ("create_10", "kubernetes"): 0.93,
     ("release_3", "kubernetes"): 0.9,
     ("release_10", "kubernetes"): 0.45,
     ("fast_release_10", "kubernetes"): 0.6,
@@ -168,8 +169,8 @@ def _measure_replicas(samples: Samples, node: ClusterNode, shop: Shop) -> None:
     apply = partial(_stackd, node, "apply", "-f", shop.file, "--yes")
     write(FEW, monitor="1ns")
     apply()
+    _remove_stack(node)
     for _ in _rounds_with_many(samples):
-        _remove_stack(node)
         write(MANY)
         with samples.timing("create_10"):
             apply()
@@ -178,11 +179,12 @@ def _measure_replicas(samples: Samples, node: ClusterNode, shop: Shop) -> None:
             samples.add_memory([node.pid])
         if "fast-release" in samples.parts:
             release("fast_release_10", write(MANY, parallelism=FAST_BATCH, monitor="1ns"))
+        _remove_stack(node)
     if "release-3" in samples.parts or "crash" in samples.parts:
         write(FEW, parallelism=FAST_BATCH, monitor="1ns")
         apply()
     if "release-3" in samples.parts:
-        for _ in samples.rounds():
+        for _ in samples.rounds("release-3"):
             release("release_3", write(FEW))
     if "crash" in samples.parts and node.engine is not None:
         _measure_crashes(samples, node.engine)
@@ -190,10 +192,10 @@ def _measure_replicas(samples: Samples, node: ClusterNode, shop: Shop) -> None:
 
 
 def _rounds_with_many(samples: Samples) -> Iterable[int]:
-    """Return the rounds that begin by creating ten replicas, which the releases of ten need too."""
+    """Return the rounds that create ten replicas, release them, and remove them, so that they cost the next system nothing."""
     if {"create", "release-10", "fast-release"}.isdisjoint(samples.parts):
         return ()
-    return samples.rounds()
+    return samples.rounds(samples.parts[0])
 
 
 def measure_kubernetes(samples: Samples, network: Network, home: Path) -> None:
@@ -207,8 +209,8 @@ def measure_kubernetes(samples: Samples, network: Network, home: Path) -> None:
             cluster.deploy(changed, replicas=replicas, batch=batch, proof_seconds=proof_seconds)
 
         deploy(FEW, proof_seconds=0)
+        cluster.remove()
         for _ in _rounds_with_many(samples):
-            cluster.remove()
             with samples.timing("create_10"):
                 deploy(MANY)
             if "release-10" in samples.parts:
@@ -219,12 +221,13 @@ def measure_kubernetes(samples: Samples, network: Network, home: Path) -> None:
             if "fast-release" in samples.parts:
                 with samples.timing("fast_release_10"):
                     deploy(MANY, FAST_BATCH, proof_seconds=0)
+            cluster.remove()
         if "release-3" in samples.parts:
             deploy(FEW, FAST_BATCH, proof_seconds=0)
-            for _ in samples.rounds():
-                cluster.settle()
+            for _ in samples.rounds("release-3"):
                 with samples.timing("release_3"):
                     deploy(FEW)
+                cluster.settle()
 
 
 def measure_compose(samples: Samples, network: Network, home: Path) -> None:
@@ -255,15 +258,16 @@ def measure_bare_docker(samples: Samples, network: Network, _home: Path) -> None
     with _engine(host) as engine:
         client = BareDocker(engine.url, IMAGE, CHECK)
         client.create(FEW, proof_seconds=0)
+        engine.remove_containers()
         for _ in _rounds_with_many(samples):
-            engine.remove_containers()
             with samples.timing("create_10"):
                 client.create(MANY, PROOF_SECONDS)
             if "fast-release" in samples.parts:
                 with samples.timing("fast_release_10"):
                     client.release(FAST_BATCH)
+            engine.remove_containers()
         if "rollback" in samples.parts:
-            for _ in samples.rounds():
+            for _ in samples.rounds("rollback"):
                 engine.remove_containers()
                 version = next(_versions)
                 with samples.timing_first_response("rollback", Site(host, PORT), version):
@@ -283,7 +287,7 @@ def measure_swarm(samples: Samples, network: Network, _home: Path) -> None:
         create = partial(service, "create", "--name=web", *check)
         for size in _release_sizes(samples):
             create(f"--replicas={size}", "--update-order=start-first", IMAGE)
-            for _ in samples.rounds():
+            for _ in samples.rounds(f"release-{size}"):
                 # Swarm completes an update just as its command returns, which would put the next one "out of sequence".
                 wait_until(lambda: '"updating"' not in engine.docker("service", "inspect", "web"), 60, "the update did not end")
                 with samples.timing(f"release_{size}"):
@@ -314,7 +318,7 @@ def measure_nomad(samples: Samples, network: Network, home: Path) -> None:
         release = "first"
         for size in sorted(_release_sizes(samples)):
             deploy(size, release)
-            for _ in samples.rounds():
+            for _ in samples.rounds(f"release-{size}"):
                 release = str(time.time())
                 with samples.timing(f"release_{size}"):
                     deploy(size, release)
@@ -332,7 +336,7 @@ def _measure_usual(samples: Samples, site: Site, shop: Shop, deploy: Callable[[]
         shop.write(keys)
         deploy()
         visited = site._replace(has_script=part == "pages")
-        for _ in samples.rounds():
+        for _ in samples.rounds(part):
             with samples.timing_release(part.replace("-", "_"), visited, shop.write(keys)):
                 deploy()
 
@@ -348,7 +352,7 @@ def _measure_rollback(
     """Take the usual service down with a release that crashes, and roll it back. With its data, neither system does that."""
     working = shop.write(DATA)
     deploy()
-    for _ in samples.rounds():
+    for _ in samples.rounds("rollback"):
         site.wait_until_served()
         shop.write(DATA | {"command": BROKEN_PROGRAM})
         deploy_broken()
@@ -360,7 +364,7 @@ def _measure_rollback(
 
 def _measure_crashes(samples: Samples, engine: PrivateDockerd) -> None:
     """Kill the oldest replica, and take the time until a client in another one gets a response from its replacement."""
-    for _ in samples.rounds():
+    for _ in samples.rounds("crash"):
         wait_until(lambda: len(engine.docker("ps", "--quiet").split()) == FEW, 60, "earlier tasks are still running")
         client, _middle, oldest = engine.docker("ps", "--quiet").split()
         engine.docker("exec", client, "sh", "-c", f": > /ids; {CLIENT}", str(FEW))
@@ -405,18 +409,13 @@ SYSTEMS: dict[str, tuple[Measure, tuple[str, ...]]] = {
 }
 """How to measure each system, and the programs that it needs."""
 TIMER_BOUND = ("swarm", "nomad")
-"""Systems that spend nearly all their time waiting for timers. They run at the same time; each of the others runs alone."""
+"""Systems that spend nearly all their time waiting for timers. They run at the same time; the others take turns."""
 
 
 def _run(samples: Samples, measure: Measure) -> bool:
     """Measure one system on a new host, and return whether that worked."""
     try:
-        with (
-            samples.turns.joined(),
-            samples.timing("whole_run"),
-            tempfile.TemporaryDirectory() as home,
-            network_of_hosts(1) as network,
-        ):
+        with samples.turns.joined(), tempfile.TemporaryDirectory() as home, network_of_hosts(1) as network:
             measure(samples, network, Path(home))
     except Exception:
         traceback.print_exc()
@@ -449,7 +448,7 @@ def _print_extra_wait(ours: Samples, compose: Samples) -> None:
 
 def _print_ratios(ours: Samples, base: Samples, label: str) -> None:
     for name in ours.values:
-        if name in base.values and ours.is_cost(name) and name != "whole_run":
+        if name in base.values and ours.is_cost(name):
             ratio(f"{name}_over_{label}", ours.result(name), base.result(name), system=ours.system)
 
 
@@ -489,23 +488,19 @@ def main(arguments: Sequence[str] = ()) -> int:
 
 
 def _run_all(measures: dict[str, Measure], options: argparse.Namespace) -> int:
-    found = {
-        name: Samples(name, options.timer_rounds if name in TIMER_BOUND else options.rounds, options.parts) for name in measures
-    }
+    parts = [part for part in PARTS if part in options.parts]
+    found = {name: Samples(name, options.timer_rounds if name in TIMER_BOUND else options.rounds, parts) for name in measures}
+    alternating = [name for name in measures if name not in TIMER_BOUND]
+    turns = Turns()
+    for name in alternating:
+        found[name].turns = turns
 
     def run(name: str) -> bool:
         return _run(found[name], measures[name])
 
-    def run_beside_base(name: str) -> bool:
-        if _base_of(name) not in measures:
-            return run(name)
-        found[_base_of(name)].turns = found[name].turns
-        with ThreadPoolExecutor() as pool:
-            return all(pool.map(run, (name, _base_of(name))))
-
     try:
-        worked = [run_beside_base(name) for name in options.systems if name not in TIMER_BOUND]
-        with ThreadPoolExecutor() as pool:
+        with ThreadPoolExecutor(len(measures)) as pool:
+            worked = list(pool.map(run, alternating))
             worked += pool.map(run, [name for name in measures if name in TIMER_BOUND])
     finally:
         _print_figures(found)

@@ -51,7 +51,7 @@ class ExampleApplication:
         self._prepare("1")
         deploy()
         self._wait_for_worker("1")
-        for number in samples.rounds():
+        for number in samples.rounds("application"):
             self._measure_release(samples, site._replace(per_second=VISITORS_PER_SECOND), str(number + 2), deploy)
 
     def _measure_release(self, samples: Samples, site: Site, version: str, deploy: Callable[[], object]) -> None:

@@ -6,7 +6,7 @@ import contextlib
 import os
 import statistics
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 from benchmarks.scale.idle_memory import memory_megabytes
 from benchmarks.support.figures import figure
@@ -15,9 +15,9 @@ from benchmarks.support.visitors import Site, Visit, first_response, longest_wai
 
 
 class Samples:
-    """What a system is to measure, and the values so far."""
+    """What a system is to measure, in the order of `parts`, and the values so far."""
 
-    def __init__(self, system: str, rounds: int, parts: Collection[str]) -> None:
+    def __init__(self, system: str, rounds: int, parts: Sequence[str]) -> None:
         self.system = system
         self._rounds = rounds
         self.turns = Turns()
@@ -25,10 +25,10 @@ class Samples:
         self.values: dict[str, list[float]] = {}
         self._units: dict[str, str] = {}
 
-    def rounds(self) -> Iterator[int]:
-        """Yield the number of each round. The systems that share `turns` run a round each in between."""
+    def rounds(self, part: str) -> Iterator[int]:
+        """Yield the number of each round of a part. The systems that share `turns` run the same round in between."""
         for number in range(self._rounds):
-            self.turns.pass_on()
+            self.turns.pass_on((self.parts.index(part), number))
             yield number
 
     def add(self, name: str, value: float, unit: str) -> None:
