@@ -150,6 +150,8 @@ def test_only_a_handler_for_the_task_s_own_stop_signal_counts(tmp_path: Path, tr
         await task.prepare()
         started = await task.start()
         await until_logged(task, "ready")
+        status = Path(f"/proc/{started.pid}/status")
+        await until(lambda: "(sleeping)" in status.read_text(), "the shell waits")  # it blocks all signals while it forks
         assert task.handles_stop_signal(started.pid) is is_handled
 
     drive(tmp_path, script)
