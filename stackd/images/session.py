@@ -24,12 +24,10 @@ from stackd.images.logins import RegistryLogin
 from stackd.images.rate_limit import RateLimitError
 from stackd.images.reference import ImageReference
 from stackd.images.rejected_login import NODE_CREDENTIALS, RejectedLoginError
-from stackd.util.http import Redirects, opener, origin_of, retry_after_seconds
+from stackd.util.http import follow_redirects, may_lead_to, opener, origin_of, retry_after_seconds
 
 DENIED = "image.registry.denied"
 MISSING = "image.registry.missing"
-
-MAX_REDIRECTS = 10
 
 _MANIFEST_MEDIA_TYPES = ", ".join(
     (
@@ -39,7 +37,6 @@ _MANIFEST_MEDIA_TYPES = ", ".join(
         "application/vnd.docker.distribution.manifest.v2+json",
     )
 )
-_REDIRECTS = (301, 302, 303, 307, 308)
 _MAX_JSON_BYTES = 1 << 20
 _MAX_REASON_LENGTH = 300
 
@@ -73,8 +70,10 @@ class RegistrySession:
     def request(self, path: str, *, method: str = "GET", start: int = 0) -> Any:
         """Request `/v2/PATH` and return the response. `start` is the first byte of a Range request."""
         base = self._url
+        headers = {"Accept": _MANIFEST_MEDIA_TYPES, "User-Agent": "stackd"} | ({"Range": f"bytes={start}-"} if start else {})
         try:
-            return self._follow_redirects(f"{base}/v2/{path}", method, start)
+            request = urllib.request.Request(f"{base}/v2/{path}", headers=headers, method=method)
+            return follow_redirects(self._open_authorized, request, allows_plain=self.endpoint.is_insecure)
         except urllib.error.HTTPError as http_error:
             with http_error:
                 raise self._convert_http_error(http_error) from http_error
@@ -94,34 +93,13 @@ class RegistrySession:
         """
         return self.endpoint.is_insecure or (is_loopback(self.endpoint.name) and _lacks_tls(error))
 
-    def _follow_redirects(self, url: str, method: str, start: int) -> Any:
-        headers = {"Accept": _MANIFEST_MEDIA_TYPES, "User-Agent": "stackd"} | ({"Range": f"bytes={start}-"} if start else {})
-        for _ in range(MAX_REDIRECTS):
-            try:
-                return self._open_authorized(urllib.request.Request(url, headers=headers, method=method))
-            except urllib.error.HTTPError as http_error:
-                target = urllib.parse.urljoin(url, http_error.headers.get("Location", ""))
-                if http_error.code not in _REDIRECTS or not self._may_lead_to(url, target):
-                    raise
-                http_error.close()
-                url = target
-        raise ValueError("too many redirects")
-
-    def _may_lead_to(self, source: str, target: str) -> bool:
-        """Return True if a response from the URL `source` may redirect or refer the client to `target`.
-
-        A downgrade from HTTPS to HTTP is not allowed.
-        """
-        is_plain_allowed = source.startswith("http://") or self.endpoint.is_insecure
-        return target.startswith("https://") or (target.startswith("http://") and is_plain_allowed)
-
     def _open_authorized(self, request: urllib.request.Request) -> Any:
         """Send a request with the token of its origin. After a 401, get a new token and send it once more."""
         origin = origin_of(request.full_url)
         if known := self._authorizations.get(origin):
             request.add_unredirected_header("Authorization", known)
         try:
-            return self._open(request, Redirects.NEVER)
+            return self._open(request)
         except urllib.error.HTTPError as http_error:
             if http_error.code != HTTPStatus.UNAUTHORIZED:
                 raise
@@ -130,10 +108,10 @@ class RegistrySession:
         self._authorizations[origin] = authorization = self._authorize(request.full_url, challenge)
         again = urllib.request.Request(request.full_url, headers=request.headers, method=request.method)
         again.add_unredirected_header("Authorization", authorization)
-        return self._open(again, Redirects.NEVER)
+        return self._open(again)
 
-    def _open(self, request: urllib.request.Request, redirects: Redirects) -> Any:
-        client = opener(tls=self._tls, use_proxy=not is_loopback(request.host), redirects=redirects)
+    def _open(self, request: urllib.request.Request) -> Any:
+        client = opener(tls=self._tls, use_proxy=not is_loopback(request.host))
         return client.open(request, timeout=self._timeout_seconds)
 
     def _authorize(self, url: str, challenge: str) -> str:
@@ -150,12 +128,12 @@ class RegistrySession:
             return credentials.basic
         challenge_params = dict(re.findall(r'(\w+)="([^"]*)"', bearer[1]))
         realm = challenge_params.get("realm", "")
-        if not self._may_lead_to(url, realm):
+        if not may_lead_to(url, realm, allows_plain=self.endpoint.is_insecure):
             raise self._denied()
         params = {"service": challenge_params.get("service", "")}
         if self._reference.repository:
             params["scope"] = challenge_params.get("scope") or f"repository:{self._reference.repository}:pull"
-        with self._open(_token_request(realm, params, credentials), Redirects.NO_DOWNGRADE) as response:
+        with follow_redirects(self._open, _token_request(realm, params, credentials)) as response:
             reported = json.loads(response.read(_MAX_JSON_BYTES))
         if not isinstance(reported, dict) or not (token := reported.get("token") or reported.get("access_token")):
             raise ValueError("the token server returned no token")
@@ -208,7 +186,7 @@ def _token_request(realm: str, params: dict[str, str], credentials: RegistryCred
         return urllib.request.Request(realm, urllib.parse.urlencode(form).encode())
     request = urllib.request.Request(f"{realm}{'&' if '?' in realm else '?'}{urllib.parse.urlencode(params)}")
     if credentials.basic:
-        request.add_unredirected_header("Authorization", credentials.basic)
+        request.add_header("Authorization", credentials.basic)
     return request
 
 

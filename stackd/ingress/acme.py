@@ -1,7 +1,8 @@
 """ACME client (RFC 8555).
 
 The client persists nothing: the caller stores the account, order and key, so another manager can resume an order at any step.
-All calls block. Only the given directory and the URLs that it returns are contacted.
+All calls block. Only the given directory and the URLs that it returns are contacted. The library acme would add three
+dependencies, and save about 90 lines.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import urllib.error
 import urllib.request
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from cryptography import x509
@@ -25,7 +27,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 from stackd import __version__
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Instant
-from stackd.util.http import Redirects, opener, retry_after_seconds, tls_context
+from stackd.util.http import follow_redirects, opener, retry_after_seconds, tls_context
 
 LETS_ENCRYPT = "https://acme-v02.api.letsencrypt.org/directory"
 """Directory URL of Let's Encrypt. It is used only by clusters that configure an ACME email address but no other ACME server."""
@@ -135,7 +137,7 @@ class AcmeClient:
         self._directory_url = directory
         self._key = _load(key_pem)
         self._account = account
-        self._opener = opener(tls=tls_context(roots.decode()), use_proxy=True, redirects=Redirects.NO_DOWNGRADE)
+        self._opener = opener(tls=tls_context(roots.decode()), use_proxy=True)
         self._directory: dict[str, Any] = {}
         self._nonce = ""
 
@@ -275,7 +277,7 @@ class AcmeClient:
         headers = {"User-Agent": f"stackd/{__version__}", "Content-Type": "application/jose+json"}
         request = urllib.request.Request(url, data, headers, method=method)
         try:
-            with self._opener.open(request, timeout=TIMEOUT_SECONDS) as answer:
+            with follow_redirects(partial(self._opener.open, timeout=TIMEOUT_SECONDS), request) as answer:
                 self._nonce = answer.headers.get("Replay-Nonce", self._nonce)
                 return answer.read(MAX_RESPONSE_BYTES), answer.headers
         except urllib.error.HTTPError as error:

@@ -13,26 +13,22 @@ import urllib.error
 import urllib.request
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from http import HTTPStatus
 from typing import Any, NamedTuple
-from urllib.parse import urljoin, urlsplit
+from urllib.parse import urlsplit
 
 from stackd.base.errors import Retry, StackdError
 from stackd.base.numbers import whole_number
-from stackd.util.http import Redirects, opener, origin_of, tls_context
+from stackd.util.http import follow_redirects, opener, tls_context
 
 TIMEOUT_SECONDS = 10.0
 
 MAX_RESPONSE_BYTES = 2000
 """Maximum number of bytes read from a response body."""
 
-MAX_REDIRECTS = 3
-
 RATE_LIMIT_SECONDS = (60, 3600)
 """Minimum and maximum time to wait after a rate limit."""
-
-_REDIRECTS = (HTTPStatus.MOVED_PERMANENTLY, HTTPStatus.TEMPORARY_REDIRECT, HTTPStatus.PERMANENT_REDIRECT)
-"""The redirects with which forges answer for a renamed repository. Others usually lead to a login page."""
 
 _TRANSIENT = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.CONFLICT, HTTPStatus.TOO_MANY_REQUESTS)
 """Client errors that are retried. GitLab returns 409 during another update of the same commit status."""
@@ -85,9 +81,13 @@ def exchange(post: PostRequest, ca_pem: str = "", limit_bytes: int = MAX_RESPONS
     `limit_bytes` of its body.
     """
     host = urlsplit(post.url).hostname or ""
-    client = opener(tls=tls_context(ca_pem), use_proxy=host not in _LOOPBACK, redirects=Redirects.NEVER)
+    client = opener(tls=tls_context(ca_pem), use_proxy=host not in _LOOPBACK)
+    data = None if post.method == "GET" else json.dumps(post.body).encode()
+    headers = {"Content-Type": "application/json", "User-Agent": "stackd", **post.headers}
     try:
-        return _post_following_redirects(client, post, limit_bytes)
+        request = urllib.request.Request(post.url, data, headers, method=post.method)
+        with follow_redirects(partial(client.open, timeout=TIMEOUT_SECONDS), request, is_private=True) as response:
+            return Reply(response.read(limit_bytes), {name.lower(): value for name, value in response.headers.items()})
     except urllib.error.HTTPError as http_error:
         with http_error:
             rejection = _rejection(http_error, f"{host} returned HTTP {http_error.code}{_reason(http_error)}")
@@ -97,23 +97,6 @@ def exchange(post: PostRequest, ca_pem: str = "", limit_bytes: int = MAX_RESPONS
         why = getattr(error, "reason", None) or error
         text = why.strerror if isinstance(why, OSError) and why.strerror else type(why).__name__
         raise StackdError("news.unreachable", f"{host or 'the host'} can't be reached: {text}", retry=Retry.LATER) from None
-
-
-def _post_following_redirects(client: urllib.request.OpenerDirector, post: PostRequest, limit_bytes: int) -> Reply:
-    url, data = post.url, None if post.method == "GET" else json.dumps(post.body).encode()
-    headers = {"Content-Type": "application/json", "User-Agent": "stackd", **post.headers}
-    for redirects in range(MAX_REDIRECTS + 1):
-        try:
-            with client.open(
-                urllib.request.Request(url, data, headers, method=post.method), timeout=TIMEOUT_SECONDS
-            ) as response:
-                return Reply(response.read(limit_bytes), {name.lower(): value for name, value in response.headers.items()})
-        except urllib.error.HTTPError as http_error:
-            url = urljoin(url, http_error.headers.get("Location", ""))
-            if http_error.code not in _REDIRECTS or origin_of(url) != origin_of(post.url) or redirects == MAX_REDIRECTS:
-                raise
-            http_error.close()
-    raise AssertionError("the last attempt returns or raises")
 
 
 def _rejection(http_error: urllib.error.HTTPError, message: str) -> Rejection:

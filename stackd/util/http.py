@@ -1,39 +1,76 @@
-"""Outbound HTTP with an explicit policy for proxies, trusted CAs and redirects."""
+"""Outbound HTTP, with one policy for proxies, trusted CAs, redirects and the credentials in them."""
 
 from __future__ import annotations
 
 import email.utils
-import enum
 import ssl
 import time
+import urllib.error
 import urllib.parse
 import urllib.request
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
-_CREDENTIAL_HEADERS = ("Authorization", "Cookie")
-"""Request headers that are dropped on a redirect to another origin."""
+MAX_REQUESTS = 10
+"""Most requests in one chain of redirects."""
+
+_REDIRECTS = (301, 302, 303, 307, 308)
+_MOVES = (301, 307, 308)
+"""The redirects after which a request is still meant as it was sent. Others usually lead to a login page."""
+
+_PUBLIC_HEADERS = ("Accept", "Range", "User-agent")
+"""The only request headers that follow a redirect to another origin, as urllib spells them."""
 
 _MAX_RETRY_AFTER_SECONDS = 7 * 86_400
 
-
-class Redirects(enum.Enum):
-    """Redirect policy of an HTTP client. A redirect that is not followed raises `urllib.error.HTTPError`."""
-
-    NEVER = enum.auto()
-    NO_DOWNGRADE = enum.auto()
-    """Follow redirects, except from HTTPS to an unencrypted URL."""
-    ALWAYS = enum.auto()
+_Response = TypeVar("_Response")
 
 
-def opener(*, tls: ssl.SSLContext, use_proxy: bool, redirects: Redirects) -> urllib.request.OpenerDirector:
-    """Return a blocking HTTP client.
+def opener(*, tls: ssl.SSLContext, use_proxy: bool) -> urllib.request.OpenerDirector:
+    """Return a blocking HTTP client, which raises `urllib.error.HTTPError` for a redirect.
 
-    With `use_proxy`, the client honours `http_proxy`, `https_proxy` and `no_proxy`; otherwise it connects directly. The
-    `Authorization` and `Cookie` headers never follow a redirect to another scheme, host or port. For credentials in any other
-    header, use `Redirects.NEVER`.
+    With `use_proxy`, the client honours `http_proxy`, `https_proxy` and `no_proxy`; otherwise it connects directly.
     """
     proxies = urllib.request.ProxyHandler(None if use_proxy else {})
-    return urllib.request.build_opener(proxies, urllib.request.HTTPSHandler(context=tls), _RedirectHandler(redirects))
+    return urllib.request.build_opener(proxies, urllib.request.HTTPSHandler(context=tls), _NoRedirects())
+
+
+def follow_redirects(
+    send: Callable[[urllib.request.Request], _Response],
+    request: urllib.request.Request,
+    *,
+    is_private: bool = False,
+    allows_plain: bool = False,
+) -> _Response:
+    """Send a request, and follow its redirects. One that isn't followed raises `urllib.error.HTTPError`.
+
+    Credentials stay with their origin: another one gets only the public headers, and never a request that has a body or
+    `is_private`. HTTPS leads to plain HTTP only with `allows_plain`.
+    """
+    for _ in range(MAX_REQUESTS - 1):
+        url, headers = request.full_url, dict(request.headers)
+        try:
+            return send(request)
+        except urllib.error.HTTPError as error:
+            target = urllib.parse.urljoin(url, error.headers.get("Location", ""))
+            is_same_origin = origin_of(target) == origin_of(url)
+            if is_private or request.data is not None:
+                is_followed = error.code in _MOVES and is_same_origin
+            else:
+                is_followed = error.code in _REDIRECTS and may_lead_to(url, target, allows_plain=allows_plain)
+            if not is_followed:
+                raise
+            error.close()
+        if not is_same_origin:
+            headers = {name: value for name, value in headers.items() if name in _PUBLIC_HEADERS}
+        request = urllib.request.Request(target, request.data, headers, method=request.get_method())
+    return send(request)
+
+
+def may_lead_to(source: str, target: str, *, allows_plain: bool = False) -> bool:
+    """Return True if a response from the URL `source` may redirect or refer the client to `target`."""
+    is_plain_allowed = allows_plain or source.startswith("http://")
+    return target.startswith("https://") or (target.startswith("http://") and is_plain_allowed)
 
 
 def tls_context(ca_pem: str = "") -> ssl.SSLContext:
@@ -69,20 +106,6 @@ def retry_after_seconds(header: str) -> int:
     return round(min(max(seconds, 0), _MAX_RETRY_AFTER_SECONDS))
 
 
-class _RedirectHandler(urllib.request.HTTPRedirectHandler):
-    def __init__(self, policy: Redirects) -> None:
-        self._policy = policy
-
-    def redirect_request(
-        self, req: urllib.request.Request, fp: Any, code: int, msg: str, headers: Any, newurl: str
-    ) -> urllib.request.Request | None:
-        if self._policy is Redirects.NEVER:
-            return None
-        source, target = origin_of(req.full_url), origin_of(newurl)
-        if self._policy is Redirects.NO_DOWNGRADE and source[0] == "https" and target[0] != "https":
-            return None
-        request = super().redirect_request(req, fp, code, msg, headers, newurl)
-        if request is not None and source != target:
-            for name in _CREDENTIAL_HEADERS:
-                request.remove_header(name)
-        return request
+class _NoRedirects(urllib.request.HTTPRedirectHandler):
+    def redirect_request(self, *_arguments: Any, **_options: Any) -> None:
+        return None

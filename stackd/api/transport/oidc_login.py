@@ -26,7 +26,7 @@ from stackd.api.transport.join_protocol import OidcLoginRequest, OidcLoginRespon
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.base.errors import StackdError, Unavailable
 from stackd.security.identity import NodeKey
-from stackd.util.http import Redirects, opener, tls_context
+from stackd.util.http import opener, tls_context
 
 if TYPE_CHECKING:
     from stackd.api.rpc.method import A, Q, Streaming, Unary
@@ -176,7 +176,7 @@ def job_token(environment: Mapping[str, str], audience: str) -> str:
 
 def _request_token(url: str, secret: str, audience: str) -> str:
     address = f"{url}{'&' if '?' in url else '?'}{urllib.parse.urlencode({'audience': audience})}"
-    client = opener(tls=tls_context(), use_proxy=True, redirects=Redirects.NEVER)
+    client = opener(tls=tls_context(), use_proxy=True)
     try:
         request = urllib.request.Request(address, headers={"Authorization": f"Bearer {secret.strip()}", "User-Agent": "stackd"})
         with client.open(request, timeout=_REQUEST_SECONDS) as response:

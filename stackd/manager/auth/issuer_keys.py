@@ -16,7 +16,7 @@ import msgspec
 
 from stackd.base.errors import StackdError
 from stackd.engine.state.values.user_limits import is_secure_url
-from stackd.util.http import Redirects, opener, tls_context
+from stackd.util.http import opener, tls_context
 from stackd.util.threads import run_detached
 
 T = TypeVar("T")
@@ -100,7 +100,7 @@ def _trusted_cas() -> ssl.SSLContext:
 
 def _fetch_keys(issuer: str) -> Keys:
     is_remote = issuer.startswith("https:")
-    client = opener(tls=_trusted_cas(), use_proxy=is_remote, redirects=Redirects.NEVER)
+    client = opener(tls=_trusted_cas(), use_proxy=is_remote)
     found = _get_json(client, f"{issuer.rstrip('/')}/.well-known/openid-configuration", _Discovery)
     if found.issuer != issuer:
         raise ValueError(f"its OpenID configuration names a different issuer, {found.issuer[:200]!r}")

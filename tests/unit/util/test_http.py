@@ -17,10 +17,10 @@ from pathlib import Path
 
 import pytest
 
-from stackd.util.http import Redirects, opener, retry_after_seconds, tls_context
+from stackd.util.http import follow_redirects, opener, retry_after_seconds, tls_context
 from tests.support.pki.certificates import Authority
 
-CREDENTIALS = {"Authorization": "Bearer secret", "Cookie": "session=secret"}
+CREDENTIALS = {"Private-Token": "secret", "Authorization": "Bearer secret", "Cookie": "session=secret"}
 
 
 @dataclass
@@ -62,11 +62,12 @@ def serve(certificate: tuple[Path, Path] | None = None) -> Iterator[Server]:
             thread.join()
 
 
-def get(url: str, redirects: Redirects = Redirects.NEVER, *, ca_pem: str = "", use_proxy: bool = False) -> int:
+def get(url: str, *, ca_pem: str = "", use_proxy: bool = False, **policy: bool) -> int:
     """Send a GET request with credentials and return the final status code."""
-    client = opener(tls=tls_context(ca_pem), use_proxy=use_proxy, redirects=redirects)
+    client = opener(tls=tls_context(ca_pem), use_proxy=use_proxy)
+    request = urllib.request.Request(url, headers={**CREDENTIALS, "Accept": "text/plain"})
     try:
-        with client.open(urllib.request.Request(url, headers={**CREDENTIALS, "Accept": "text/plain"}), timeout=10) as response:
+        with follow_redirects(lambda each: client.open(each, timeout=10), request, **policy) as response:
             return int(response.status)
     except urllib.error.HTTPError as error:
         with error:
@@ -76,43 +77,50 @@ def get(url: str, redirects: Redirects = Redirects.NEVER, *, ca_pem: str = "", u
 @pytest.mark.parametrize(
     ("policy", "from_tls", "to_tls", "is_followed"),
     [
-        (Redirects.NEVER, False, False, False),
-        (Redirects.NEVER, True, True, False),
-        (Redirects.NO_DOWNGRADE, False, False, True),
-        (Redirects.NO_DOWNGRADE, False, True, True),
-        (Redirects.NO_DOWNGRADE, True, True, True),
-        (Redirects.NO_DOWNGRADE, True, False, False),
-        (Redirects.ALWAYS, True, False, True),
+        ({"is_private": True}, False, False, False),
+        ({"is_private": True}, True, True, False),
+        ({}, False, False, True),
+        ({}, False, True, True),
+        ({}, True, True, True),
+        ({}, True, False, False),
+        ({"allows_plain": True}, True, False, True),
     ],
 )
 def test_http_client_follows_only_the_redirects_that_its_policy_allows(
-    tmp_path: Path, policy: Redirects, from_tls: bool, to_tls: bool, is_followed: bool
+    tmp_path: Path, policy: dict[str, bool], from_tls: bool, to_tls: bool, is_followed: bool
 ) -> None:
     ca = Authority(tmp_path)
     certificate = ca.issue("server")
     with serve(certificate if from_tls else None) as source, serve(certificate if to_tls else None) as target:
         source.location = f"{target.url}/"
-        status = get(f"{source.url}/moved", policy, ca_pem=ca.certificate.read_text())
+        status = get(f"{source.url}/moved", ca_pem=ca.certificate.read_text(), **policy)
     assert (status, len(target.requests)) == ((200, 1) if is_followed else (307, 0))
 
 
-@pytest.mark.parametrize("policy", [Redirects.NO_DOWNGRADE, Redirects.ALWAYS])
-def test_http_client_drops_credentials_on_a_redirect_to_another_origin(policy: Redirects) -> None:
+def test_http_client_drops_credentials_on_a_redirect_to_another_origin() -> None:
     with serve() as source, serve() as target:
         source.location = f"{target.url}/"
-        assert get(f"{source.url}/moved", policy) == 200
+        assert get(f"{source.url}/moved") == 200
     ((_, headers),) = target.requests
     assert not CREDENTIALS.keys() & headers.keys()
     assert headers["Accept"] == "text/plain"
 
 
-def test_http_client_keeps_credentials_on_a_redirect_within_the_origin() -> None:
+@pytest.mark.parametrize("is_private", [False, True])
+def test_http_client_keeps_credentials_on_a_redirect_within_the_origin(is_private: bool) -> None:
     with serve() as server:
         server.location = "/new"
-        assert get(f"{server.url}/moved", Redirects.NO_DOWNGRADE) == 200
+        assert get(f"{server.url}/moved", is_private=is_private) == 200
     path, headers = server.requests[-1]
     assert path == "/new"
     assert CREDENTIALS.items() <= headers.items()
+
+
+def test_http_client_gives_up_on_a_redirect_loop() -> None:
+    with serve() as server:
+        server.location = "/moved"
+        assert get(f"{server.url}/moved") == 307
+    assert len(server.requests) == 10
 
 
 def test_http_client_trusts_a_private_ca_only_if_its_certificate_is_passed_in(tmp_path: Path) -> None:
