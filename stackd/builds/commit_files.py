@@ -15,7 +15,7 @@ from stackd.builds.folder import CONTEXT, DOCKERFILE, ContextFile
 from stackd.gitops.builds.docker_ignore import ignore_patterns, is_ignored
 from stackd.gitops.git.mirror import FILES, MAX_BLOB_BYTES, SUBMODULE
 from stackd.gitops.trees.git_tree import GitTree
-from stackd.gitops.trees.placeholders import LFS_POINTER
+from stackd.spec.yaml.decoding import LFS_POINTER
 
 _IGNORE_FILE = ".dockerignore"
 _MAX_POINTER_BYTES = 1024

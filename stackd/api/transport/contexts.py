@@ -12,6 +12,7 @@ The context of a user who logs in with OIDC tokens has no certificate and no key
 from __future__ import annotations
 
 import base64
+import json
 import os
 import stat
 import sys
@@ -137,7 +138,7 @@ def read_context(path: Path) -> Context:
 
 def parse_context(data: bytes, origin: str) -> Context:
     """Decode the content of a context file, or a user token. Raises StackdError("cli.context.damaged")."""
-    if is_token(text := data.decode("utf-8-sig", errors="replace").strip()):
+    if is_token(text := data.decode(json.detect_encoding(data), errors="replace").strip()):
         return _decode_token(text)
     try:
         return _validate_context(_decode(text), origin)

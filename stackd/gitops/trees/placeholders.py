@@ -6,8 +6,7 @@ Deploying such a file as a config would give the application the placeholder ins
 from __future__ import annotations
 
 from stackd.base.errors import StackdError
-
-LFS_POINTER = b"version https://git-lfs.github.com/spec/"
+from stackd.spec.yaml.decoding import LFS_POINTER
 
 _KINDS = (
     (

@@ -18,6 +18,7 @@ from stackd.spec.load import parse
 from stackd.spec.nodes import plain
 from stackd.spec.routing.traefik_middlewares import labels_of_configuration, middlewares_in
 from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.decoding import text_of
 from stackd.util.input_files import read_path
 
 _OPTIONS = (
@@ -77,7 +78,7 @@ def _parse_file(file: str) -> Any:
     try:
         data = read_path(file)
         if file.lower().endswith(".toml"):
-            return tomllib.loads(data.decode("utf-8-sig"))
+            return tomllib.loads(text_of(data))
     except (OSError, ValueError) as error:
         raise StackdError("cluster.setting", f"cannot read {file}: {getattr(error, 'strerror', error)}") from error
     problems = Problems()

@@ -36,6 +36,7 @@ from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted import is_encrypted
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.syntax.shorthand import stack_name
+from stackd.spec.yaml.decoding import text_of
 
 _GIT_IGNORE = ".gitignore"
 
@@ -71,7 +72,7 @@ class Draft:
             if is_encrypted(data):
                 yield from _encrypted_diff(path, data)
                 continue
-            after = data.decode("utf-8-sig", errors="replace").splitlines()
+            after = text_of(data, "replace").splitlines()
             yield from difflib.unified_diff(self.base.text(path).splitlines(), after, path, path, n=1, lineterm="")
 
 

@@ -22,6 +22,7 @@ from stackd.cli.render.formats import document, format_details, table
 from stackd.cli.wait.urls import print_warnings
 from stackd.engine.state.model.cluster_file import RECOVERY
 from stackd.spec.named_environment import HOST_VARIABLE
+from stackd.spec.yaml.decoding import text_of
 
 
 @click.command(
@@ -81,7 +82,7 @@ def _request(name: str, token_file: str | None, no_registries: bool, **settings:
             raise click.UsageError("--no-registries cannot be combined with --registry")
         request = replace(request, registries=())
     if token_file is not None:
-        token = read_file_or_stdin(token_file).decode("utf-8-sig", errors="replace").strip()
+        token = text_of(read_file_or_stdin(token_file), "replace").strip()
         if not (token and token.isascii() and token.isprintable()):
             raise click.BadParameter("the file must have the token on one line", param_hint="--token-file")
         request = replace(request, token=token)
