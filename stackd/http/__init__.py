@@ -9,5 +9,6 @@
   server         listeners and the connection lifecycle
   client         minimal asynchronous HTTP client
 
-This package knows nothing about the content served or about authorization.
+This package knows nothing about the content served or about authorization. It exists because Docker's streams need
+half-closed TLS connections, which asyncio's TLS, and so aiohttp, lacks.
 """

@@ -1,5 +1,5 @@
 """zstd decompression through libzstd, which Debian's base packages already require. Python has built-in support only from
-3.14.
+3.14, and the unpacker runs without site packages, so it can't import a backport.
 """
 
 from __future__ import annotations

@@ -9,7 +9,8 @@ Invariants: records are written immediately and are durable after the next `sync
 between the two. After a failed write, the file is truncated to where that write began. After a failed sync, the log rejects
 every operation until the process restarts.
 
-The log is not thread-safe, and keeps no entries in memory.
+The log is not thread-safe, and keeps no entries in memory. SQLite could do its job, but this is a stored format that every
+later release must read anyway.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Versions, in the order of Semantic Versioning 2.0.0, and the conditions of a range. No I/O."""
+"""Versions, in the order of Semantic Versioning 2.0.0, and the conditions of a range. No I/O.
+
+The library semver is not used, because it refuses tags such as `2024.01.05` and `1.2.3.4`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads and writes SOPS-encrypted files without the `sops` program.
+"""Reads and writes SOPS-encrypted files without the `sops` program, which every node and laptop would otherwise need.
 
 A SOPS file keeps its format: keys stay readable, each value is encrypted separately with the file's data key, and the `sops`
 metadata section lists the recipients of that key. This package never regenerates a file. It replaces values in place, so

@@ -7,6 +7,8 @@
 
 Values are interpolated, except in single quotes. The outer environment takes precedence over earlier lines. Files listed under
 `env_file` have this syntax only on request; by default their values are literal (`environment.py`).
+
+python-dotenv is not used, because it reads `$B`, `A: 1` and `${B:?x}` differently from Compose.
 """
 
 from __future__ import annotations
