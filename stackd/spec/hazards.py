@@ -18,8 +18,10 @@ class Hazard(Record):
     - `subject`: what it is about, such as a variable, a folder or a host name.
     - `choices`: the ways to settle it, each one line of a file or one option.
     - `key`: its place in the stack file, such as `services.web.ports`, or "" for the whole stack.
+    - `items`: the items of the list at `key` that have it, or the full name of the network, volume, config or secret there.
 
-    Its texts are stored and shown to every user, so they never contain a variable's value.
+    Its texts are stored and shown to every user, so they never contain a variable's value. `items` may, and
+    isn't stored.
     """
 
     code: str
@@ -27,6 +29,7 @@ class Hazard(Record):
     message: str
     choices: tuple[str, ...]
     key: str = ""
+    items: tuple[str, ...] = ()
 
     @property
     def identity(self) -> tuple[str, str, str]:

@@ -56,7 +56,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     - `as_written`: don't resolve image tags to digests. `refreshes_images`: resolve all, even pinned ones.
     - `follows_tags`: resolve the tags of unchanged services too, unless they are pinned.
     - `accepted_variables`: those that services with data may take from an encrypted file that an earlier release ignored.
-    - `file_hazards`: the hazards that the loader has found, by stack.
+    - `file_hazards`: the hazards that the loader has found, by stack. None if the client doesn't look for them.
     - `abandoned_volumes`: the volumes and host folders with data that empty ones may replace.
     - `allows_older_commit`: a stack's commit may be an ancestor of the deployed one.
     - `homes`: the nodes that already have the volumes' data.
@@ -95,7 +95,7 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     """Each stack whose `revert_group` isn't `all`, with that value."""
     follows_tags: bool = False
     accepted_variables: tuple[str, ...] = ()
-    file_hazards: dict[str, tuple[Hazard, ...]] = msgspec.field(default_factory=dict)
+    file_hazards: dict[str, tuple[Hazard, ...]] | None = None
     abandoned_volumes: tuple[str, ...] = ()
     allows_older_commit: bool = False
     needs: tuple[tuple[str, str], ...] | None = None
@@ -136,7 +136,7 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     origins: tuple[StackOrigin, ...] = ()
     follows_tags: bool = False
     accepted_variables: tuple[str, ...] = ()
-    file_hazards: dict[str, tuple[Hazard, ...]] = msgspec.field(default_factory=dict)
+    file_hazards: dict[str, tuple[Hazard, ...]] | None = None
     abandoned_volumes: tuple[str, ...] = ()
     allows_older_commit: bool = False
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import functools
 import typing
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -68,6 +68,19 @@ def file_key(field: str) -> str:
         if head in _SECTIONS:
             return ".".join((_SECTIONS[head], *map(leaf_key, rest)))
     return ".".join(map(leaf_key, field.removeprefix("container.").split(".")))
+
+
+@functools.cache
+def all_file_keys() -> frozenset[str]:
+    """Return every key under which a change of a service can be reported."""
+    return frozenset(file_key(field) for kind in (TaskSpec, ServiceSettings) for field in _field_paths(kind))
+
+
+def _field_paths(kind: Any) -> Iterator[str]:
+    for name, declared in _fields_of(kind).items():
+        options = () if typing.get_origin(declared) is tuple else (declared, *typing.get_args(declared))
+        inner = [f"{name}.{path}" for option in options for path in _field_paths(option)]
+        yield from inner or (name,)
 
 
 def leaf_key(name: str) -> str:

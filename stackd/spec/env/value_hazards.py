@@ -6,6 +6,7 @@ Only what reaches the stack counts: not a value that a later file replaces, an i
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -15,9 +16,10 @@ from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import StackDocument
 from stackd.spec.env.interpolate import UNSET
 from stackd.spec.hazards import Hazard
+from stackd.spec.names import file_object_name, name_of, network_name
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence
 
-_NAMED_ITEMS = ("environment", "labels", "args")
+_NAMED_ITEMS = ("environment", "labels", "args", "annotations", "sysctls")
 """The lists of NAME=VALUE, which are the short syntax for a mapping."""
 
 _REPLACED_LISTS = ("command", "entrypoint", "test")
@@ -26,7 +28,9 @@ _REPLACED_LISTS = ("command", "entrypoint", "test")
 _Found = dict[str, list[Hazard]]
 
 
-def value_hazards(document: StackDocument, sources: SourceMap, problems: Problems, *, builds: bool) -> tuple[Hazard, ...]:
+def value_hazards(
+    stack: str, document: StackDocument, sources: SourceMap, problems: Problems, *, builds: bool
+) -> tuple[Hazard, ...]:
     """Return the hazards of a loaded stack's values, one for each key. `builds` is True if its images are going to be built."""
     warnings = problems.warnings()
     hints = {warning.subject: warning.hint for warning in warnings if warning.code == UNSET}
@@ -43,10 +47,23 @@ def value_hazards(document: StackDocument, sources: SourceMap, problems: Problem
             continue
         for hazard in found:
             hazard = replace(hazard, key=key)
+            earlier = hazards.get(hazard.identity, hazard)
+            items = _object_names(stack, document, key) or (*earlier.items, *hazard.items)
+            hazard = replace(hazard, items=tuple(dict.fromkeys(items)))
             if not hazard.choices:  # the warning has the advice that fits this stack's files
                 hazard = replace(hazard, choices=tuple((hints.get(hazard.subject) or "set it").split("; ")))
             hazards[hazard.identity] = hazard
     return tuple(hazards.values())
+
+
+def _object_names(stack: str, document: StackDocument, key: str) -> list[str]:
+    """Return the full name of the network, volume, config or secret that a key belongs to, if any."""
+    section = key.partition(".")[0]
+    full_name = {"networks": network_name, "volumes": name_of, "configs": file_object_name, "secrets": file_object_name}
+    if section not in full_name:
+        return []
+    objects = getattr(document, section).items()
+    return [full_name[section](stack, name, item) for name, item in objects if _is_within(key, f"{section}.{name}")]
 
 
 def _in_env_files(document: StackDocument, problems: Problems) -> Iterator[tuple[str, tuple[Hazard, ...]]]:
@@ -69,7 +86,8 @@ def _collect(node: Node, key: str, found: _Found) -> None:
         case Scalar():
             found.pop(key, None)
             if node.hazards:
-                found[key] = list(node.hazards)
+                words = _interpolated_words(node) if key.endswith((".command", ".entrypoint")) else ()
+                found[key] = [replace(hazard, items=words) for hazard in node.hazards]
         case Mapping():
             for name in node.marked:
                 for replaced in [path for path in found if _is_within(path, _child(key, name))]:
@@ -89,7 +107,22 @@ def _collect_items(items: Sequence, key: str, found: _Found) -> None:
         if last in _NAMED_ITEMS and isinstance(item, Scalar):
             _collect(item, _child(key, str(item.value).partition("=")[0]), found)
         elif hazards := list(_hazards_below(item)):
-            found.setdefault(key, []).extend(hazards)
+            found.setdefault(key, []).extend(replace(hazard, items=_names_of(item)) for hazard in hazards)
+
+
+def _names_of(item: Node) -> tuple[str, ...]:
+    """Return the text of a list's item, or its target if it has the long syntax."""
+    if isinstance(item, Mapping) and "target" in item.entries:
+        item = item.entries["target"].value
+    return (str(item.value),) if isinstance(item, Scalar) else ()
+
+
+def _interpolated_words(command: Scalar) -> tuple[str, ...]:
+    try:
+        written = shlex.split(command.written)
+        return tuple(word for word in shlex.split(str(command.value)) if word not in written)
+    except ValueError:  # a variable brings a quote, or a later file replaces the command
+        return ()
 
 
 def _hazards_below(node: Node) -> Iterator[Hazard]:

@@ -8,6 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
+from stackd.api.control.service import APPLY, ApplyRequest
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
@@ -102,6 +103,21 @@ def test_value_that_equals_the_deployed_one_passes_and_is_then_a_problem(run):
         ("healthcheck: {test: 'ping one'}", "healthcheck: {test: 'ping ${PASSWORD}'}", True),
         ("x-stackd: {route: 'a.example.com:80'}", "x-stackd: {route: 'a${PASSWORD}.example.org:80'}", True),
         ("ports: ['8080:80']", "ports: ['80${PASSWORD}:80']", True),
+        ("ports: ['80${PASSWORD}:80']", "ports: ['80${PASSWORD}:80', '443:443']", False),
+        ("command: [run, '${PASSWORD}', -w2]", "command: [run, -v, '${PASSWORD}', -w4]", False),
+        ("command: [run, one]", "command: [run, '${PASSWORD}', -v]", True),
+        ("command: [run, '${PASSWORD}']", "command: [run, '${PASSWORD}', '-p${PASSWORD}']", True),
+        ("command: 'run -p${PASSWORD} -w2'", "command: 'run -p${PASSWORD} -w4'", False),
+        ("command: 'run -w2'", "command: 'run -w2 -p${PASSWORD}'", True),
+        ("command: 'run ${PASSWORD}'", "command: 'run ${PASSWORD} -v'", False),
+        ("command: 'run one'", "command: 'run ${PASSWORD} -v'", True),
+        ("volumes: ['/srv/a${PASSWORD}:/a:ro']", "volumes: ['/srv/b:/b:ro', '/srv/a${PASSWORD}:/a:ro']", False),
+        ("volumes: ['/srv/a1:/a:ro']", "volumes: [{type: bind, source: '/srv/a${PASSWORD}', target: /a}]", True),
+        ("sysctls: ['net.a=1${PASSWORD}']", "sysctls: ['net.a=1${PASSWORD}', net.b=1]", False),
+        ("logging: {options: {token: one}}", "logging: {options: {token: '${PASSWORD}'}}", True),
+        ("logging: {options: {token: '${PASSWORD}'}}", "logging: {options: {token: '${PASSWORD}', tag: web}}", False),
+        ("mem_limit: 512m", "mem_limit: '51${PASSWORD}m'", True),
+        ("container_name: 'web${PASSWORD}'", "container_name: 'web${PASSWORD}', user: app", False),
     ],
 )
 def test_stack_that_was_deployed_without_the_gate_is_compared_by_value(run, keys, changed, stops):
@@ -109,6 +125,76 @@ def test_stack_that_was_deployed_without_the_gate_is_compared_by_value(run, keys
         await manager.apply(load(shop(keys=keys), files={}, environment={}).spec)
         command = await run(manager, "apply", "--detach", text=shop("web:2", changed))
         assert (command.exit_code != 0, running(manager).image) == (stops, "web:1" if stops else "web:2"), command.output
+
+    play(story)
+
+
+SECRETS = "secrets: {a: {content: '%s'}, b: {content: '%s'}}"
+
+
+@pytest.mark.parametrize(
+    ("keys", "rest", "changed_keys", "changed_rest", "stops"),
+    [
+        ("secrets: [a, b]", SECRETS % ("x${U}", "1"), "secrets: [a, b]", SECRETS % ("x${U}", "2"), False),
+        ("secrets: [a, b]", SECRETS % ("x1", "1"), "secrets: [a, b]", SECRETS % ("x${U}", "1"), True),
+        (
+            "secrets: [{source: a, mode: 400}]",
+            SECRETS % ("1", "1"),
+            "secrets: [b, {source: a, mode: 400}]",
+            SECRETS % ("2", "1"),
+            False,
+        ),
+        ("secrets: [a]", SECRETS % ("1", "1"), "secrets: [{source: a, mode: 400}]", SECRETS % ("1", "1"), True),
+        ("networks: [a]", "networks: {a: {name: 'a${U}'}}", "networks: [a, b]", "networks: {a: {name: 'a${U}'}, b: }", False),
+        ("networks: [a]", "networks: {a: {name: a1}}", "networks: [a]", "networks: {a: {name: 'a${U}'}}", True),
+        (
+            "volumes: ['db:/a']",
+            "volumes: {db: {name: 'data${U}'}}",
+            "volumes: ['db:/a', 'up:/b']",
+            "volumes: {db: {name: 'data${U}'}, up: }",
+            False,
+        ),
+        ("volumes: ['db:/a']", "volumes: {db: }", "volumes: ['db:/a']", "volumes: {db: {driver_opts: {o: 'addr=${U}'}}}", True),
+    ],
+)
+def test_only_the_object_with_the_hazard_is_compared(run, keys, rest, changed_keys, changed_rest, stops):
+    async def story(manager):
+        await manager.apply(load(shop(keys=keys, rest=rest), files={}, environment={}).spec)
+        command = await run(manager, "apply", "--detach", text=shop("web:2", changed_keys, changed_rest))
+        assert running(manager).image == ("web:1" if stops else "web:2"), command.output
+        assert ("error[spec." in command.output) == stops, command.output
+
+    play(story)
+
+
+def test_variable_that_is_lost_under_a_key_that_no_spec_has_stops(run):
+    async def story(manager):
+        keys = "container_name: 'web${PASSWORD}'"
+        await run(manager, "apply", "--detach", text=shop(keys=keys), dotenv="PASSWORD=one")
+        assert NOT_SET in (await run(manager, "apply", "--detach", text=shop("web:2", keys))).output
+        assert running(manager).image == "web:1"
+
+    play(story)
+
+
+def test_client_that_knows_no_hazards_leaves_no_record_that_the_stack_has_none(run):
+    async def story(manager):
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        stack = load(shop(), files={}, environment={}).spec
+        await manager.calls.call(APPLY, ApplyRequest(stacks=(stack,), files=("stack.yaml",)), ANN)
+        command = await run(manager, "apply", "--detach", text=shop("web:2", "command: [run, '${PASSWORD}', -v]"))
+        assert (command.exit_code, running(manager).image) == (0, "web:2"), command.output
+
+    play(story)
+
+
+def test_stored_hazard_has_no_value_of_another_variable(run):
+    async def story(manager):
+        text = shop(keys="command: [run, '${TOKEN}${PASSWORD}']")
+        await run(manager, "apply", "--detach", text=text, dotenv="TOKEN=hunter2\nPASSWORD=")
+        await run(manager, "apply", "--detach", text=text, dotenv="TOKEN=hunter2")
+        (hazard,) = manager.view.stacks.get("shop").file_hazards
+        assert "hunter2" not in repr(hazard)
 
     play(story)
 
