@@ -1,5 +1,5 @@
 """The orchestrator of jobs that run on a schedule or by hand (triggered jobs): it creates tasks only during a run, enforces the
-timeout, and records the result.
+timeout, and records the result (semantics 7.1).
 
 A run ends when it has nothing left to start and all its tasks have stopped. Runs are started in `admit.commands.services.runs`.
 """

@@ -270,7 +270,7 @@ class DesiredSpec:
         self._only_placement_differs: dict[SpecDigest, bool] = {}
 
     def is_up_to_date(self, task: Task) -> bool:
-        """Return True if the task needs no update (semantics 8.2).
+        """Return True if the task needs no update (semantics 8).
 
         It has the desired spec, or its spec differs only in placement and its node satisfies the new constraints.
         """

@@ -1,4 +1,4 @@
-"""Reconciliation of Raft membership with the desired roles of nodes (semantics 23).
+"""Reconciliation of Raft membership with the desired roles of nodes (semantics 14).
 
 - A promoted node gets a manager certificate, asks to be added (`Cluster.add`) and starts its member. It is a learner until it
   has caught up, and then a voter.

@@ -53,7 +53,7 @@ def blob_digest(data: bytes) -> BlobDigest:
 
 def without_placement(spec: TaskSpec) -> TaskSpec:
     """Return `spec` without its placement rules, for comparing task specs: if only those rules changed, a task whose node still
-    satisfies them is kept (semantics 8.2).
+    satisfies them is kept (semantics 8).
 
     A published port's host IP of 0.0.0.0 is cleared too, because earlier stackd versions stored it as no address. That
     difference takes effect only when the task is next replaced.

@@ -1,5 +1,5 @@
 """Admission and removal of one-off commands (`stackd run SERVICE COMMAND`), which run once with the settings of a service
-(design/services).
+(design/services, semantics 7.2).
 
 A one-off command is a triggered job whose only run starts when it is created. It is in its service's stack, but deployments
 don't see it (`View.services_of_stack`).
