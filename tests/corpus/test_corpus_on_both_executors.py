@@ -118,6 +118,7 @@ def all_settled(services: dict[str, object], names: set[str]) -> bool:
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.long
 def test_corpus_stacks_behave_the_same_on_docker_and_process_executors(tmp_path: Path) -> None:
     archive = tmp_path / "listen.tar"
     config = {"Entrypoint": ["/bin/sh", "-c", LISTEN], "Env": ["PATH=/bin"]}

@@ -23,6 +23,7 @@ def test_a_step_is_printed_as_it_was_written(text):
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.bug.name)
+@pytest.mark.long
 def test_the_search_finds_a_planted_bug_and_its_scenario_reproduces_it(mutant, monkeypatch):
     bug = mutant.bug
     with monkeypatch.context() as planted:

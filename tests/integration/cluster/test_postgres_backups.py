@@ -121,6 +121,7 @@ def acknowledged(cluster: Cluster, task: str) -> list[int]:
     return [int(number) for number in re.findall(r"wrote (\d+)", run_cli(cluster, "service", "logs", task))]
 
 
+@pytest.mark.long
 def test_postgres_data_survives_backup_restore_volume_move_and_node_loss(cluster: Cluster, tmp_path: Path) -> None:
     manager, container, process = cluster.nodes
     assert container.engine is not None

@@ -12,6 +12,7 @@ from tests.support.hosts.swarm_hosts import WEB, moved_file, sending_requests, s
 pytestmark = pytest.mark.needs("root", "net", "docker")
 
 
+@pytest.mark.long
 def test_stack_migrates_from_swarm_and_back_without_failed_requests(tmp_path: Path) -> None:
     file = tmp_path / "shop" / "stack.yaml"
     file.parent.mkdir()

@@ -56,6 +56,7 @@ def test_pip_install_from_an_sdist_includes_all_package_files_and_the_commit(
     assert run("git", "-C", repository, "status", "--porcelain") == ""
 
 
+@pytest.mark.long
 def test_installed_package_runs_the_demo(programs: Path, tmp_path: Path) -> None:
     port = free_port()
     demo = (programs / "python", "-m", "stackd.cli.demo", "--once", "--executor", "process", "--port", str(port))

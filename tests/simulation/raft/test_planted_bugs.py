@@ -13,6 +13,7 @@ SEEDS = 100
 
 
 @pytest.mark.parametrize("plant", planted_bugs.BUGS, ids=lambda plant: plant.__name__)
+@pytest.mark.long
 def test_raft_simulation_detects_each_injected_bug(
     plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
