@@ -8,9 +8,10 @@ import msgspec
 
 from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionRequest
 from stackd.api.control.plans import PLAN_SOURCE, CommandPlan, PlanSourceRequest
+from stackd.api.control.service import SYNC, SyncRequest
 from stackd.api.control.sources import APPROVE_SOURCE, ApproveSourceRequest
 from stackd.api.rpc.method import Unary
-from stackd.base.errors import Refused
+from stackd.base.errors import Refused, StackdError
 from stackd.web.cluster_client import ClusterClient
 
 
@@ -29,6 +30,12 @@ class ActionParams(msgspec.Struct, frozen=True, kw_only=True):
     """The digest of the plan that the user has seen."""
 
 
+class ApprovalPlan(CommandPlan, frozen=True, kw_only=True):
+    """The plan of `commit`, which is newer than the requested one if the source has moved on."""
+
+    commit: str
+
+
 ACTIONS = frozenset({"approve", *Action})
 
 
@@ -36,11 +43,25 @@ async def plan_action(cluster: ClusterClient, action: str, params: ActionParams)
     """Ask the cluster what one of `ACTIONS` would do. Raises StackdError, also if the action would be refused."""
     if action != "approve":
         return await cluster.call(PLAN_ACTION, _request(action, params))
-    plan = await cluster.call(PLAN_SOURCE, PlanSourceRequest(source=params.source, commit=params.commit))
+    try:
+        return await _plan_approval(cluster, params.source, params.commit)
+    except StackdError as error:
+        if error.code != "source.stale":
+            raise
+    # Only a commit that the source has polled can be approved.
+    status = await cluster.call(SYNC, SyncRequest(source=params.source, only_news=True))
+    awaited = next((source.awaits for source in status.sources if source.name == params.source), "")
+    if not awaited:
+        raise Refused("source.stale", f"source {params.source} has moved to another commit, which needs no approval")
+    return await _plan_approval(cluster, params.source, awaited)
+
+
+async def _plan_approval(cluster: ClusterClient, source: str, commit: str) -> ApprovalPlan:
+    plan = await cluster.call(PLAN_SOURCE, PlanSourceRequest(source=source, commit=commit, approves=True))
     if plan.refused:
         raise Refused("plan.refused", plan.refused, hint=plan.refused_hint or None)
     about = (f"{plan.commit.subject} ({plan.commit.author})", "") if plan.commit and plan.commit.subject else ()
-    return CommandPlan(lines=(*about, *(plan.outline or ("No changes.",))), digest=plan.digest)
+    return ApprovalPlan(lines=(*about, *(plan.outline or ("No changes.",))), digest=plan.digest, commit=commit)
 
 
 def action_call(action: str, params: ActionParams) -> tuple[Unary[Any, Any], Any]:

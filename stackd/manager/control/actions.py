@@ -55,6 +55,7 @@ from stackd.manager.sources.handlers.sources import check_may_resume
 from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.sources.plans.text import outline
 from stackd.redaction.plan_entries import describe_recorded
+from stackd.spec.syntax.durations import duration_text
 
 _SIGNS = {"create": "+", "remove": "-"}
 
@@ -126,7 +127,11 @@ class ActionHandlers:
             case _:
                 service = find_service(view, request.service)
                 commands = [_service_command(service.name, request, principal)]
-                return await self._plan_commands(Subject(stacks=(service.stack,)), commands)
+                plan, write = await self._plan_commands(Subject(stacks=(service.stack,)), commands)
+                if request.action is Action.SCALE and (delay := self._sources.healing_delay(service.stack)):
+                    line = f"self_heal undoes changes by hand in {service.stack} after {duration_text(delay)}"
+                    plan = replace(plan, lines=(*plan.lines, line))
+                return _Planned(plan, write)
 
     async def _plan_commands(self, subject: Subject, commands: Sequence[Input]) -> _Planned:
         commands = await with_local_builds(self._writer.view, self._tags, commands)

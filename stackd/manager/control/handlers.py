@@ -11,7 +11,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import CallerView
 from stackd.base.ids import NodeId
-from stackd.base.time import Instant
+from stackd.base.time import Duration, Instant
 from stackd.engine.admit.inputs import RemoveStack
 from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.store import View
@@ -43,6 +43,10 @@ class SourceControl(Protocol):
 
     def last_polls(self) -> Mapping[str, Instant]:
         """Return the time of this manager's last poll of each git or directory source."""
+        ...
+
+    def healing_delay(self, stack: str) -> Duration:
+        """Return the time after which `self_heal` undoes changes by hand in a stack, or 0 if it doesn't."""
         ...
 
     def sources_in_grace(self) -> list[str]:

@@ -254,6 +254,32 @@ def test_source_and_node_actions_do_what_their_plans_say(team):
     team.act(f"deployment/main/{waiting}", "Approve…", "Change the shop (Ann", lambda web: web and web.image == "app:6")
 
 
+def test_approve_shows_a_commit_that_the_source_has_not_polled_yet(team):
+    team.cli("source", "update", "main", "--approval", "manual")
+    team.push({"shop.yaml": stack_file("app:2")})
+    team.become("admin")
+    assert "stackd approve" not in team.plan("", "Approve…")
+    newer = team.repository.commit({"shop.yaml": stack_file("app:3")})
+    team.browser.press("Enter")
+    shown = team.browser.wait_for(f"This is now the plan of {newer[:7]}", 60)
+    assert "app:3" in shown
+    assert "stackd sync" not in shown
+    assert team.node.status().sources[0].awaits == newer
+    team.browser.press(" ")
+    team.browser.press("Tab")
+    team.confirm()
+    team.node.until(lambda services: "shop_web" in services and services["shop_web"].image == "app:3", "it is deployed")
+
+
+def test_scale_mentions_self_heal_where_it_applies(team):
+    team.cli("source", "update", "main", "--approval", "automatic")
+    for setting in ("10m", "off"):
+        team.push({".stackd.yaml": f"self_heal: {setting}", "shop.yaml": stack_file("app:3")})
+        team.become("admin")
+        plan = team.plan(WEB, "Scale…", typed="2")
+        assert ("self_heal undoes changes by hand in shop after 10m" in plan) == (setting == "10m")
+
+
 def test_limited_deployer_syncs_a_source_that_has_only_their_stacks(team):
     (team.repository.path / "blog.yaml").unlink(missing_ok=True)
     team.cli("source", "update", "main", "--approval", "automatic")

@@ -5,6 +5,9 @@ from __future__ import annotations
 import pytest
 
 from stackd.api.views import PlanView
+from stackd.engine.admit.inputs import ReportSource
+from stackd.engine.state.model import Source
+from stackd.engine.state.values import SourceKind
 from tests.integration.web.delivery_support import a_cluster
 from tests.support.fakes.dashboard_cluster import running_dashboard
 
@@ -45,8 +48,32 @@ def test_scale_plans_nothing_for_a_field_that_is_empty_or_no_whole_number(browse
         browser.open(server.link(), "Applications")
         browser.visit("stack/shop/shop_web", "Placement")
         browser.activate("Scale…")
-        for typed in ("", "1.5"):
+        for typed in ("", "1.5", "-1", "1e30"):
             browser.run(f"document.activeElement.value = '{typed}'; document.activeElement.dispatchEvent(new Event('input'))")
-            browser.wait_for(browser.run("document.activeElement.validationMessage"))
+            assert "shop_web=REPLICAS" in browser.wait_for("Enter a whole number")
             assert browser.run("document.querySelector('dialog [type=submit]').ariaDisabled") == "true"
         assert sum("plan/scale" in url for url in browser.requested_urls) == 1
+
+
+def test_approve_shows_the_plan_of_a_newer_commit_and_waits_until_that_is_read(browser):
+    def push(commit):
+        server.plan = PlanView(base_version=1, changes=True, services=(), prune=(), digest=commit, outline=(f"~ {commit}",))
+        server.apply_change(lambda cluster: cluster.submit(ReportSource(name="main", seen=commit)))
+
+    cluster = a_cluster(1)
+    cluster.put(Source(name="main", kind=SourceKind.GIT, location="x", needs_approval=True))
+    first, second = "a" * 40, "b" * 40
+    with running_dashboard(cluster) as server:
+        push(first)
+        browser.open(server.link(), "Applications")
+        browser.activate("Approve…")
+        browser.wait_for(f"~ {first}")
+        browser.press("Enter", is_held=True)
+        push(second)
+        assert "A newer commit has arrived" in browser.wait_for(f"~ {second}")
+        browser.press("Enter")
+        browser.run("document.querySelector('dialog [type=submit]').click()")
+        browser.press(" ")
+        browser.activate("Approve")
+        browser.wait_for("the plan is stale")
+        assert [(approval.commit, approval.plan) for approval in server.approvals] == [(second, second)]

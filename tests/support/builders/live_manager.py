@@ -22,7 +22,7 @@ from stackd.api.rpc.router import RpcRouter
 from stackd.api.views import PlanView
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId, TaskId
-from stackd.base.time import Instant
+from stackd.base.time import Duration, Instant
 from stackd.engine.admit.inputs import DeployCommit, Input, RegisterNode, Reply, ReportTasks
 from stackd.engine.admit.precondition import Precondition
 from stackd.engine.slots.health import ServiceHealth, service_health
@@ -90,6 +90,9 @@ class MemorySources:
 
     def last_polls(self) -> dict[str, Instant]:
         return dict(self.polls)
+
+    def healing_delay(self, stack: str) -> Duration:
+        return Duration(0)
 
     def sources_in_grace(self) -> list[str]:
         return []

@@ -88,9 +88,9 @@ class Browser:
             else:
                 self._call("Page.reload")
 
-    def new_tab(self) -> None:
-        """Open an empty tab in front of the others, and act on it from now on."""
-        self.switch_to(self._call("Target.createTarget", url="about:blank")["targetId"])
+    def new_tab(self, *, in_window: bool = False) -> None:
+        """Open an empty tab in front of the others, or in its own window beside them, and act on it from now on."""
+        self.switch_to(self._call("Target.createTarget", url="about:blank", newWindow=in_window)["targetId"])
 
     def switch_to(self, tab: str, *, in_front: bool = True) -> None:
         self.tab, self._session = tab, ""
@@ -143,11 +143,11 @@ class Browser:
     def resize(self, width: int, height: int = 900) -> None:
         self._call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
 
-    def press(self, key: str, *, control: bool = False) -> None:
-        text = {"Enter": "\r"}.get(key)
+    def press(self, key: str, *, control: bool = False, is_held: bool = False) -> None:
+        text = {"Enter": "\r", " ": " "}.get(key)
         code = {"Enter": 13, "Escape": 27, "Tab": 9, "ArrowDown": 40}.get(key, ord(key[0].upper()))
         about = {"key": key, "windowsVirtualKeyCode": code, "modifiers": 2 if control else 0}
-        self._call("Input.dispatchKeyEvent", type="keyDown", **about, **({"text": text} if text else {}))
+        self._call("Input.dispatchKeyEvent", type="keyDown", autoRepeat=is_held, **about, **({"text": text} if text else {}))
         self._call("Input.dispatchKeyEvent", type="keyUp", **about)
 
     def activate(self, label: str) -> None:

@@ -50,7 +50,10 @@ class Dashboard:
         self.manager, self.source, self.caller = manager, PlannedSource(manager), ANN
         self.params = ActionParams(service="shop_web", source="main", node="host1", value=3)
         sources = SimpleNamespace(
-            sync_now=lambda _name, insist, **options: self.source.sync(**options), last_polls=dict, sources_in_grace=set
+            sync_now=lambda _name, insist, **options: self.source.sync(**options),
+            last_polls=dict,
+            sources_in_grace=set,
+            healing_delay=lambda _stack: 0,
         )
         identity = ManagerIdentity(node_id=NODE, version="1", data_dir="", pid=1)
         unused = dict.fromkeys(("session_of", "node_idle", "stop"))

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.base.errors import NotFound, Refused, StackdError, Unavailable
-from stackd.base.time import SECOND, Clock, Instant
+from stackd.base.time import SECOND, Clock, Duration, Instant
 from stackd.engine.admit.inputs import SuspendSource
 from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.host_policy import EVERYTHING
@@ -26,6 +26,7 @@ from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.options import Reread, SyncOptions
+from stackd.manager.sources.watching.self_healing import healing_delay
 from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.util.retry import wait_event
 
@@ -135,6 +136,17 @@ class SyncController(ABC):
     def last_polls(self) -> Mapping[str, Instant]:
         """Return the time at which each source was last polled."""
         return {name: poller.watcher.polled_at for name, poller in self._pollers.items() if poller.watcher.polled_at}
+
+    def healing_delay(self, stack: str) -> Duration:
+        """Return the time after which `self_heal` undoes changes by hand in a stack, or 0 if it doesn't."""
+        view = self._writer.view
+        row = view.stacks.get(stack)
+        if row is None or (source := view.sources.get(row.owner.source)) is None:
+            return Duration(0)
+        poller = self._pollers.get(source.name)
+        if poller is None or poller.watcher.snapshot is None:
+            return Duration(0)
+        return healing_delay(source, row, poller.watcher.snapshot)
 
     def sources_in_grace(self) -> list[str]:
         """Return the directory sources that hold changes back until a grace period ends."""

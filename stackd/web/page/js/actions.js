@@ -3,10 +3,11 @@
 import { h, patch } from './dom.js';
 import { planDetails } from './forecasts.js';
 import { post } from './requests.js';
-import { clusterName, state } from './store.js';
+import { clusterName, state, updates } from './store.js';
 import { shortHash } from './format.js';
 
 const RANK = { viewer: 0, deployer: 1, admin: 2 };
+const MAX_REPLICAS = 100_000;
 
 const ACTIONS = {
   sync: {
@@ -29,6 +30,7 @@ const ACTIONS = {
     cli: ({ source, commit }) => `stackd approve ${source} ${shortHash(commit ?? '')}`,
     title: ({ source, commit }) => `Deploy ${shortHash(commit ?? '')} to ${source}?`,
     note: 'The changes are deployed as soon as their deployment windows allow.',
+    awaited: ({ source }) => state.sources.get(source)?.awaits ?? '',
   },
   follow: {
     label: 'Resume source…',
@@ -51,10 +53,11 @@ const ACTIONS = {
     note: 'Each changed stack stays at that revision until its definition changes in its source.',
   },
   release: {
-    label: 'Deploy this release',
+    label: 'Roll back',
     role: 'deployer',
     cli: ({ stack, id }) => `stackd rollback ${stack}${id ? ` --to ${id}` : ''}`,
-    title: ({ stack, id }) => `Return ${stack} to ${id ? `release ${id}` : 'its last working release'}?`,
+    title: ({ stack, id, isRetry }) =>
+      isRetry ? `Retry release ${id} of ${stack}?` : `Roll ${stack} back to ${id ? `release ${id}` : 'its last working release'}?`,
     note: 'The data in volumes is not rolled back.',
   },
   restart: {
@@ -85,7 +88,7 @@ const ACTIONS = {
   scale: {
     label: 'Scale…',
     role: 'deployer',
-    cli: ({ service }, value) => `stackd service scale ${service}=${value} --override`,
+    cli: ({ service }, value) => `stackd service scale ${service}=${value ?? 'REPLICAS'} --override`,
     title: ({ service }) => `Scale ${service}`,
     value: ({ service }) => state.services.get(service).replicas,
   },
@@ -134,71 +137,103 @@ export function actionButton(name, params, label = ACTIONS[name].label) {
   );
 }
 
+/** Render the field for a number of replicas. `onChange` gets undefined for anything else. */
+const replicasField = (initial, onChange) =>
+  h(
+    'label.number',
+    { key: 'value' },
+    'Replicas ',
+    h('input', {
+      type: 'number',
+      required: true,
+      min: 0,
+      max: MAX_REPLICAS,
+      value: initial,
+      oninput: ({ target }) => onChange(target.validity.valid ? target.valueAsNumber : undefined),
+    }),
+  );
+
+/** Render the box that unlocks a plan that has replaced another, so that a click meant for the old one approves nothing. */
+const reviewField = (commit, onChange) =>
+  h(
+    'div',
+    { key: commit },
+    h('p', { role: 'alert' }, `A newer commit has arrived. This is now the plan of ${shortHash(commit)}.`),
+    h('label', {}, h('input', { type: 'checkbox', onchange: ({ target }) => onChange(target.checked) }), ' I have read the new plan'),
+  );
+
 function confirmAction(name, params) {
   const action = ACTIONS[name],
-    dialog = document.getElementById('dialog');
-  let value = action.value?.(params),
+    dialog = document.getElementById('dialog'),
+    initial = action.value?.(params);
+  let value = initial,
+    awaited = action.awaited?.(params),
     plan,
     error,
+    isReplaced = false,
+    isReviewed = true,
     isSending = false,
     requests = 0;
   const key = Symbol(name),
-    isShown = () => dialog.shown[0].key === key,
-    canSend = () => plan && !isSending && !plan.error,
-    body = () => ({ ...params, commit: params.id ?? params.commit, value: value == null ? undefined : Number(value) });
+    isShown = () => dialog.open && dialog.shown[0].key === key,
+    canSend = () => plan && !isSending && !plan.error && isReviewed,
+    body = () => ({ ...params, commit: params.id ?? params.commit, value });
+  const setValue = (number) => {
+    value = number;
+    loadPlan(number === undefined && `Enter a whole number from 0 to ${MAX_REPLICAS}.`);
+  };
+  const setReviewed = (isChecked) => {
+    isReviewed = isChecked;
+    show();
+  };
   const show = () =>
     patch(
       dialog,
       h(
         'form',
-        { key, method: 'dialog', onsubmit: send },
+        // A key that is held down would confirm each plan as it arrives.
+        { key, method: 'dialog', onsubmit: send, onkeydown: (event) => !(event.repeat && event.key === 'Enter') },
         h('div.bar', {}, h('h2', { id: 'dialog-title' }, action.title(params)), h('span.muted', {}, 'Cluster ', h('b', {}, clusterName()))),
-        action.value &&
-          h(
-            'label.number',
-            { key: 'value' },
-            'Replicas ',
-            h('input', {
-              type: 'number',
-              required: true,
-              min: 0,
-              max: 1000,
-              value,
-              oninput: (event) => {
-                value = event.target.value;
-                loadPlan(event.target.validationMessage);
-              },
-            }),
-          ),
+        action.value && replicasField(initial, setValue),
         h('div.description', { key: 'plan', 'aria-live': 'polite' }, planDetails(plan), action.note && h('p', {}, action.note)),
         h('p.muted', { key: 'cli' }, 'CLI equivalent: ', h('code', {}, action.cli(params, value))),
         h(
           'footer',
           { key: 'footer' },
           error && h('p.error-message', { key: 'error', role: 'alert' }, error),
+          isReplaced && plan && !plan.error && reviewField(params.commit, setReviewed),
           h(
             'p.actions',
             { key: 'buttons' },
             h(
               'button' + (action.danger ? '.danger' : '.strong'),
               { type: 'submit', 'aria-disabled': canSend() ? null : 'true' },
-              action.label.replace('…', ''),
+              params.isRetry ? 'Retry' : action.label.replace('…', ''),
             ),
             h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel'),
           ),
         ),
       ),
     );
-  const loadPlan = async (fieldError) => {
+  const loadPlan = async (fieldError, commit = body().commit) => {
     const request = ++requests;
     plan = fieldError ? { error: fieldError } : undefined;
     show();
     if (fieldError) return;
-    const found = await post('plan/' + name, body());
+    const found = await post('plan/' + name, { ...body(), commit });
     if (request !== requests || !isShown()) return;
     plan = found;
     if (error === plan.error) error = undefined;
+    if (plan.commit && plan.commit !== params.commit) {
+      params = { ...params, commit: plan.commit };
+      isReplaced = true;
+      error = undefined;
+    }
+    isReviewed = !isReplaced;
     show();
+    if (!isReplaced) return;
+    dialog.querySelector('[type=checkbox]')?.focus();
+    dialog.scrollTop = 0;
   };
   const send = async (event) => {
     event.preventDefault();
@@ -212,6 +247,13 @@ function confirmAction(name, params) {
     if (!error) dialog.close();
     else loadPlan(); // it has changed or, after a lost response, shows whether the action is still needed
   };
+  const followAwaited = () => {
+    if (!isShown()) return updates.removeEventListener('change', followAwaited);
+    if (isSending || awaited === action.awaited(params)) return;
+    awaited = action.awaited(params);
+    if (awaited !== params.commit || !plan?.lines) loadPlan(!awaited && 'No commit waits for an approval any more.', awaited);
+  };
+  if (action.awaited) updates.addEventListener('change', followAwaited);
   loadPlan();
   dialog.showModal();
 }

@@ -4,13 +4,22 @@ import { h, patch } from './dom.js';
 import { ago, withCode, withImageLabels } from './format.js';
 import { get } from './requests.js';
 
+/** The commands that the cluster advises, and the buttons that do the same. */
+const BUTTONS = [
+  [/run `stackd approve [^\s`]+`/g, 'Approve…'],
+  [/run `stackd sync [^\s`]+ --approve-prune`/g, 'Remove stacks…'],
+  [/run `stackd source resume [^\s`]+`(?= to resume)/g, 'Resume source…'],
+];
+
+const withButtons = (text) => BUTTONS.reduce((result, [command, label]) => result.replace(command, `use "${label}" in the overview`), text);
+
 const pending = (found) =>
-  !found ? h('p.muted', {}, 'Planning…') : found.error && [h('p.error-message', {}, withCode(found.error)), found.hint && h('p', {}, withCode(found.hint))];
+  !found ? h('p.muted', {}, 'Planning…') : found.error && [h('p.error-message', {}, withCode(found.error)), found.hint && h('p', {}, withCode(withButtons(found.hint)))];
 
 /** Render the lines of a plan as the server wrote them. A line that wraps keeps its indentation. */
 export const planDetails = (plan) =>
   pending(plan) ||
-  h('pre.evidence.plan', {}, plan.lines.map((line) => h('span', { style: { '--indent': line.search(/\S|$/) + 2 } }, withImageLabels(line) + '\n')));
+  h('pre.evidence.plan', {}, plan.lines.map((line) => h('span', { style: { '--indent': line.search(/\S|$/) + 2 } }, withImageLabels(withButtons(line)) + '\n')));
 
 const lossDetails = (loss) =>
   pending(loss) ||

@@ -39,7 +39,7 @@ function origin(release) {
 }
 
 const returnButton = (stack, { number, is_held: isRetry }) =>
-  actionButton('release', { stack: stack.name, id: String(number) }, isRetry ? `Retry ${number}…` : `Roll back to ${number}…`);
+  actionButton('release', { stack: stack.name, id: String(number), isRetry }, isRetry ? `Retry ${number}…` : `Roll back to ${number}…`);
 
 /** Return a release's images, beginning with those that the release `before` it didn't have. */
 function changedFirst(release, before) {

@@ -25,6 +25,9 @@ export const tasksByNode = new Map();
 /** The label of each built image, which names its commit. */
 export const imageLabels = new Map();
 
+/** Fires 'change' after each message, for what isn't rendered as part of a view. */
+export const updates = new EventTarget();
+
 export const now = () => Date.now();
 export const csrf = () => state.me.csrf ?? '';
 export const cluster = () => [...state.clusters.values()][0] ?? {};
@@ -46,6 +49,7 @@ export function connect(changed) {
     else if (state.lastUpdate) state.live = 'live';
     else return; // only the user's identity has arrived so far
     changed();
+    updates.dispatchEvent(new Event('change'));
   });
 }
 

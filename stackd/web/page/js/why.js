@@ -23,7 +23,9 @@ async function open(name) {
     );
   show(h('p', {}, 'Loading…'));
   dialog.showModal();
-  const found = await get('why', { name });
+  const form = dialog.firstChild,
+    found = await get('why', { name });
+  if (dialog.firstChild !== form) return; // another dialog has been opened meanwhile
   if (found.error) return show(h('p.error-message', { role: 'alert' }, found.error));
   show(h('p', {}, withCode(found.sentence)), found.waiting.map(waiting), steps(found.steps));
 }
