@@ -17,7 +17,8 @@ def shared_browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser
     with loopback_host() as host, pytest.MonkeyPatch.context() as patch:
         start = DashboardServer.start
         patch.setattr(DashboardServer, "start", lambda server: host.call(lambda: start(server)))
-        with Browser(tmp_path_factory.mktemp("browser"), enter=host.enter, more=("--hide-scrollbars",)) as browser:
+        options = ("--hide-scrollbars", "--host-resolver-rules=MAP *.test 127.0.0.1", "--no-proxy-server")
+        with Browser(tmp_path_factory.mktemp("browser"), enter=host.enter, more=options) as browser:
             yield browser
 
 

@@ -140,7 +140,7 @@ def test_dashboard_shows_a_lost_connection_and_recovers_when_the_server_returns(
 
 
 def test_streams_are_opened_again_after_an_error_from_a_proxy(browser, monkeypatch):
-    serve, failing = DashboardApp.__call__, {"watch", "logs"}
+    serve, failing = DashboardApp.__call__, {"watch", "open-log", "read-log"}
 
     async def fail_once(app, request):
         if (name := request.head.path.rpartition("/")[2]) in failing:

@@ -75,13 +75,16 @@ class DashboardServer:
         """The points of any service's usage history."""
         self.approvals: list[Any] = []
         self.build_logs: dict[BuildLogView, list[str]] = {}
+        self.followed_logs = 0
+        self.host = LOOPBACK
+        """The name in the dashboard's address."""
         self._role = role
         self._lines = lines
         self._ready = threading.Event()
         self._stop: asyncio.Event | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
-        place = DashboardAddress(origins=lambda: (f"http://{LOOPBACK}:{self.port}",), sign_in_hint="ask the test")
+        place = DashboardAddress(origins=lambda: (f"http://{self.host}:{self.port}",), sign_in_hint="ask the test")
         self._signin = SessionStore(place, time.monotonic)
 
     # The parts of the manager's writer interface that watchers use.
@@ -119,7 +122,11 @@ class DashboardServer:
         yield tuple(
             LogLineView(at=at, task=f"{request.name}.1", node="host1", stream="stderr", line=line) for line in self._lines
         )
-        await asyncio.Event().wait()
+        self.followed_logs += 1
+        try:
+            await asyncio.Event().wait()
+        finally:
+            self.followed_logs -= 1
 
     @handles(HISTORY)
     async def history(self, request, caller):

@@ -12,11 +12,8 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from stackd.api.control.actions import RUN_ACTION, Action, ActionRequest
 from stackd.api.control.dashboard import WATCH_DASHBOARD, DashboardDelta
-from stackd.api.control.logs import LOGS
 from stackd.api.control.service import WHO
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
@@ -83,12 +80,15 @@ def test_dashboard_sign_in_link_gives_access_to_updates_and_actions(tmp_path: Pa
         status, (answer,), _ = http_request(f"{address}{home}do/sync", b'{"source": "main", "plan": "d"}', **action_headers)
         assert (status, answer) == (200, "{}")
         assert handlers.actions == [ActionRequest(action=Action.SYNC, source="main", plan="d")]
+        for query in ("", "name=web&since_ms=NaN", "name=web&since_ms=-1"):
+            assert http_request(f"{address}{home}open-log?{query}", Cookie=cookie)[0] == 400
         assert http_request(f"{address}{home}do/dance", b"{}", **action_headers)[0] == 404
         assert http_request(f"{address}{home}do/sync", b"{}", Cookie=cookie, Origin=address)[0] == 403
         for wrong in ({"X_Stackd_Csrf": ""}, {"Origin": "http://shop.example.com"}):
             assert http_request(f"{address}{home}sign-out", b"{}", **action_headers | wrong)[0] == 403
         assert http_request(f"{address}{home}sign-out", b"{}", **action_headers) == (200, ["{}"], "stackd=")
-        assert http_request(f"{address}{home}watch", Cookie=cookie)[0] == 403
+        for path in ("watch", "open-log?name=web", "read-log?reader=any"):
+            assert http_request(f"{address}{home}{path}", Cookie=cookie)[0] == 403
         assert http_request(f"{address}{home}do/sync", b"{}", **action_headers)[0] == 403
 
     with Daemon(path, handlers):
@@ -106,13 +106,12 @@ class HourlyCluster:
     async def stream(self, method: Any, request: Any) -> AsyncIterator[Any]:
         for _ in range(10):
             self.seconds += 3600
-            yield ("news",) if method is LOGS else DashboardDelta(news=b'"news"')
+            yield DashboardDelta(news=b'"news"')
             await asyncio.sleep(0.001)
         raise Refused("api.access.denied", "the test is over")
 
 
-@pytest.mark.parametrize("path", ["watch", "logs?name=web"])
-def test_dashboard_stream_ends_when_its_session_expires(path: str) -> None:
+def test_dashboard_stream_ends_when_its_session_expires() -> None:
     async def browse() -> list[str]:
         cluster, address = HourlyCluster(), ""
         sessions = SessionStore(DashboardAddress(origins=lambda: (address,), sign_in_hint=""), lambda: cluster.seconds)
@@ -120,6 +119,6 @@ def test_dashboard_stream_ends_when_its_session_expires(path: str) -> None:
             address = f"http://{LOOPBACK}:{port}"
             code = sessions.invite(cluster, stay_seconds=2.5 * 3600).partition("/#")[2]
             _, (home,), cookie = await asyncio.to_thread(http_request, f"{address}/enter", code.encode(), Origin=address)
-            return (await asyncio.to_thread(http_request, f"{address}{home}{path}", Cookie=cookie))[1]
+            return (await asyncio.to_thread(http_request, f"{address}{home}watch", Cookie=cookie))[1]
 
     assert sum("news" in line for line in asyncio.run(browse())) <= 2

@@ -15,6 +15,7 @@ import { cluster, clusterName, connect, state } from './store.js';
 import { volumesView } from './volumes.js';
 import { ago, icon, isFinishedCommand } from './format.js';
 
+/** Each view's title in the navigation, its function, and a test of the rest of its address. */
 const VIEWS = {
   '': ['Overview', overviewView],
   nodes: ['Nodes', nodesView],
@@ -22,8 +23,8 @@ const VIEWS = {
   volumes: ['Volumes', volumesView],
   history: ['History', historyView],
   events: ['Events', eventsView],
-  stack: ['', stackView],
-  deployment: ['', deploymentView],
+  stack: ['', stackView, (stack) => stack],
+  deployment: ['', deploymentView, (source, commit, id) => commit || id],
 };
 
 const ui = {
@@ -43,15 +44,23 @@ const ui = {
   },
 };
 
-const path = () => location.hash.replace(/^#\/?/, '').split('?')[0];
+const path = () => location.hash.replace(/^#\/?/, '').split('?')[0].replace(/\/+$/, '');
 let lastPath = path();
 
 function route() {
   try {
     return path().split('/').map(decodeURIComponent);
   } catch {
-    return ['']; // a malformed escape
+    return [path()]; // a malformed escape, which names no view
   }
+}
+
+const notFoundView = () => [h('h1', { key: 'gone' }, 'Page not found'), h('p', { key: 'back' }, h('a', { href: '#/' }, 'Back to the overview'))];
+
+function findView(name, parts) {
+  if (!Object.hasOwn(VIEWS, name)) return notFoundView;
+  const [, view, isComplete] = VIEWS[name];
+  return !isComplete || isComplete(...parts) ? view : notFoundView;
 }
 
 async function signOut() {
@@ -80,7 +89,7 @@ function render() {
   frameRequest = renderTimer = 0;
   lastRender = performance.now();
   const [name, ...rest] = route(),
-    [, view] = VIEWS[name] ?? VIEWS[''];
+    view = findView(name, rest);
   patch(document.getElementById('top'), header(name));
   patch(document.getElementById('main'), view(ui, ...rest));
   updateTitle();
@@ -187,6 +196,7 @@ function openSearch() {
 addEventListener('hashchange', () => {
   if (path() === lastPath) return render(); // a filter has changed, and keeps the focus
   lastPath = path();
+  document.getElementById('dialog').close(); // it belongs to the page that the user has left
   ui.results.clear();
   render();
   scrollTo(0, 0);

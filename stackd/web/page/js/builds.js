@@ -1,8 +1,9 @@
 // The builds of a deployment, each with its log. A log bypasses the virtual DOM, and grows while its build runs.
 
+import { coloured } from './colours.js';
 import { h } from './dom.js';
 import { ago, badge, plural, shortHash, showAllButton, withCode } from './format.js';
-import { get, polled } from './requests.js';
+import { get, polled, sleep } from './requests.js';
 import { state } from './store.js';
 
 const STACKS_SHOWN = 4;
@@ -68,8 +69,6 @@ const withoutLog = (build) => [
   build.state === 'building' && h('p.muted', {}, 'No output yet.'),
 ];
 
-const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
-
 /** Return a function that scrolls a pane to its end, unless the user has scrolled up. A new size doesn't count as that. */
 function followEnd(pane) {
   let isFollowing = true;
@@ -95,7 +94,8 @@ async function followLog(root, stack, log) {
   let characters = 0;
   const showEnd = followEnd(pane);
   const add = (lines) => {
-    const block = Object.assign(document.createElement('span'), { textContent: lines.join('\n') + '\n' });
+    const block = document.createElement('div');
+    for (const line of lines) block.append(...coloured(line), '\n');
     pane.append(block);
     characters += block.textContent.length;
     while (characters > LOG_CHARACTERS && pane.firstChild !== block) {

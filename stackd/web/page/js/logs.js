@@ -1,8 +1,10 @@
 // The log pane: merged logs of several tasks. It bypasses the virtual DOM, because it handles thousands of lines.
 
+import { coloured } from './colours.js';
 import { clock } from './format.js';
+import { followLog } from './reader.js';
 import { state } from './store.js';
-import { openStream, whileShown } from './streams.js';
+import { whileShown } from './streams.js';
 
 const MAX_LINES = 2000;
 const TYPING_MS = 300; // a search reads the whole log, so it waits for a pause
@@ -13,8 +15,15 @@ const make = (tag, props = {}, ...children) => {
   return el;
 };
 
-/** Stream the logs of the stack or service `name` into `root` while it is shown. */
-export function logPane(root, name, hasSeveralServices) {
+/** Change an element's text only if it differs, because screen readers announce each change. */
+function setText(el, text) {
+  if (el.textContent !== text) el.textContent = text;
+}
+
+const identity = (line) => JSON.stringify([line.at, line.task, line.node, line.stream, line.line]);
+
+/** Follow the logs of a stack, or of one service in it, in `root` while that is shown. */
+export function logPane(root, stack, service) {
   const search = make('input', { type: 'search', placeholder: 'Search the logs', ariaLabel: 'Search the logs', maxLength: 200 });
   const filter = make('input', { type: 'checkbox', checked: true }),
     stderr = make('input', { type: 'checkbox' });
@@ -43,89 +52,73 @@ export function logPane(root, name, hasSeveralServices) {
   };
   list.onscroll = () => {
     follow = list.scrollHeight - list.scrollTop - list.clientHeight < 40;
+    if (follow && document.activeElement === latest) list.focus({ preventScroll: true });
     latest.hidden = follow;
   };
   latest.onclick = bottom;
 
-  const show = (line) => {
-    const el = make(
+  const show = (line, text) =>
+    make(
       'li',
       { className: line.stream, title: line.stream },
       make('time', { textContent: clock(line.at), dateTime: line.at }),
-      make('b', {
-        textContent: hasSeveralServices ? line.task : line.task.slice(line.task.lastIndexOf('.') + 1),
-        title: `${line.task} on ${line.node}`,
-      }),
-      make('span'),
+      make('b', { textContent: line.task.replace(service ? service + '.' : stack + '_', ''), title: `${line.task} on ${line.node}` }),
+      make('span', {}, ...coloured(line.line, text)),
     );
-    mark(el, line);
-    return el;
-  };
-  // Highlight a search match in place.
-  const mark = (el, line) => {
-    const text = search.value.toLowerCase(),
-      at = text ? line.line.toLowerCase().indexOf(text) : -1;
-    el.lastChild.replaceChildren(
-      ...(at < 0
-        ? [line.line]
-        : [
-            line.line.slice(0, at),
-            make('mark', { textContent: line.line.slice(at, at + text.length) }),
-            line.line.slice(at + text.length),
-          ]),
-    );
-    el.hidden = stderr.checked && line.stream !== 'stderr';
-  };
 
   let shown = [];
-  const add = (more) => {
-    const fresh = more.slice(-MAX_LINES).map((line) => [show(line), line]);
-    if (!fresh.length) return;
-    list.append(...fresh.map(([el]) => el));
-    const last = shown.at(-1)?.[1].at ?? '';
+  const add = (lines, text) => {
+    if (!lines.length) return;
+    const fresh = lines.map((line) => [show(line, text), line]),
+      isLate = lines[0].at < shown.at(-1)?.[1].at; // lines from other nodes can arrive late
     shown.push(...fresh);
-    if (fresh[0][1].at < last) {
-      shown.sort(([, a], [, b]) => (a.at < b.at ? -1 : a.at > b.at ? 1 : 0)); // lines from other nodes can arrive late
-      list.append(...shown.map(([el]) => el));
-    }
+    if (isLate) shown.sort(([, a], [, b]) => (a.at < b.at ? -1 : a.at > b.at ? 1 : 0));
+    // Only the new lines are moved, so that a selection survives.
+    for (let at = shown.length - 1; at >= 0; at--) if (!shown[at][0].parentNode) list.insertBefore(shown[at][0], shown[at + 1]?.[0] ?? null);
     for (const [el] of shown.splice(0, Math.max(0, shown.length - MAX_LINES))) el.remove();
     if (follow) bottom();
   };
 
+  const isOwn = (task) => (service ? task.service === service : state.services.get(task.service)?.stack === stack);
+  const tasks = () => [...state.tasks.values()].filter(isOwn).map((task) => task.id + task.state).sort().join();
+
   // With "Only matches", the nodes search their stored logs. Without it, matches are marked among the last lines.
-  const isSearch = () => Boolean(search.value) && filter.checked;
+  let lastQuery;
   const open = () => {
-    const searches = isSearch(),
-      warnings = new Set();
-    let total = null; // until the stored log has been searched
-    const describe = () => {
-      const scope = searches
-        ? total > shown.length && `The last ${shown.length} matches are shown.`
-        : 'Starts with the last 200 lines of each task. A search with "Only matches" covers the whole log.';
-      notes.textContent = [scope, ...warnings].filter(Boolean).join('\n');
-      if (searches) found.textContent = total === null ? 'Searching…' : `${total} found`;
-      else found.textContent = search.value && `${list.querySelectorAll('li:not([hidden]) mark').length} in the lines below`;
-    };
-    // Every connection, including a reconnect, starts from the beginning.
-    const onOpen = () => {
+    const text = search.value,
+      query = { name: service ?? stack, search: filter.checked ? text : '', only_stderr: stderr.checked };
+    if (lastQuery !== JSON.stringify([query, text])) {
+      lastQuery = JSON.stringify([query, text]);
       list.replaceChildren();
-      warnings.clear();
-      [shown, total] = [[], null];
-      describe();
+      shown = [];
+      follow = true;
+    }
+    let total, repeats, warnings;
+    const start = () => {
+      repeats = Map.groupBy(shown, ([, line]) => identity(line));
+      warnings = new Set();
+      return { ...query, since_ms: shown.length ? Date.parse(shown[0][1].at) : 0 };
     };
-    const onMessage = ({ lines = [], omitted, error }) => {
-      const output = lines.filter((line) => !line.warning);
-      for (const line of lines) if (line.warning) warnings.add(`${line.task}: ${line.warning}`);
-      if (error) warnings.add(`The log can't be read: ${error}`);
-      if (omitted !== undefined) total = omitted;
-      if (total !== null) total += output.length;
-      add(output);
-      describe();
+    const scope = () => {
+      if (query.search) return total > shown.length && `The last ${shown.length} matches are shown.`;
+      const dropped = shown.length === MAX_LINES ? `, and keeps the newest ${MAX_LINES} of all` : '';
+      return `Starts with the last 200 lines of each task${dropped}. A search with "Only matches" covers the whole log.`;
     };
-    const query = { name, ...(searches && { search: search.value }), ...(searches && stderr.checked && { stderr: 1 }) };
-    onOpen();
-    follow = true;
-    return openStream(`logs?${new URLSearchParams(query)}`, { onOpen, onMessage, onRefused: () => state.authError });
+    const count = () => {
+      if (query.search) return total === undefined ? 'Searching…' : `${total} found`;
+      return text && `${shown.filter(([el]) => el.querySelector('mark')).length} in the lines below`;
+    };
+    const onUpdate = (update) => {
+      for (const { task, node, warning } of update.warnings ?? []) warnings.add(node ? `${task}: ${warning}` : `For now, ${warning}.`);
+      total = update.found ?? total;
+      add((update.lines ?? []).filter((line) => !repeats.get(identity(line))?.pop()), text);
+      const failure = update.failure && `The log can't be read: ${update.failure}`;
+      setText(notes, [failure, scope(), ...warnings].filter(Boolean).join('\n'));
+      setText(found, count());
+    };
+    const close = followLog({ start, tasks, onUpdate });
+    onUpdate({});
+    return close;
   };
   const reopen = whileShown(root, open);
   let typing;

@@ -9,10 +9,13 @@ async function send(path, options) {
   return response.ok && found ? { ...found, error: undefined } : { error: found?.message ?? 'The request was rejected.', code: found?.code, hint: found?.hint };
 }
 
+export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
 export const get = (path, query) => send(`${path}?${new URLSearchParams(query)}`);
 
-export const post = (path, body = {}) =>
-  send(path, { method: 'POST', headers: { 'Content-Type': 'application/json', 'X-Stackd-Csrf': csrf() }, body: JSON.stringify(body) });
+/** Send a change. With `keepalive`, it is delivered even if the tab closes. */
+export const post = (path, body = {}, keepalive = false) =>
+  send(path, { method: 'POST', keepalive, headers: { 'Content-Type': 'application/json', 'X-Stackd-Csrf': csrf() }, body: JSON.stringify(body) });
 
 /** Return the last result of a request, or undefined before the first. It is repeated whenever `version` changes. */
 export const loaded = (ui, path, query, version) => polled(ui, path, null, query, version);

@@ -120,7 +120,7 @@ export function stackView(ui, name, only) {
         shown.map((each) => slots(ui, each, !only)),
         placement(shown),
       ),
-      h('section.logs', { key: `logs ${only} ${names}`, 'aria-label': 'Logs', ref: (el) => logPane(el, only ?? name, names.length > 1) }),
+      h('section.logs', { key: `logs ${name} ${only}`, 'aria-label': 'Logs', ref: (el) => logPane(el, name, only) }),
     ),
   ];
 }
@@ -276,9 +276,9 @@ function slotRows(ui, service, slot, tasks) {
 
 function placement(services) {
   const names = new Set(services.map((service) => service.name)),
-    here = {};
+    here = new Map();
   for (const task of state.tasks.values())
-    if (names.has(task.service) && task.state === 'running') here[task.node] = (here[task.node] ?? 0) + 1;
+    if (names.has(task.service) && task.state === 'running') here.set(task.node, (here.get(task.node) ?? 0) + 1);
   return h(
     'section',
     { key: 'placement' },
@@ -287,7 +287,7 @@ function placement(services) {
       'ul.placement',
       {},
       [...state.nodes.values()].map(({ hostname: node }) =>
-        h('li', { key: node }, h('a', { href: '#/nodes' }, node), ' ', h('b', {}, here[node] ?? 0)),
+        h('li', { key: node }, h('a', { href: '#/nodes' }, node), ' ', h('b', {}, here.get(node) ?? 0)),
       ),
     ),
   );

@@ -1,19 +1,23 @@
-// Event streams. Over HTTP/1.1, all tabs of a browser share six connections to a server, and each stream occupies one.
+// The stream of updates. Over HTTP/1.1, all tabs of a browser share six connections to a server, and a stream occupies one.
+// So the tabs share a single stream, and all else uses requests that end at once.
 
 /** Delay before a stream is opened again after an HTTP error, such as a proxy's during a failover. Browsers give up then. */
 const RECONNECT_MS = 1000;
+/** Time without news after which the tab that reads the stream counts as frozen or crashed. Keepalives come every 15 s. */
+const SILENCE_MS = 40_000;
+/** Longest delay before a tab replaces one that has closed. It is random, so that they don't all do it. */
+const SUCCESSION_MS = 500;
 
 /** Keep a stream open, and return the function that closes it. `onRefused` resolves to true if trying again is pointless. */
-export function openStream(url, { onOpen, onMessage, onLost, onRefused }) {
+export function openStream(url, { onMessage, onLost, onRefused }) {
   let stream,
     isClosed = false;
   const open = () => {
     if (isClosed) return;
     stream = new EventSource(url);
-    stream.onopen = onOpen;
     stream.onmessage = (message) => onMessage(JSON.parse(message.data));
     stream.onerror = async () => {
-      onLost?.();
+      onLost();
       if (stream.readyState !== EventSource.CLOSED) return; // EventSource reconnects automatically
       if (!(await onRefused())) setTimeout(open, RECONNECT_MS);
     };
@@ -26,36 +30,43 @@ export function openStream(url, { onOpen, onMessage, onLost, onRefused }) {
 }
 
 /** Let one tab read a stream for all. `open(publish)` opens it and returns what closes it, and every tab gets to `receive`
- *  what is published. A tab takes over when it loads or comes into view, because a browser may freeze the others. */
+ *  what is published. A tab takes over when it loads or comes into view, because a browser may freeze the others. It announces
+ *  a new term then, and the highest term wins. Web Locks would do the same, but only on HTTPS and localhost. */
 export function shareAmongTabs(open, receive) {
-  if (!navigator.locks) return open(receive); // browsers have locks only on HTTPS and localhost
-  const name = location.pathname,
-    channel = new BroadcastChannel(name);
-  let close = null,
-    queued = null; // the request for the lock, while another tab has it
-  const publish = (news) => {
-    channel.postMessage(news);
-    receive(news);
-  };
-  const lead = () => {
-    close ??= open(publish);
-    return new Promise(() => {}); // the lock is held until the tab closes, or another one takes it
-  };
-  const queue = () => {
+  const channel = new BroadcastChannel(location.pathname);
+  let term = 0,
+    close = null,
+    timer;
+  const stop = () => {
+    clearTimeout(timer);
     close?.();
     close = null;
-    queued = new AbortController();
-    const { signal } = queued;
-    navigator.locks.request(name, { signal }, lead).catch(() => signal.aborted || queue());
   };
-  const takeOver = () => {
-    queued?.abort();
-    queued = null;
-    navigator.locks.request(name, { steal: true }, lead).catch(queue);
+  const lead = () => {
+    stop();
+    term = Math.max(Date.now(), term + 1) + Math.random();
+    channel.postMessage({ term });
+    const own = term;
+    close = open((news) => {
+      channel.postMessage({ term: own, news });
+      receive(news);
+    });
   };
-  channel.onmessage = ({ data }) => close || receive(data);
-  document.addEventListener('visibilitychange', () => !document.hidden && queued && !close && takeOver());
-  takeOver();
+  channel.onmessage = ({ data }) => {
+    if (data.term < term) return;
+    const hasMissedStart = data.term > term && data.news;
+    term = data.term;
+    if (hasMissedStart) return lead(); // news are changes, and this tab lacks the snapshot that they apply to
+    stop();
+    timer = setTimeout(lead, data.isLeaving ? Math.random() * SUCCESSION_MS : SILENCE_MS);
+    if (data.news) receive(data.news);
+  };
+  addEventListener('pagehide', () => {
+    if (close) channel.postMessage({ term, isLeaving: true });
+    stop();
+  });
+  document.addEventListener('visibilitychange', () => document.hidden || close || lead());
+  lead();
 }
 
 /** Keep what `open` opens only while `root` is in the document and its tab is in view. Return a function that reopens it. */

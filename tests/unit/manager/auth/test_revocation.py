@@ -19,7 +19,7 @@ from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, Role, R
 from stackd.manager.auth.authorization import OLD_ROOT_GRACE, Authorizer
 from stackd.security.authority import BACKDATED_NS
 from stackd.security.identity import CertificateInfo, UserIdentity
-from stackd.web.logs import follow_logs
+from stackd.web.logs import LogQuery, LogReader
 from stackd.web.updates import follow_updates
 from tests.support.builders.engine import ToyCluster
 from tests.support.builders.live_manager import a_log_line
@@ -147,18 +147,22 @@ def test_dashboard_streams_end_when_their_user_loses_the_role(role: UserRole | N
         await manager.apply(a_stack("shop", a_service()))
         await manager.until(lambda: manager.running_tasks() == 1)
         manager.logs.lines[manager.tasks()[0].id], manager.logs.endless = [a_log_line(1, b"hello")], True
-        started = asyncio.Barrier(3)
+        started = asyncio.Barrier(2)
 
         async def read(stream: AsyncGenerator[Any]) -> list[Any]:
             await anext(stream)
             await started.wait()
             return [item async for item in stream]
 
-        reading = asyncio.gather(read(follow_updates(session)), read(follow_logs(session, "shop_web")))
+        logs = LogReader(session, LogQuery(name="shop_web"))
+        reading = asyncio.ensure_future(read(follow_updates(session)))
         await started.wait()
+        while not logs.take().lines:
+            await asyncio.sleep(0.01)
         await users.set_role("admin", role)
-        updates, _ = await reading
-        assert b"revoked or reduced" in updates[-1]
+        assert b"revoked or reduced" in (await reading)[-1]
+        while not logs.take().failure:
+            await asyncio.sleep(0.01)
 
     with_users(scenario)
 
