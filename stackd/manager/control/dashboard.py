@@ -30,7 +30,7 @@ from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskV
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.slots.health import ServiceCondition
 from stackd.engine.state.limited_access import LimitedAccess
-from stackd.engine.state.model import Event, Node, Service, Task
+from stackd.engine.state.model import Node, Service, Task
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
 from stackd.engine.state.view import View
@@ -39,7 +39,6 @@ from stackd.manager.auth.scope_filter import filter_dashboard
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.applications.listing import application_views
-from stackd.manager.views.releases.results import refusal_of
 
 MIN_REFRESH_SECONDS = 0.4
 """Minimum time between refreshes, each of which sends a message to every viewer. A change after idle time is sent at once."""
@@ -263,18 +262,7 @@ class DashboardHandlers:
         known = self._snapshot.get("events", {})
         for event in view.events_after(0)[-EVENTS_SHOWN:]:
             shown = known.get(str(event.seq))
-            if event.kind == "revision.converged":  # its source may report the refusal only afterwards
-                yield self._show.event(event, _converged_or_refused)
-            else:
-                yield shown if isinstance(shown, EventView) else self._show.event(event, views.event_view)
-
-
-def _converged_or_refused(view: View, event: Event) -> EventView:
-    """Give the event of a converged revision the result that the history has. One that deploys nothing converges at once."""
-    shown, revision = views.event_view(view, event), view.revisions.get(event.revision)
-    if revision is None or (refusal := refusal_of(view, revision)) is None:
-        return shown
-    return msgspec.structs.replace(shown, kind="revision.refused", message=refusal.message, stack="")
+            yield shown if isinstance(shown, EventView) else self._show.event(event, views.event_view)
 
 
 def _encoded_delta(seen: DashboardSnapshot, shown: DashboardSnapshot) -> bytes:
