@@ -89,6 +89,8 @@ class ProblemView(View, frozen=True, kw_only=True):
     """True while other updates of its failing release go on, so that `effect` can't say yet what runs afterwards."""
     other_steps: tuple[str, ...] = ()
     """The remedies that are less likely than `next`. `stackd why` prints them."""
+    is_ended_by_sync: bool = False
+    """`next` is a sync of the whole source."""
 
     @property
     def remedies(self) -> Remedies:

@@ -15,7 +15,6 @@ from stackd.api.views.sources import SourceView
 from stackd.base.remedies import Remedy, RemedyKind
 from stackd.base.waiting import NEW_COMMIT, sync_retry_command
 from stackd.engine.admit.policy.host_policy import source_allow_hint
-from stackd.engine.outcome.revisions import awaits_correction, latest_revision
 from stackd.engine.state.host_policy import HOST, host_access_of, needs_host
 from stackd.engine.state.model import ENTRY_LABEL, Service, Task
 from stackd.engine.state.model.releases import StackHold
@@ -166,18 +165,6 @@ def missing_host_entry_hint(view: View, service: Service) -> str:
 
 def scale_command(view: View, service: Service, replicas: int) -> str:
     return f"stackd service scale {service.name}={replicas}" + (" --override" if source_of(view, service.stack) else "")
-
-
-def undo_drift_step(view: View, name: str, stack: str) -> str:
-    """Return the way to undo a change by hand in a stack of the source `name`. A suspended or held source doesn't sync."""
-    source, sync = view.sources.get(name), f"`stackd sync {name}`"
-    if source is not None and source.hold is not None and (current := latest_revision(view, name)) is not None:
-        return f"run `stackd rollback {current.label[:12]} --source {name}` to undo the change"
-    if source is not None and source.suspension is not None:
-        return f"run `stackd source resume {name}` and {sync} to undo the change"
-    if awaits_correction(view, stack):
-        return f"the next release replaces the change; run `stackd source inspect {name}` to see why it isn't deployed yet"
-    return f"run {sync} to undo the change"
 
 
 def rollback_command(view: View, service: Service) -> str:

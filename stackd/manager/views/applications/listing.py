@@ -12,12 +12,13 @@ from stackd.api.views import NameView, ProblemView, StackView, StatusView, WaitV
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.model.releases import Release
 from stackd.engine.state.releases.history import release_histories
+from stackd.engine.state.services.rollbacks import is_rolled_back
 from stackd.engine.state.values import RevisionState, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.images.commits import image_labels
 from stackd.manager.views.applications.commits import live_release, release_commit, seen_commit
 from stackd.manager.views.contained import placeholder
-from stackd.manager.views.releases.drift import requested_release, stack_hold
+from stackd.manager.views.releases.drift import requested_release, rescued_services, stack_hold
 from stackd.manager.views.services.ready_answers import has_error_answer
 from stackd.manager.views.sources.commits import is_refusal
 from stackd.manager.views.sources.sync_state import ERROR, OUT_OF_SYNC, SYNCED
@@ -87,6 +88,11 @@ class _Applications:
         requested = requested_release(self._view, stack.name)
         return release_commit(self._view, requested) if requested else None
 
+    def _is_kept_back(self, stack: str) -> bool:
+        """Return True if a rollback of the stack, or a person's of one service, keeps it from what its files describe."""
+        rescued = filter(None, map(self._view.service_named, rescued_services(self._view, stack)))
+        return stack_hold(self._view, stack) is not None or any(is_rolled_back(self._view, service) for service in rescued)
+
     def _state(self, stack: StackView, result: RevisionState | None, waits: Sequence[WaitView]) -> ApplicationState:
         """Return the first state that applies. `result` is that of the stack's last release."""
         problems = self._problems[stack.name]
@@ -103,7 +109,7 @@ class _Applications:
             ApplicationState.BUILDING: any(problem.build for problem in problems),
             ApplicationState.PAUSED: "paused" in kinds or "canary" in kinds,
             ApplicationState.DEPLOYING: result is RevisionState.ROLLING and stack.health != "degraded",
-            ApplicationState.ROLLED_BACK: "rolled-back" in kinds or stack_hold(self._view, stack.name) is not None,
+            ApplicationState.ROLLED_BACK: "rolled-back" in kinds or self._is_kept_back(stack.name),
             ApplicationState.DEGRADED: stack.health == "degraded" or has_errors,
             ApplicationState.SYNC_FAILED: stack.sync == ERROR,
             ApplicationState.NEEDS_APPROVAL: any(wait.reason == WaitReason.APPROVAL for wait in waits),

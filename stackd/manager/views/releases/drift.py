@@ -42,6 +42,15 @@ def has_left_definition(view: View, service: Service) -> bool:
     return True
 
 
+def rescued_services(view: View, stack: str) -> list[str]:
+    """Return the services that a person keeps off the version in their files, after a rollback or a failure."""
+    row = view.stacks.get(stack)
+    if row is None:
+        return []
+    services = filter(None, map(view.service_named, row.rescued))
+    return [service.name for service in services if has_left_definition(view, service)]
+
+
 def has_returned_by_hand(view: View, stack: str) -> bool:
     """Return True if manual changes have given every service of a held stack the definition that the hold keeps out."""
     services = [service for service in view.services_of_stack(stack) if not (service.removing or service.one_off)]

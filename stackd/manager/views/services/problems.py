@@ -38,12 +38,12 @@ from stackd.manager.views.hints import (
     retry_step,
     rollback_command,
     rolls_back_stack,
-    undo_drift_step,
 )
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
 from stackd.manager.views.releases.canaries import canary_problem
-from stackd.manager.views.releases.drift import has_left_definition, rollback_cause
+from stackd.manager.views.releases.drift import rollback_cause
 from stackd.manager.views.releases.later_images import later_image_problem
+from stackd.manager.views.releases.manual_changes import manual_change_problem
 from stackd.manager.views.releases.revisions import change_position, revision_label
 from stackd.manager.views.remedies import fix_of_stack, stack_rollback_command
 from stackd.manager.views.replica_counts import describe_task_counts
@@ -339,34 +339,26 @@ def _drift_problem(view: View, service: Service) -> ProblemView | None:
     changed by hand. Otherwise return None.
     """
     rollout = view.rollouts.get(service.id)
-    stack = view.stacks.get(service.stack)
-    if rollout is not None and rollback_cause(view, service):
-        kind, since, why = "rolled-back", rollout.started_at, rollout.cause
-        what, then = "was rolled back to its previous version", [fix_of_stack(view, service.stack).text]
-        if (source := view.sources.get(source_of(view, service.stack))) and (hold := hold_of(view, source, service.stack)):
-            then.append(f"to try the same one again, run `{retry_command(source.name, hold)}`")
-        then.append(port_switch(view, service))
-    elif later_image_problem(view, service.stack, service.name):
-        return None  # that problem says why a sync doesn't help
-    elif service.override and stack is not None and has_left_definition(view, service):
-        kind, since, why = "by-hand", service.updated_at, f"it differs from {stack.owner.file or 'its stack file'}"
-        what, then = "was changed by hand", [undo_drift_step(view, stack.owner.source, stack.name)]
-    else:
-        return None
+    if rollout is None or not rollback_cause(view, service):
+        if later_image_problem(view, service.stack, service.name):
+            return None  # that problem says why a sync doesn't help
+        return manual_change_problem(view, service)
+    steps = [fix_of_stack(view, service.stack).text]
+    if (source := view.sources.get(source_of(view, service.stack))) and (hold := hold_of(view, source, service.stack)):
+        steps.append(f"to try the same one again, run `{retry_command(source.name, hold)}`")
     problem = ProblemView(
         level=KNOW,
-        kind=kind,
+        kind="rolled-back",
         subject=service.name,
         stack=service.stack,
-        since=rfc3339(since),
-        what=f"{service.name} {what}",
-        why=why,
+        since=rfc3339(rollout.started_at),
+        what=f"{service.name} was rolled back to its previous version",
+        why=rollout.cause,
         revision=revision_label(view, service.revision),
         effect=describe_task_counts(view, service),
         source=source_of(view, service.stack),
-        expected=kind == "by-hand",
-    ).with_remedies(*then)
-    return with_evidence(view, problem, _last_failed(view, service)) if kind == "rolled-back" else problem
+    ).with_remedies(*steps, port_switch(view, service))
+    return with_evidence(view, problem, _last_failed(view, service))
 
 
 def _last_failed(view: View, service: Service) -> Task | None:

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from stackd.api.views import KNOW, ProblemView
 from stackd.engine.outcome.healing import describe_plan
 from stackd.engine.state.view import View
-from stackd.manager.views.hints import undo_drift_step
 from stackd.manager.views.releases.later_images import later_image_problem
+from stackd.manager.views.releases.manual_changes import with_undo_step
 
 
 def healing_problems(view: View) -> Iterator[ProblemView]:
@@ -18,11 +18,7 @@ def healing_problems(view: View) -> Iterator[ProblemView]:
         source = view.sources.get(stack.owner.source)
         if plan is None or source is None or source.suspension is not None:
             continue
-        step = f"to keep the change, put it into {stack.owner.file}, or run `stackd source suspend {source.name}`"
-        if plan.obstacle:
-            kept = filter(None, (later_image_problem(view, stack.name, name) for name in plan.services))
-            step = "; ".join(problem.next for problem in kept) or undo_drift_step(view, source.name, stack.name)
-        yield ProblemView(
+        problem = ProblemView(
             level=KNOW,
             kind="by-hand",
             subject=stack.name,
@@ -30,6 +26,12 @@ def healing_problems(view: View) -> Iterator[ProblemView]:
             source=source.name,
             what=f"stack {stack.name} has changes by hand in {', '.join(plan.services)}",
             why=describe_plan(plan),
-            next=step,
             expected=not plan.is_refused,
         )
+        if not plan.obstacle:
+            step = f"to keep the change, put it into {stack.owner.file}, or run `stackd source suspend {source.name}`"
+            yield problem.with_remedies(step)
+        elif kept := list(filter(None, (later_image_problem(view, stack.name, name) for name in plan.services))):
+            yield problem.with_remedies("; ".join(found.next for found in kept))
+        else:
+            yield with_undo_step(view, problem)
