@@ -32,14 +32,18 @@ from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.manager.views.hazards.definitions import written_definition
 from stackd.manager.views.hazards.finders import hazards_of
 from stackd.spec.cluster_file.read import ClusterFile
+from stackd.spec.env.commit_id import COMMIT_VARIABLE
 from stackd.spec.env.encrypted import split_key
+from stackd.spec.env.interpolate import UNSET
 from stackd.spec.hazards import distinct
 from stackd.spec.load import LoadedStack
-from stackd.spec.named_environment import NO_ENVIRONMENT, NamedEnvironment
+from stackd.spec.named_environment import HOST_VARIABLE, NO_ENVIRONMENT, NUMBER_VARIABLE, NamedEnvironment
 from stackd.spec.stack import External, ExternalKind, NetworkSpec, StackSpec
 from stackd.spec.stack.digest import blob_digest
 
 _SOURCE, _COMMIT = "(checkout)", "HEAD"
+
+_SET_BY_SOURCES = (COMMIT_VARIABLE, HOST_VARIABLE, NUMBER_VARIABLE)
 """The source that deploys, with a name that no cluster file can declare, and its commit."""
 
 _CONTENT = b"unknown"
@@ -101,9 +105,15 @@ class EmptyCluster:
             entries = others
 
     def hazard_errors(self, stack: LoadedStack) -> list[Problem]:
-        """Return an error for each hazard that a stack has in any cluster."""
+        """Return an error for each hazard that a stack has in any cluster, or a warning if a source may settle it."""
         hazards = distinct((*stack.hazards, *hazards_of(self._store.view, written_definition(stack.spec, _SOURCE))))
-        return [stack.error_of(hazard) for hazard in hazards]
+        problems = []
+        for hazard in hazards:
+            problem = stack.error_of(hazard)
+            if hazard.code == UNSET and hazard.subject in _SET_BY_SOURCES:
+                problem = dataclasses.replace(problem, severity="warning")
+            problems.append(problem)
+        return problems
 
     def refusals(
         self,

@@ -66,6 +66,17 @@ def test_every_command_reports_all_hazards_of_a_new_stack_once(run, words):
     play(story)
 
 
+@pytest.mark.parametrize("name", ["STACKD_COMMIT", "STACKD_PREVIEW_HOST", "STACKD_PREVIEW_NUMBER"])
+def test_validate_only_warns_of_a_variable_that_a_source_sets_but_apply_stops(run, name):
+    async def story(manager):
+        text = shop(keys=f"environment: {{A: '${{{name}}}'}}")
+        checked = await run(manager, "validate", text=text)
+        assert (checked.exit_code, checked.output.count("warning[spec.variable.unset]")) == (0, 1), checked.output
+        assert "error[spec.variable.unset]" in (await run(manager, "apply", "--detach", text=text)).output
+
+    play(story)
+
+
 def test_apply_stops_when_a_variable_is_lost_and_keeps_the_tasks(run):
     async def story(manager):
         await run(manager, "apply", "--detach", text=shop(), dotenv="PASSWORD=one")
