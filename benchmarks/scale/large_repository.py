@@ -1,8 +1,7 @@
 """What a commit costs in a large repository, and what many commits leave behind.
 
 one_stack_changed_5000_over_500    from a commit that changes one stack until its revision has converged, with 5,000 stacks
-                                   over 500. A stack has three services. Those of the changed stack have one task each, and
-                                   the others have none.
+                                   over 500 (`stack_folders`). Only the changed stack has a task.
 rss_growth_after_5000_deploys_mb   the daemon's growth over 5,000 deployments that each replace a task, after 500 that fill the
                                    history. The data directory and the open descriptors are reported with it.
 """
@@ -17,6 +16,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
+from benchmarks.scale.stack_folders import stack_file, stack_folders
 from benchmarks.suites.agents import cpu_seconds, resident_megabytes
 from benchmarks.support.figures import figure, ratio
 from stackd.api.control.service import APPLY, HISTORY, SYNC, ApplyRequest, HistoryRequest, SyncRequest
@@ -42,16 +42,16 @@ class Footprint(NamedTuple):
     descriptors: int
 
 
-def _stack(version: int, replicas: int, services: tuple[str, ...] = ("web", "api", "worker")) -> str:
+def _stack(version: int) -> str:
     service = {
         "image": "none",
         "command": ["sleep", "100000"],
         "environment": {"VERSION": str(version)},
         "network_mode": "none",
-        "deploy": {"replicas": replicas, "update_config": {"monitor": "1ns"}},
+        "deploy": {"update_config": {"monitor": "1ns"}},
         "x-stackd": {"executor": "process"},
     }
-    return json.dumps({"services": dict.fromkeys(services, service)})
+    return json.dumps({"services": {"web": service}})
 
 
 def _wait_converged(client: Client) -> None:
@@ -74,12 +74,12 @@ def _commit_cost(stacks: int) -> tuple[float, float]:
                 PUT_SOURCE, PutSourceRequest(name="main", new=True, git=url, interval_ns=Duration(DAY), allowed=("host",))
             )
             for numbers in (range(stacks)[begin : begin + ADDED_AT_ONCE] for begin in range(0, stacks, ADDED_AT_ONCE)):
-                repository.commit({f"stack{number}/stack.yaml": _stack(number, replicas=0) for number in numbers})
+                repository.commit(stack_folders(numbers))
                 client.call(SYNC, SyncRequest(source="main"))
                 _wait_converged(client)
             costs = []
             for version in range(COMMITS + 1):
-                repository.commit({"stack0/stack.yaml": _stack(version, replicas=1)})
+                repository.commit(stack_file(0, version, replicas=1))
                 began, cpu = time.monotonic(), cpu_seconds(cluster[0].pid)
                 client.call(SYNC, SyncRequest(source="main", only_news=True))
                 _wait_converged(client)
@@ -101,7 +101,7 @@ def _footprint(node: ClusterNode) -> Footprint:
 def _deploy(node: ClusterNode, versions: range) -> Footprint:
     with node.client() as client:
         for version in versions:
-            stack = load(_stack(version, replicas=1, services=("web",)), name="shop").spec
+            stack = load(_stack(version), name="shop").spec
             client.call(APPLY, ApplyRequest(stacks=(stack,), files=("stack.yaml",)))
             _wait_converged(client)
     time.sleep(2)  # for the removal of the last task

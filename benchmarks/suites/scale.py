@@ -8,13 +8,15 @@ from __future__ import annotations
 import argparse
 from collections.abc import Callable, Mapping, Sequence
 
-from benchmarks.scale import dense_docker, dense_node, idle_memory, large_cluster, large_repository
+from benchmarks.scale import dense_docker, dense_node, idle_memory, large_cluster, large_repository, one_stack
 
 GROUPS: Mapping[str, Callable[[float], None]] = {
     "dense-node": dense_node.measure,
     "dense-docker": dense_docker.measure,
     "idle-memory": idle_memory.measure,
     "large-repository": large_repository.measure_commit,
+    "one-stack": one_stack.measure_work,
+    "upgrade": one_stack.measure_upgrade,
     "many-deploys": large_repository.measure_growth,
     "large-cluster": large_cluster.measure,
 }
