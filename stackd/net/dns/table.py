@@ -88,9 +88,13 @@ class DnsTable:
         self._entries: dict[bytes, tuple[DnsEntry, ...]] = {}
         self._owners: dict[bytes, DnsTarget] = {}
         self._services: dict[ServiceId, _ServiceNames] = {}
+        self._applied: DesiredNetwork | None = None
+        """The last update, unless a service has changed since."""
 
     def apply(self, update: DesiredNetwork) -> None:
         """Apply a full or partial update of the network to its DNS table. Only the entries of changed services are rebuilt."""
+        if update is self._applied:  # a change of one network brings all others along
+            return
         self.name, self.suffix = update.name, _wire_name_or_empty(update.name)
         self._subnets = tuple(ip_network(subnet.subnet, strict=False) for subnet in update.subnets)
         gone = self._services.keys() - {service.id for service in update.services} if update.complete else update.gone
@@ -98,12 +102,14 @@ class DnsTable:
             self.remove(id)
         for service in update.services:
             self.put(service)
+        self._applied = update
 
     def put(self, service: NetworkService) -> None:
         """Add or replace the DNS entries of one service."""
         known = self._services.get(service.id)
         if known is not None and (known.service is service or known.service == service):
             return
+        self._applied = None
         names, added, removed = _service_names(service, known)
         self._services[service.id] = names
         affected = _names_of(service, added) | (_names_of(known.service, removed) if known else set())
@@ -116,6 +122,7 @@ class DnsTable:
     def remove(self, id: ServiceId) -> None:
         """Remove a service from the DNS table, if it is present."""
         if known := self._services.pop(id, None):
+            self._applied = None
             self._change_entries(id, _names_of(known.service, known.tasks.values()), {})
             self._change_owners(_targets(known, known.tasks.values()), set())
 

@@ -42,9 +42,21 @@ class _Corrected(NamedTuple):
     retiring: frozenset[str]
 
 
+class _CorrectedNetwork(NamedTuple):
+    """The same for a whole network."""
+
+    described: DesiredNetwork
+    services: Mapping[ServiceId, _Corrected]
+    tasks: frozenset[TaskId]
+    network: DesiredNetwork
+    backends: VipBackends
+    waiting: frozenset[str]
+    retiring: frozenset[str]
+
+
 class EffectiveNetworks:
     """The overlay networks as DNS and load balancing use them: the managers' description, corrected with the status of local
-    tasks. `refresh` recomputes only the changed services and tasks.
+    tasks. `refresh` recomputes only the changed networks, services and tasks.
     """
 
     def __init__(self) -> None:
@@ -55,7 +67,7 @@ class EffectiveNetworks:
         """The addresses of the local tasks that still serve, although the managers have taken them out of load balancing."""
         self._local: dict[TaskId, LocalTaskStatus] = {}
         self._changed_tasks: set[TaskId] = set()
-        self._services: dict[NetworkId, dict[ServiceId, _Corrected]] = {}
+        self._corrected: dict[NetworkId, _CorrectedNetwork] = {}
 
     def set_status(self, task_id: TaskId, status: LocalTaskStatus | None) -> None:
         """Record the status of a local task for the next `refresh`. None means that the task is gone."""
@@ -67,34 +79,38 @@ class EffectiveNetworks:
 
     def refresh(self, desired: DesiredNetworks) -> bool:
         """Compute `networks` and `backends` from the managers' description. Return True if they have changed."""
-        self._services = {id: self._correct(network) for id, network in desired.items()}
+        self._corrected = {id: self._correct(network) for id, network in desired.items()}
         self._changed_tasks.clear()
-        networks = {
-            id: msgspec.structs.replace(desired[id], services=tuple(one.service for one in services.values()))
-            for id, services in self._services.items()
-        }
-        retiring = {
-            id: frozenset(address for one in services.values() for address in one.retiring)
-            for id, services in self._services.items()
-        }
+        networks = {id: one.network for id, one in self._corrected.items()}
+        retiring = {id: one.retiring for id, one in self._corrected.items()}
         if (networks, retiring) == (self.networks, self.retiring):
             return False
         self.networks, self.retiring = networks, retiring
-        self.waiting = {id: waiting_vips(network) for id, network in networks.items()}
-        self.backends = {
-            id: {address: tasks for one in services.values() for address, tasks in one.backends.items()}
-            for id, services in self._services.items()
-        }
+        self.waiting = {id: one.waiting for id, one in self._corrected.items()}
+        self.backends = {id: one.backends for id, one in self._corrected.items()}
         return True
 
-    def _correct(self, network: DesiredNetwork) -> dict[ServiceId, _Corrected]:
-        known, found = self._services.get(network.id, {}), {}
+    def _correct(self, network: DesiredNetwork) -> _CorrectedNetwork:
+        before = self._corrected.get(network.id)
+        if before is not None and before.described is network and before.tasks.isdisjoint(self._changed_tasks):
+            return before
+        known = before.services if before is not None else {}
+        services = {}
         for described in network.services:
             one = known.get(described.id)
             if one is None or one.described is not described or not one.tasks.keys().isdisjoint(self._changed_tasks):
                 one = self._correct_service(network.id, described, one)
-            found[described.id] = one
-        return found
+            services[described.id] = one
+        corrected = msgspec.structs.replace(network, services=tuple(one.service for one in services.values()))
+        return _CorrectedNetwork(
+            described=network,
+            services=services,
+            tasks=frozenset().union(*(one.tasks for one in services.values())),
+            network=corrected,
+            backends={address: tasks for one in services.values() for address, tasks in one.backends.items()},
+            waiting=waiting_vips(corrected),
+            retiring=frozenset().union(*(one.retiring for one in services.values())),
+        )
 
     def _correct_service(self, network: NetworkId, described: NetworkService, known: _Corrected | None) -> _Corrected:
         before, tasks = known.tasks if known else {}, {}

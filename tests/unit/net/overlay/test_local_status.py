@@ -6,6 +6,7 @@ import pytest
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
 from stackd.net.desired_state import DesiredNetwork, NetworkMember, NetworkService
+from stackd.net.dns.table import DnsTable
 from stackd.net.overlay import local_status
 from stackd.net.overlay.local_status import EffectiveNetworks, LocalTaskStatus
 
@@ -40,6 +41,26 @@ def test_network_refresh_recomputes_only_the_service_of_a_changed_task(monkeypat
     effective.set_status(TaskId("t7"), SERVING)
     effective.refresh(desired)
     assert computed == ["s7"]
+
+
+def test_a_change_of_one_network_leaves_the_others_and_their_dns_tables_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    back = DesiredNetwork(id=NetworkId("back"), name="back")
+    desired, effective, table = a_network(2), EffectiveNetworks(), DnsTable()
+    effective.refresh(desired)
+    front = effective.networks[FRONT]
+    table.apply(front)
+    assert effective.refresh(desired | {back.id: back})
+    assert effective.networks[FRONT] is front
+    with monkeypatch.context() as patch:
+        patch.delattr(DnsTable, "put")
+        table.apply(front)
+
+    table.remove(ServiceId("s1"))
+    table.apply(front)
+    assert [service.name for service in table.services] == ["s0", "s1"]
+    assert effective.refresh(a_network(1))
+    table.apply(effective.networks[FRONT])
+    assert [service.name for service in table.services] == ["s0"]
 
 
 @pytest.mark.parametrize(
