@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
@@ -13,9 +13,9 @@ from stackd.base.ids import SpecDigest
 from stackd.engine.state.model import SpecRow
 from stackd.engine.state.model.manifest import ServiceManifest
 from stackd.engine.state.releases.definitions import is_same_spec
-from stackd.engine.state.releases.history import current_manifest
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
+from stackd.manager.deploy.present_versions import PresentVersions
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.spec.env.commit_id import uses_commit, with_commit
 from stackd.spec.stack import TaskSpec
@@ -49,18 +49,12 @@ def with_commit_ids(view: View, prepared: PreparedStacks, new_ids: Mapping[str, 
 
 def _kept_id(view: View, stack: str, name: str, wanted: TaskSpec) -> str:
     """Return the ID in a present version of a service that `wanted` wouldn't otherwise replace, or ""."""
-    for row in filter(None, map(view.specs.get, _present_versions(view, stack, name))):
+    present = PresentVersions(view, stack)
+    running = present.running(name)
+    digests = [version.spec for version in running] + [version.spec for version in present.released(name)]
+    if running:  # an update may have stopped halfway
+        digests += sorted({task.spec for task in view.tasks_of_service(running[0].id) if task.desired is TaskState.RUNNING})
+    for row in filter(None, map(view.specs.get, digests)):
         if row.spec.commit and is_same_spec(without_placement(row.spec), without_placement(wanted)):
             return row.spec.commit
     return ""
-
-
-def _present_versions(view: View, stack: str, name: str) -> Iterator[SpecDigest]:
-    service = view.service_named(f"{stack}_{name}")
-    if service is not None:
-        yield service.submitted.spec
-        yield service.spec
-    if (release := current_manifest(view, stack)) is not None:  # a manual change or a failure may have left it
-        yield from (released.spec for released in release.services if released.name == name)
-    if service is not None:  # an update may have stopped halfway
-        yield from sorted({task.spec for task in view.tasks_of_service(service.id) if task.desired is TaskState.RUNNING})

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.manifest import ServiceManifest
 from stackd.engine.state.releases.definitions import is_same_spec
-from stackd.engine.state.releases.history import current_manifest
 from stackd.engine.state.view import View
+from stackd.manager.deploy.present_versions import PresentVersions
 from stackd.spec.stack import ServiceSettings, ServiceSpec, TaskSpec
 from stackd.spec.stack.digest import without_placement
 from stackd.spec.stack.filled_fields import differing_fields, without_gains
@@ -20,24 +20,19 @@ from stackd.spec.stack.filled_fields import differing_fields, without_gains
 
 def without_new_defaults(view: View, present: Service, service: ServiceSpec, task: TaskSpec) -> TaskSpec:
     """Return the task spec to deploy for `service`: `task`, but without its defaults if only they would replace tasks."""
-    for stored, settings in _present_versions(view, present, service.name):
+    released = PresentVersions(view, present.stack).released(service.name)
+    versions: list[ServiceManifest | Service] = [*released, present.submitted]
+    for version in versions:
+        if (row := view.specs.get(version.spec)) is None:
+            continue
+        stored = row.spec
         if stored == task:
             break
-        filled = set(service.filled_fields).difference(_asked_for(settings, service.settings))
+        filled = set(service.filled_fields).difference(_asked_for(version.settings, service.settings))
         plain = without_gains(task, stored, filled)
         if plain != task and is_same_spec(without_placement(stored), without_placement(plain)):
             return plain
     return task
-
-
-def _present_versions(view: View, present: Service, name: str) -> Iterator[tuple[TaskSpec, ServiceSettings]]:
-    """Yield a service as its stack's release defines it, and as it runs. A change by hand or a failure may have parted them."""
-    release = current_manifest(view, present.stack)
-    released = [service for service in release.services if service.name == name] if release is not None else []
-    versions: list[ServiceManifest | Service] = [*released, present.submitted]
-    for version in versions:
-        if (row := view.specs.get(version.spec)) is not None:
-            yield row.spec, version.settings
 
 
 def _asked_for(before: ServiceSettings, after: ServiceSettings) -> Iterator[str]:
