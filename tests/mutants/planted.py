@@ -202,7 +202,7 @@ BUGS = (
     ),
     Bug(
         "a changed source is deployed from a stale cache",
-        "stackd.gitops.reader:_Parsed.is_current",
+        "stackd.gitops.parsed_file:ParsedFile.is_current",
         _returns_true,
         found_by=("tests/simulation/test_commits.py",),
     ),

@@ -157,7 +157,15 @@ class SourceController(SyncController):
     def open_reader(self, source: Source, mirror: str = "") -> SnapshotProvider:
         """Return a new reader of a source. `mirror` names a second mirror of a git repository. Raises StackdError."""
         if source.kind is SourceKind.GIT:
-            return open_repository(source, self._options, self._key, self._contents, mirror, lambda: self._running_tag(source))
+            return open_repository(
+                source,
+                self._options,
+                self._key,
+                self._contents,
+                mirror,
+                lambda: self._running_tag(source),
+                lambda: len(self._writer.view.stacks),
+            )
         if self._is_remote(source):
             return DirectorySource(self._remote(source))
         return DirectorySource(self.directories.watch(source))
@@ -256,6 +264,7 @@ def open_repository(
     contents: ContentReplicator | None = None,
     mirror: str = "",
     find_running_tag: FindRunningTag = lambda: None,
+    count_stacks: Callable[[], int] | None = None,
 ) -> GitSource:
     location = GitLocation(
         url=source.location,
@@ -279,5 +288,6 @@ def open_repository(
         credentials=unseal_credentials(source, key),
         mount_store=MountedFileStore(contents.store) if contents is not None else None,
         find_running_tag=find_running_tag,
+        count_stacks=count_stacks,
         named_environment=NamedEnvironment(source.environment, source.suffix),
     )

@@ -11,7 +11,7 @@ import os
 import posixpath
 import re
 import time
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import cache, partial
@@ -75,6 +75,7 @@ class GitSource:
     """Reads the stack files in a git repository for the GitOps sync loop, using a bare mirror under `home`.
 
     A stack file that uses a `${VAR}` from `environment` gets a warning unless it is in `allowed_variables` (None allows all).
+    `count_stacks` is that of `StackReader`, and is called in a thread.
     The constructor raises StackdError `source.url.bad`, `source.url.secret`, `source.ref.bad` or `source.path.bad`.
     """
 
@@ -89,6 +90,7 @@ class GitSource:
         mount_store: MountStore | None = None,
         named_environment: NamedEnvironment = NO_ENVIRONMENT,
         find_running_tag: FindRunningTag = lambda: None,
+        count_stacks: Callable[[], int] | None = None,
     ) -> None:
         remote = validate_remote(location.url, allow_local=location.allow_local)
         self._ref = validate_source_ref(location.ref)
@@ -105,7 +107,7 @@ class GitSource:
             self._tags = FollowedTags(parse_selector(self._ref), self._git, self._ref_check, find_running_tag)
         self._refs: dict[str, str] = {}
         """The refs that were listed last, unless git has failed to list them since."""
-        self._new_reader = partial(StackReader, environment)
+        self._new_reader = partial(StackReader, environment, count_stacks=count_stacks)
         self._reader = self._new_reader(named_environment=named_environment)
         self._other_readers: dict[NamedEnvironment, tuple[StackReader, MountPacker | None]] = {}
         self._mount_store = mount_store

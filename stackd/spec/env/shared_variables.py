@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
 
+from stackd.base.errors import Problem
 from stackd.base.records import Pairs
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.env import dotenv
@@ -28,6 +29,13 @@ class _ParsedFiles:
     origins: Mapping[str, str]
     encrypted: EncryptedVariables
     problems: Problems
+    unreadable: tuple[Problem, ...] = ()
+
+    @property
+    def reported(self) -> tuple[Problem, ...]:
+        """Return the problems of every stack that has the files. An unset variable is a hazard of those that use its line."""
+        warnings = (warning for warning in self.problems.warnings() if warning.code != UNSET)
+        return *self.unreadable, *self.problems.errors(), *warnings
 
 
 class SharedVariables(Mapping[str, str]):
@@ -36,13 +44,35 @@ class SharedVariables(Mapping[str, str]):
     The stack gets the encrypted files only once it looks up one of their values, so the others don't depend on a key.
     """
 
-    def __init__(self, parsed: _ParsedFiles, encrypted: EncryptedVariables) -> None:
-        self.origins = parsed.origins
-        self._parsed = parsed
+    def __init__(
+        self, files: tuple[SharedFile, ...], given: Pairs, encrypted: EncryptedVariables, *, is_from_git: bool
+    ) -> None:
+        self._given = given
+        self._is_from_git = is_from_git
+        self._parsed = _parse(files, given, is_from_git)
         self._encrypted = encrypted
+        self._read: set[str] = set()
+        self.origins = self._parsed.origins
+
+    def add_problems_to(self, problems: Problems) -> None:
+        problems.assigned_hazards |= self._parsed.problems.assigned_hazards
+        for problem in self._parsed.reported:
+            problems.add(problem)
+
+    def reads_the_same_in(self, files: tuple[SharedFile, ...]) -> bool:
+        """Return True if other versions of the files differ only in values that the stack hasn't looked up."""
+        before = self._parsed
+        after = _parse(files, self._given, self._is_from_git)
+        if list(before.origins.items()) != list(after.origins.items()):  # hints and plans name other variables too
+            return False
+        if (before.reported, before.problems.assigned_hazards) != (after.reported, after.problems.assigned_hazards):
+            return False
+        values = ((before.values[name], after.values[name]) for name in self._read)
+        return all(old == new and not before.encrypted.used_in(old) for old, new in values)
 
     def __getitem__(self, name: str) -> str:
         value = self._parsed.values[name]
+        self._read.add(name)
         if self._parsed.encrypted.used_in(value):
             self._encrypted.adopt(self._parsed.encrypted)
         return value
@@ -55,19 +85,6 @@ class SharedVariables(Mapping[str, str]):
 
     def __len__(self) -> int:
         return len(self._parsed.values)
-
-
-def shared_variables(
-    files: tuple[SharedFile, ...], given: Pairs, encrypted: EncryptedVariables, problems: Problems, *, is_from_git: bool
-) -> SharedVariables:
-    """Return the variables of `files` for the stack that has these `encrypted` variables, and add to its `problems`."""
-    parsed = _parse(files, given, is_from_git)
-    problems.assigned_hazards |= parsed.problems.assigned_hazards
-    # An unset variable concerns only the stacks that use its line, and is a hazard of those.
-    warnings = (warning for warning in parsed.problems.warnings() if warning.code != UNSET)
-    for problem in (*filter(None, (file.error for file in files)), *parsed.problems.errors(), *warnings):
-        problems.add(problem)
-    return SharedVariables(parsed, encrypted)
 
 
 @lru_cache(CACHE_SIZE)
@@ -90,4 +107,5 @@ def _parse(files: tuple[SharedFile, ...], given: Pairs, is_from_git: bool) -> _P
     else:
         values = dotenv.parse(text, {}, problems, as_compose=True, fallback=built_in | known)
     origins = {**earlier.origins, **dict.fromkeys(values, text.file)}
-    return _ParsedFiles({**earlier.values, **values}, origins, encrypted, problems)
+    unreadable = tuple(file.error for file in files if file.error is not None)
+    return _ParsedFiles({**earlier.values, **values}, origins, encrypted, problems, unreadable)

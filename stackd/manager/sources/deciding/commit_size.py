@@ -10,6 +10,7 @@ from stackd.engine.forecast import forecast
 from stackd.engine.state.store import Store, encode_transaction
 from stackd.engine.state.view import View
 from stackd.engine.step import step
+from stackd.gitops.stack_limit import IN_PARTS
 from stackd.manager.deploy.staging import history_inputs, staging_inputs
 from stackd.manager.sources.deciding.decision import PreparedDeployment
 from stackd.raft.entry import MAX_ENTRY_BYTES, TOO_LARGE
@@ -30,7 +31,7 @@ def try_deployment(copy: Store, deployment: PreparedDeployment) -> None:
     """Raise Refused if a deployment is too large. `copy` changes."""
     for piece in (*staging_inputs(deployment.prepared, copy.view), *history_inputs(deployment.changed, copy.view)):
         forecast(copy, (piece,), copy.view.now, ahead=False)
-    check_commit_size(copy, deployment.command, "revert the commit, and push its stacks in parts, each after the last is live")
+    check_commit_size(copy, deployment.command, IN_PARTS)
 
 
 def check_commit_size(store: Store, command: DeployCommit, hint: str) -> None:

@@ -10,6 +10,7 @@ from stackd.gitops.reader import StackReader
 from stackd.gitops.settings.file import read_settings
 from stackd.gitops.trees.directory import DirectoryTree
 from stackd.spec.env import dotenv
+from stackd.spec.load import load_stack
 from stackd.spec.named_environment import NamedEnvironment
 from tests.support.builders.planned_source import TextBlobs, app, text_tree
 from tests.support.builders.sources import write
@@ -129,3 +130,42 @@ def test_an_edit_reloads_the_stacks_that_have_the_file(kind, tmp_path):
     assert first.digest != second.digest
     assert ("a.env" in reader.inputs()[SHOP], "a.env" in reader.inputs()["blog.yaml"]) == (True, False)
     assert kind == "directory" or first.stacks[1] is second.stacks[1]
+
+
+OTHER_SECRET = encrypted("V=other\n").decode()
+UNRELATED = {SHOP: app(more="environment: {W: '${W:-none}'}")}
+
+
+@pytest.mark.parametrize(
+    ("stack", "before", "after", "is_loaded_again"),
+    [
+        (UNRELATED, "V=1\nW=1", "V=2\nW=1", False),
+        (UNRELATED, "V=1", "# a comment\nV=2", False),
+        (UNRELATED, SECRET, OTHER_SECRET, False),
+        (UNRELATED, "V=1", "V=1\nW=1", True),
+        (UNRELATED, "V=1\nW=1", "V=1", True),
+        (UNRELATED, "V=1\nW=${V}", "V=2\nW=${V}", True),
+        (UNRELATED, "V=1\nW=", "V=1\nW=${UNSET}", True),
+        (UNRELATED, "V=1", "V=${MISSING:?}", True),
+        (UNRELATED, "V=${MISSING:?}", "V=1", True),
+        (UNRELATED | {"apps/shop/.env": "W=${V}"}, "V=1", "V=2", True),
+        ({SHOP: "include: [part.yaml]", "apps/shop/part.yaml": USES}, "V=1", "V=2", True),
+        ({SHOP: app(more="environment: [V]")}, "V=1", "V=2", True),
+        ({SHOP: USES}, SECRET, OTHER_SECRET, True),
+    ],
+    ids=lambda _: "",
+)
+def test_an_edit_reloads_only_the_stacks_that_it_concerns(stack, before, after, is_loaded_again):
+    name = "a.env.enc" if before == SECRET else "a.env"
+    files = stack | {".stackd.yaml": f"variables: {name}"}
+    reader = StackReader({})
+    reader.read(text_tree(files | {name: before}), "ops")
+    with mock.patch("stackd.gitops.reader.load_stack", wraps=load_stack) as loads:
+        kept = reader.read(text_tree(files | {name: after}), "ops")
+    assert loads.called == is_loaded_again
+
+    def content(found):
+        stacks = [(one.spec, one.hazards, one.shared_files) for one in found.stacks]
+        return found.digest, found.all_errors, found.warnings, stacks
+
+    assert content(kept) == content(read(files | {name: after}))
