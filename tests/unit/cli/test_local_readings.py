@@ -25,6 +25,9 @@ def a_stack(keys: str) -> str:
         ({"shop/stack.yaml": a_stack("hostname: '${FROM_SHELL}'")}, True),
         ({"shop/stack.yaml": a_stack("environment: {A: '${STACKD_COMMIT}'}")}, True),
         ({"shop/stack.yaml": a_stack("volumes: ['./html:/html:ro']")}, True),
+        ({"shop/stack.yaml": a_stack("volumes: ['/etc/localtime:/etc/localtime:ro']")}, False),
+        ({"shop/stack.yaml": a_stack("volumes: ['/etc/localtime:/etc/localtime:ro', '../html:/html:ro']")}, True),
+        ({"shop/stack.yaml": a_stack("hostname: '${FROM_SHELL}'"), "blog/stack.yaml": a_stack("hostname: a")}, True),
     ],
 )
 def test_validate_reuses_a_stack_only_where_that_changes_nothing(stackd, tmp_path, monkeypatch, files, is_loaded_again) -> None:
@@ -37,5 +40,5 @@ def test_validate_reuses_a_stack_only_where_that_changes_nothing(stackd, tmp_pat
     ended = stackd("validate", "--all", "-f", ".")
     assert len(loads) == is_loaded_again
 
-    monkeypatch.setattr(local_readings, "_depends_on_place", lambda _stack: True)
+    monkeypatch.setattr(local_readings, "_depends_on_place", lambda *_: True)
     assert stackd("validate", "--all", "-f", ".").out == ended.out

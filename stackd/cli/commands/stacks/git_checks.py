@@ -66,7 +66,7 @@ def git_source_warnings(
     """Yield the problems that the checkout `root` would have if it were deployed from git, except those already `known`.
 
     They are warnings, because the files may be deployed in another way. A directory outside a repository has none. The stacks
-    that were `loaded` without the shell's variables aren't loaded again if git has the same files.
+    that were `loaded` aren't loaded again if git would give the same result.
     """
     if repository_root(root.resolve()) is None:
         return

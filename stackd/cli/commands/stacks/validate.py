@@ -13,7 +13,6 @@ from stackd.base.time import Instant
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, file_options, output_option, path_arguments
 from stackd.cli.environment_overlaps import local_overlaps
-from stackd.cli.local_readings import WatchedShell
 from stackd.cli.render.humanize import count, format_times
 from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
 from stackd.cli.stack_loading import named_environment
@@ -137,9 +136,8 @@ def _check(
     """Check one environment. `known` has the problems of the cluster files, or is None if there is no such file."""
     if from_git and selection.is_plain:
         return _check_as_source(invocation, selection, roots, known)
-    shell = WatchedShell(invocation.environment)
     try:
-        findings = check_stacks(selection, shell, checks_settings=True)
+        findings = check_stacks(selection, invocation.environment, checks_settings=True)
     except StackdError as error:
         if known is None or error.code != "cli.files.none":
             raise
@@ -151,11 +149,10 @@ def _check(
     if from_git:  # no source has the other options, so the files are checked both with and without them
         problems += _unknown(_check_as_source(invocation, selection, roots, ()).problems, [*problems, *(known or ())])
         return replace(findings, problems=tuple(problems))
-    loaded = () if shell.is_used else findings.stacks
     for root in roots:
         from stackd.cli.commands.stacks.git_checks import git_source_warnings  # lazy import: single files don't need it
 
-        problems += git_source_warnings(root, (*problems, *(known or ())), environment, invocation.now(), loaded)
+        problems += git_source_warnings(root, (*problems, *(known or ())), environment, invocation.now(), findings.stacks)
     return replace(findings, problems=tuple(problems))
 
 
