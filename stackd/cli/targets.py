@@ -6,7 +6,7 @@ import enum
 import functools
 import re
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -16,7 +16,7 @@ import click
 from stackd.api.control.service import SERVICES, STACKS, TASKS, ListRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, TaskView
-from stackd.base.errors import NotFound, StackdError
+from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.guesses.vocabulary import KINDS
 
@@ -81,7 +81,7 @@ class Resolver:
 
     def find(self, name: str) -> Target | None:
         """Return the object that a name stands for, or None. Raises NotFound if it fits several."""
-        found = next(filter(None, self._matches(name)), []) if name else []
+        found = (self._stack_alone(name) or next(filter(None, self._matches(name)), [])) if name else []
         if len(found) > 1:
             raise NotFound(_UNKNOWN, f'"{name}" is ambiguous', hint=hint_with(name, [one.name for one in found]))
         return found[0] if found else None
@@ -100,6 +100,17 @@ class Resolver:
             if all(joined):
                 return list(filter(None, joined))
         return list(map(self.require, names))
+
+    def _stack_alone(self, name: str) -> list[Target]:
+        """Match a stack whose name no service has, without listing the services of all other stacks."""
+        if "services" in vars(self) or all(stack.name != name for stack in self._daemon.call(STACKS, Empty()).items):
+            return []
+        try:
+            members = self._daemon.call(SERVICES, ListRequest(stack=name)).items
+            namesakes = self._daemon.call(SERVICES, ListRequest(names=(name,))).items
+        except (NotFound, Refused):  # the stack is gone, or the caller may see only some services
+            return []
+        return [] if any(name in (one.name, one.id) for one in namesakes) else _stack_among(members, name)
 
     def _matches(self, name: str) -> Iterator[list[Target]]:
         """Yield the matches of each way to read a name, in order of precedence."""
@@ -122,8 +133,7 @@ class Resolver:
         return [Target(one.name, (one,), is_exact=is_exact) for one in self.services if fits(one)]
 
     def _stack(self, name: str) -> list[Target]:
-        members = tuple(one for one in self.services if one.stack == name and not (one.runs and one.runs.one_off_of))
-        return [Target(name, members, is_stack=True)] if members else []
+        return _stack_among(self.services, name)
 
     def _tasks_named(self, name: str) -> list[Target]:
         """Match `shop_web.1`, `web.1`, a log's prefix `shop_web.1@host1`, or a container's name `shop_web.1.ID`."""
@@ -144,6 +154,12 @@ class Resolver:
 
     def _with_services(self, tasks: Sequence[TaskView]) -> list[Target]:
         return [Target(task.name, (one,), task=task) for task in tasks for one in self.services if one.name == task.service]
+
+
+def _stack_among(services: Iterable[ServiceView], name: str) -> list[Target]:
+    own = (one for one in services if one.stack == name and not one.removing)
+    members = tuple(one for one in own if not (one.runs and one.runs.one_off_of))
+    return [Target(name, members, is_stack=True)] if members else []
 
 
 def _abbreviations(service: ServiceView) -> tuple[str, ...]:

@@ -15,6 +15,7 @@ from contextlib import nullcontext, suppress
 import pytest
 from msgspec.structs import replace
 
+from stackd.api.control.releases import ROLLBACK_STACK, RollbackStackRequest
 from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
@@ -157,7 +158,7 @@ class History:
             inputs.PutSource(source=replace(source, allowed=pick([(), ("/srv",), ("host",)])), principal=USER),
             inputs.UpdateNode(id=NODE, principal=USER, availability=pick([Availability.ACTIVE] * 2 + [Availability.DRAIN])),
         ]
-        match pick(["command"] * 7 + ["config", "tag", "rollback"]):
+        match pick(["command"] * 7 + ["config", "tag", "rollback", "rollback"]):
             case "command":
                 self.seen.append(await manager.submit(pick(commands)))
             case "config":
@@ -165,8 +166,10 @@ class History:
             case "tag":
                 manager.registry[pick(["app:1", "app:2"])] = f"sha256:{pick('123') * 64}"
             case "rollback":
+                of_source = ROLLBACK_REVISION, RollbackRevisionRequest(source="main")
+                of_stack = ROLLBACK_STACK, RollbackStackRequest(stack=pick(NAMES))
                 with suppress(StackdError):
-                    await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(source="main"), ANN)
+                    await manager.calls.call(*pick([of_source, of_stack]), ANN)
 
     async def put_config(self, command) -> None:
         data = self.random.randbytes(4)
@@ -199,6 +202,8 @@ def look_at_every_stack(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("stackd.manager.sources.deciding.approvals.changed_stacks", _changed_stacks_among_all)
     patch.setattr("stackd.engine.outcome.revision_results._has_all_outcomes", lambda _: False)
     patch.setattr("stackd.manager.views.overview._summarize", lambda *_: None)
+    patch.setattr("stackd.manager.ingress.host_plan._local_claims", lambda *_: None)
+    patch.setattr("stackd.manager.deploy.orphaned_volumes.changes_volumes", lambda *_: True)
 
 
 def first_difference(seed: int):
@@ -225,7 +230,7 @@ def test_the_comparison_notices_a_memo_that_misses_changes(monkeypatch) -> None:
     assert first_difference(0) is not None
 
 
-def calls_of_a_commit(stacks: int, *, with_objects: bool = False) -> Counter[str]:
+def calls_of_a_commit(stacks: int, *, with_objects: bool = False, after_rollback: bool = False) -> Counter[str]:
     """Return the calls of each function of stackd from a commit that changes one stack until it has converged."""
 
     def text(version: int) -> str:
@@ -239,10 +244,15 @@ def calls_of_a_commit(stacks: int, *, with_objects: bool = False) -> Counter[str
 
     async def story(manager):
         await PlannedSource(manager).add()
+        if with_objects:
+            await manager.submit(inputs.UpdateNode(id=NODE, principal=USER, labels=((ENTRY_LABEL, "on"),)))
         repository = Repository(manager)
         repository.files = {f"s{number}/stack.yaml": text(0).replace("HOST", f"s{number}") for number in range(stacks)}
         for version in range(4):
             repository.files = repository.files | {"s0/stack.yaml": text(version).replace("HOST", "s0"), "token": "1"}
+            if after_rollback and version == 3:
+                await manager.calls.call(ROLLBACK_STACK, RollbackStackRequest(stack="s0"), ANN)
+                await manager.settle()
             with cProfile.Profile() if version == 3 else nullcontext() as profile:
                 await repository.watcher.sync_now(POLL)
                 await manager.until(lambda: all(row.finished_at for row in manager.view.revisions.values()))
@@ -260,8 +270,9 @@ def _named_calls(profile: cProfile.Profile) -> Counter[str]:
     return calls
 
 
-def test_a_commit_does_not_load_admit_or_diagnose_the_stacks_that_it_does_not_change() -> None:
-    few, many = (calls_of_a_commit(stacks, with_objects=True) for stacks in (2, 6))
+@pytest.mark.parametrize("after_rollback", [False, True])
+def test_a_commit_does_not_load_admit_or_diagnose_the_stacks_that_it_does_not_change(after_rollback: bool) -> None:
+    few, many = (calls_of_a_commit(stacks, with_objects=True, after_rollback=after_rollback) for stacks in (2, 6))
     for name in (
         "load_stack",
         "_Decider.decide",
@@ -269,6 +280,11 @@ def test_a_commit_does_not_load_admit_or_diagnose_the_stacks_that_it_does_not_ch
         "DeploymentWriter.put_stack",
         "service_condition",
         "stack_view",
+        "service_problem",
+        "route_warnings",
+        "volume_claims",
+        "RouteResolver.routes",
+        "_route_view",
     ):
         assert many[name] == few[name] > 0, name
 

@@ -14,6 +14,7 @@ from stackd.manager import views
 from stackd.manager.auth.scope_filter import is_visible
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
+from stackd.manager.views.overview import overview_of
 
 
 class StackHandlers:
@@ -39,7 +40,8 @@ class StackHandlers:
 
     @handles(service.STACKS)
     async def stacks(self, request: Empty, caller: Caller) -> service.Stacks:
-        return service.Stacks(items=self._show.stacks())
+        show = self._show
+        return service.Stacks(items=show.whole("the stacks", lambda: overview_of(show).stacks, lambda _: show.stacks()))
 
     @handles(service.REMOVE_STACK)
     async def remove_stack(self, request: service.NameRequest, caller: Caller) -> Empty:

@@ -12,7 +12,7 @@ from stackd.api.control.cluster_settings import UPDATE_CLUSTER, ClusterRequest
 from stackd.api.control.commits import SYNC_STACKS, SyncStacksRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
-from stackd.api.views import ClusterView, EventView, StatusView
+from stackd.api.views import ClusterView, EventView, SourceView, StatusView
 from stackd.base.time import SECOND, Duration
 from stackd.engine.admit.inputs import (
     UpdateCluster,
@@ -37,6 +37,8 @@ from stackd.manager.sources.handlers.commit_results import find_source, focus_of
 from stackd.manager.views.applications.listing import application_views
 from stackd.manager.views.contained import placeholder
 from stackd.manager.views.images.newer_images import newer_base_views, newer_image_views
+from stackd.manager.views.overview import overview_of
+from stackd.manager.views.status import source_views
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.cluster_file.keys import SETTINGS
 from stackd.spec.stack import BackupSettings
@@ -95,6 +97,13 @@ class StatusHandlers:
             return placeholder(StatusView, version=self._identity.version, sync="unknown", health="degraded", problems=problems)
 
         return self._show.whole("the status", lambda: self._status(troubles), only_faults)
+
+    def sources(self) -> tuple[SourceView, ...]:
+        """Return the sources of the status, without the cost of the rest."""
+        show = self._show
+        stacks = show.whole("the stacks", lambda: overview_of(show).stacks, lambda _: show.stacks())
+        sources = source_views(show, stacks, self._sources.last_polls())
+        return tuple(map(self._builds.add_to_source, sources))
 
     def _status(self, troubles: views.Troubles | None) -> StatusView:
         leader = node_name(self._view, self._identity.node_id)

@@ -82,6 +82,8 @@ def orphaned_volumes(view: View, prepared: PreparedStacks, removed: Collection[s
 
     A volume that lost its last user in a recent revision is included only if an empty one now takes its place.
     """
+    if not removed and not changes_volumes(view, prepared):
+        return []
     affected = {*removed, *(stack.name for stack in prepared.manifests)}
     present = list(_present_uses(view, (row for row in view.services.values() if row.one_off is None)))
     wanted = list(_wanted_uses(view, prepared))

@@ -137,7 +137,7 @@ def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[So
     found_at = {status.name: rfc3339(status.at) for status in view.source_statuses.values()}
     fixes = {source.name: fix_of_source(view, source) for source in view.sources.values()}
     found = (
-        *show.part("the problems of host names", lambda: name_problems(view, show.activity, show.now, services)),
+        *show.part("the problems of host names", lambda: name_problems(view, show.activity, show.now)),
         *show.part("the problems of ports", lambda: port_problems(view, services, show.now)),
         *(one for name, find in FINDERS for one in show.part(f"the problems of {name}", partial(find, view, show.now))),
         *(

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
-from stackd.api.views import EventView, StatusView, rfc3339
+from stackd.api.views import EventView, SourceView, StackView, StatusView, rfc3339
 from stackd.base.time import Instant
 from stackd.engine.state.model import Event
 from stackd.engine.state.values import NodeState
@@ -43,12 +43,9 @@ def status_view(
     show = ContainedViews(view, faults or FaultLog(strict=True), now, activity)
     overview = overview_of(show, troubles)
     stacks = overview.stacks
-    sources = tuple(
-        show.source(source, [one for one in stacks if one.source == source.name], looks.get(source.name))
-        for source in view.sources.values()
-    )
+    sources = source_views(show, stacks, looks)
     held_back = tuple(stack for source in sources for stack in source.held_prune)
-    names = show.part("the host names", lambda: name_views(view, show.activity, show.now, overview.services))
+    names = show.part("the host names", lambda: name_views(view, show.activity, show.now))
     backups = show.part("the backups", lambda: backup_views(view))
     problems = list_problems(show, overview, sources)
     copy = rehearsal.copy if (rehearsal := latest_rehearsal(view)) is not None else None
@@ -72,6 +69,13 @@ def status_view(
         names=names,
         single_points=show.whole("the single points of failure", lambda: single_points(view), lambda _: None),
         cluster_backup=cluster_backup_view(view),
+    )
+
+
+def source_views(show: ContainedViews, stacks: Sequence[StackView], looks: Mapping[str, Instant]) -> tuple[SourceView, ...]:
+    return tuple(
+        show.source(source, [one for one in stacks if one.source == source.name], looks.get(source.name))
+        for source in show.view.sources.values()
     )
 
 

@@ -14,7 +14,6 @@ from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS, ingress_po
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.contained import ContainedViews
-from stackd.manager.views.overview import overview_of
 from stackd.manager.views.routes.ingress import name_views
 from stackd.manager.views.routes.port_hosts import port_authority
 from stackd.manager.views.services.ports import unserved_ports
@@ -30,7 +29,7 @@ _FIRST_USER_PORT = 1024
 def url_views(show: ContainedViews, stacks: Iterable[str]) -> Iterator[UrlView]:
     """Yield the URLs of the services in `stacks`, beginning with the most recently changed service."""
     view, routes = show.view, defaultdict(list)
-    for route in name_views(view, show.activity, show.now, overview_of(show).services):
+    for route in name_views(view, show.activity, show.now):
         routes[route.service].append(route)
     services = (service for stack in set(stacks) for service in view.services_of_stack(stack) if not service.removing)
     for service in sorted(services, key=lambda one: (-one.updated_at, one.name)):

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from stackd.api.control.service import REMOVE_SERVICE, REMOVE_STACK, STATUS
+from stackd.api.control.service import REMOVE_SERVICE, REMOVE_STACK, SERVICES, STATUS
 from stackd.cli.targets import Resolver
 from tests.support.fakes.control_service import a_service, a_stack, a_status, a_task
 
@@ -34,6 +34,13 @@ def test_a_service_wins_over_a_stack_and_a_stack_before_a_service_only_qualifies
     assert resolver.require("stack/blog").is_stack
     assert [one.name for one in resolver.require_all(["shop", "db"])] == ["shop_db"]
     assert resolver.find("") is resolver.find("service/shop") is resolver.find("shop_web.3") is None
+
+
+def test_a_stack_is_found_without_the_services_of_others(stackd):
+    stackd.control.stack_list = [a_stack("shop"), a_stack("blog")]
+    assert Resolver(stackd.control).require("shop").service_names == ["shop_web", "shop_db"]
+    assert all(request.stack or request.names for method, request in stackd.control.calls if method is SERVICES)
+    assert not Resolver(stackd.control).require("blog").is_stack
 
 
 def test_an_ambiguous_name_lists_the_commands_to_choose_from(stackd):

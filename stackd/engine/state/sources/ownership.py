@@ -185,18 +185,35 @@ def former_source(view: View, volume: str) -> str:
     return next((copy.left_by for copy in left if copy.left_by in view.sources), "")
 
 
+_ServiceClaims = tuple[list[VolumeClaim], list[RouteClaim]]
+
+
+def _claims_of(view: View, service: Service) -> _ServiceClaims:
+    return volume_claims(view, service), route_claims(view, service)
+
+
+def present_claims(view: View) -> Claims:
+    """Return the claims of the current versions of all services. It is the same object as long as none of them changes."""
+    known = view.memoized(_claims_of, {row.id: (row,) for row in view.services.values() if not row.removing})
+    return view.memoized(_index_claims, {"": (tuple(known.values()),)})[""]
+
+
+def _index_claims(view: View, known: Iterable[_ServiceClaims]) -> Claims:
+    return Claims(view, known=known)
+
+
 class Claims:
     """An index of the named volumes and HTTP host names that the given services use, for finding conflicts between stacks."""
 
-    def __init__(self, view: View, services: Iterable[Service]) -> None:
+    def __init__(self, view: View, services: Iterable[Service] = (), *, known: Iterable[_ServiceClaims] = ()) -> None:
         self._volumes: defaultdict[str, list[VolumeClaim]] = defaultdict(list)
         self._hosts: defaultdict[str, list[RouteClaim]] = defaultdict(list)
         self._below: defaultdict[str, list[RouteClaim]] = defaultdict(list)
         """The services' HTTP routes, keyed by the wildcard name (`*.example.com`) that covers their host name."""
-        for service in services:
-            for volume in volume_claims(view, service):
+        for volumes, routes in (*known, *(_claims_of(view, service) for service in services)):
+            for volume in volumes:
                 self._volumes[volume.name].append(volume)
-            for claim in route_claims(view, service):
+            for claim in routes:
                 self._hosts[claim.route.host].append(claim)
                 self._below[_wildcard(claim.route.host)].append(claim)
         # A template without a fixed beginning could be any name, and would block the volumes of all other sources.
@@ -207,6 +224,13 @@ class Claims:
         for other in self._volumes if "{{" in name else (name, *self._templates):
             if _may_be_equal(name, other):
                 yield from self._volumes.get(other, ())
+
+    def overlaps(self) -> Iterator[tuple[set[str], set[str]]]:
+        """Yield, for each volume and host name, the stacks that use it, and the stacks whose claims overlap it."""
+        for name, volumes in self._volumes.items():
+            yield {claim.stack for claim in volumes}, {claim.stack for claim in self.on_volume(name)}
+        for host, routes in self._hosts.items():
+            yield {claim.stack for claim in routes}, {claim.stack for claim in self.on_host(host)}
 
     def on_route(self, route: Route) -> list[RouteClaim]:
         """Return the services' HTTP routes that have exactly the host name and path of `route`."""

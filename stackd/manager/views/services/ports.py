@@ -76,11 +76,11 @@ def port_problems(view: View, services: Iterable[Service], now: Instant) -> Iter
         for is_routed in (True, False):
             if alike := [one for one in overdue if one.is_routed is is_routed]:
                 yield _problem(view, service, alike)
-        if (silent := _silent_task(view, service, now)) is not None:
+        if (silent := silent_task(view, service, now)) is not None:
             yield _silence_problem(view, service, silent)
 
 
-def _silent_task(view: View, service: Service, now: Instant) -> Task | None:
+def silent_task(view: View, service: Service, now: Instant) -> Task | None:
     """Return a task of an inner tier that counts as ready only because the wait for its predecessor's ports has ended.
 
     Unless the file exposes one of them, the change may be intended, and the task is returned only for a minute.

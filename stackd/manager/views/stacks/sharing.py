@@ -4,7 +4,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from weakref import WeakKeyDictionary
 
 from stackd.api.views import WarningView
@@ -13,6 +13,7 @@ from stackd.engine.state.sources.ownership import (
     are_in_other_environments,
     describe_source,
     is_foreign_secret,
+    present_claims,
     route_claims,
     source_of,
     volume_claims,
@@ -26,6 +27,16 @@ _claims: WeakKeyDictionary[View, tuple[int, Claims]] = WeakKeyDictionary()
 """Cache of which services use each volume and ingress host name. It is rebuilt when the cluster state changes, so that listing
 all stacks scans the services only once.
 """
+
+
+def sharing_stacks(view: View) -> set[str]:
+    """Return the stacks for which `sharing_warnings` may have a warning."""
+    origins = {stack.name: (stack.owner.source, stack.environment, stack.suffix) for stack in view.stacks.values()}
+    return view.memoized(_sharing_stacks, {"": (_index(view), origins)})[""]
+
+
+def _sharing_stacks(_view: View, claims: Claims, origins: Mapping[str, object]) -> set[str]:
+    return {stack for users, rivals in claims.overlaps() if len(set(map(origins.get, users | rivals))) > 1 for stack in users}
 
 
 def sharing_warnings(view: View, stack: str) -> Iterator[WarningView]:
@@ -79,5 +90,5 @@ def source_warnings(view: View, status: SourceStatus) -> tuple[str, ...]:
 def _index(view: View) -> Claims:
     known = _claims.get(view)
     if known is None or known[0] != view.version:
-        known = _claims[view] = view.version, Claims(view, (row for row in view.services.values() if not row.removing))
+        known = _claims[view] = view.version, present_claims(view)
     return known[1]
