@@ -12,6 +12,7 @@ from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.manager.views.hazards.definitions import DefinedService, Definition
 from stackd.manager.views.hazards.dropped_files import find_dropped_files
 from stackd.spec.stack import Mount, MountType, ServiceSettings, UpdateConfig, UpdateOrder
+from stackd.spec.stack.image_pin import ImagePin, with_pin
 from tests.support.builders.engine import a_spec
 from tests.unit.engine.volumes.task_data_support import DataCluster
 
@@ -96,6 +97,7 @@ def with_volume(spec, target):
     [
         (UPLOADS, a_spec("v2"), (), True),
         (UPLOADS, replace(a_spec("v1"), force=1), (), False),
+        (UPLOADS, with_pin(a_spec("v1"), ImagePin(digest="sha256:" + "1" * 64)), (), False),
         (UPLOADS, a_spec("v2"), ("/app/uploads",), False),
         (UPLOADS, with_volume(a_spec("v2"), "/app/uploads"), (), False),
         (UPLOADS, with_volume(a_spec("v2"), "/other"), (), True),
