@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from stackd.base.errors import StackdError
@@ -15,14 +16,20 @@ from stackd.gitops.trees.git_tree import GitTree
 from stackd.spec.document import BuildDocument
 from stackd.spec.load import LoadedStack
 
+_HOUSEKEEPING = re.compile(
+    r"(README|CHANGELOG|CONTRIBUTING)(\.(md|rst|txt))?|\.gitignore|\.gitlab-ci\.yml|\.(github|forgejo|gitea)/.*"
+)
+"""The files at the top of a repository that are about it, and that no program runs."""
+
 
 def changed_code(
     tree: GitTree, root: str, earlier: Mapping[str, TreeEntry], stacks: Sequence[LoadedStack]
 ) -> list[ChangedCode]:
     """Return what has changed since `earlier` for each service of `stacks`, whose files are below the directory `root`. `tree`
-    is the whole commit. The files that define the stacks are no code, although a context often contains them.
+    is the whole commit. The files that define the stacks or describe the repository are no code, although a context often
+    contains them.
     """
-    changed = tree.paths_changed_since(earlier)
+    changed = {path for path in tree.paths_changed_since(earlier) if not _HOUSEKEEPING.fullmatch(path)}
     changed.difference_update(definition_files(root, stacks))
     found = []
     for stack in stacks:

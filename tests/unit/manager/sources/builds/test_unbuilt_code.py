@@ -37,7 +37,9 @@ FILES = {
     ("edited", "services"),
     [
         ("app.py", ["web"]),
-        ("README.md", []),
+        ("NOTES.md", []),
+        ("README.rst", []),
+        (".github/workflows/test.yml", []),
         ("LICENSE.md", ["web"]),
         ("templates/page.md", ["web"]),
         ("api/main.py", ["api"]),
