@@ -4,6 +4,11 @@ const code = location.hash.slice(1);
 const message = document.getElementById('message');
 const MAX_ATTEMPTS = 5; // browsers abort requests whenever the host's network interfaces change
 
+function say(text) {
+  const asCode = (part) => Object.assign(document.createElement('code'), { textContent: part });
+  message.replaceChildren(...text.split('`').map((part, at) => (at % 2 ? asCode(part) : part)));
+}
+
 async function signIn(remaining = MAX_ATTEMPTS) {
   const response = await fetch('/enter', { method: 'POST', body: code }).catch(() => null);
   if (response || remaining === 1) return response;
@@ -19,11 +24,11 @@ if (code.startsWith('/')) {
 } else if (code) {
   const response = await signIn();
   if (response?.ok) location.replace(await response.text());
-  else message.textContent = response ? await response.text() : 'Cannot reach the dashboard server. Check that `stackd ui` is still running.';
+  else say(response ? await response.text() : 'Cannot reach the dashboard server. Check that `stackd ui` is still running.');
 } else if (location.protocol !== 'https:') {
-  message.textContent = 'To sign in, open the link printed by `stackd ui`.';
+  say('To sign in, open the link printed by `stackd ui`.');
 } else {
   const response = await fetch('/page/', { method: 'HEAD' }).catch(() => null);
-  if (response?.status === 403) message.textContent = 'To sign in, run `stackd ui login`, or ask an admin for a link from `stackd ui invite`.';
+  if (response?.status === 403) say('To sign in, run `stackd ui login`, or ask an admin for a link from `stackd ui invite`.');
   else location.replace('/page/');
 }

@@ -38,11 +38,11 @@ def status_of(entry, path="/", cookie=""):
     return int(subprocess.run(command, capture_output=True, check=False).stdout)
 
 
-def trusting_browser(home, root, entry):
+def trusting_browser(home, root, entry, host=None):
     (store := home / ".pki" / "nssdb").mkdir(parents=True)
     subprocess.run(["certutil", "-d", f"sql:{store}", "-Aa", "-t", "C,,", "-n", "stackd"], input=root.encode(), check=True)
     names = (f"--host-resolver-rules=MAP *.team.test {entry.host_of.address}, MAP * ~NOTFOUND", "--no-proxy-server")
-    return Browser(home / "browser", enter=(*entry.host_of.enter, "env", f"HOME={home}"), more=names)
+    return Browser(home / "browser", enter=(*(host or entry.host_of).enter, "env", f"HOME={home}"), more=names)
 
 
 def cookie_of(browser):

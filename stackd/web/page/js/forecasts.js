@@ -33,7 +33,7 @@ const lossDetails = (loss) =>
       ...loss.volumes.map((one) => [`volume ${one.name}: `, one.backed_up_at ? ['last backed up ', ago(one.backed_up_at)] : 'no backup']),
       ...loss.services.map((one) => `${one.service}: ${one.running} of ${one.wanted} tasks; ${one.reason}`),
       !loss.services.length && 'No service would be left with fewer tasks.',
-    ].map((line) => line && h('li', {}, line)),
+    ].map((line) => line && h('li', {}, typeof line === 'string' ? withCode(line) : line)),
   );
 
 /** Return a button that shows what would not come back if a node were lost. */
@@ -48,7 +48,7 @@ async function openLoss(node) {
         'form.why',
         { key: 'loss ' + node, method: 'dialog' },
         h('h2', { id: 'dialog-title' }, `If ${node} is lost`),
-        h('div', {}, lossDetails(loss)),
+        h('div.description', {}, lossDetails(loss)),
         h('p.muted', {}, 'CLI equivalent: ', h('code', {}, `stackd plan --without ${node}`)),
         h('footer', { key: 'footer' }, h('p.actions', {}, h('button.strong', { type: 'submit' }, 'Close'))),
       ),

@@ -44,7 +44,7 @@ export const problems = () => cluster().problems ?? [];
 export function connect(changed) {
   shareAmongTabs(watch, ({ message, authError = '' }) => {
     state.authError = authError;
-    if (message) applyMessage(message);
+    if (message) applyMessage(isOutdated(message) ? { lost: 'the cluster has no leader; this is the last state that this page has received' } : message);
     if (!message || state.lost) state.live = 'lost';
     else if (state.lastUpdate) state.live = 'live';
     else return; // only the user's identity has arrived so far
@@ -65,6 +65,12 @@ const watch = (publish) =>
       return true;
     },
   });
+
+/** Return true for a manager's last known state that is older than the page's, as after a restart without a quorum. */
+function isOutdated(message) {
+  const newest = (events) => Math.max(0, ...[...events].map((event) => event.seq));
+  return message.whole && message.lost && newest(message.events ?? []) < newest(state.events.values());
+}
 
 function applyMessage(message) {
   if (message.whole) for (const table of [...Object.keys(KEYS).map((name) => state[name]), slotsByService, tasksByNode]) table.clear();
