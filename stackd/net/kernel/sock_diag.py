@@ -21,6 +21,7 @@ _NETLINK_SOCK_DIAG = 4
 _TCPDIAG_GETSOCK = 18
 _SOCK_DIAG_BY_FAMILY = 20
 _SOCK_DESTROY = 21
+_TCP_SYN_RECV = 3
 _TCP_LISTEN = 10
 
 _TCP_ESTABLISHED = 1
@@ -39,6 +40,8 @@ _LISTENERS_REQUEST = raw_message(_TCPDIAG_GETSOCK, DUMP, struct.pack("=52xI4x", 
 """An `inet_diag_req` with only the states. Each request makes the kernel scan its table of listeners, which all namespaces
 share. Unlike `inet_diag_req_v2`, this one covers IPv4 and IPv6 in one scan.
 """
+
+_CLIENTS_REQUEST = raw_message(_TCPDIAG_GETSOCK, DUMP, struct.pack("=52xI4x", _TCP_OPEN | 1 << _TCP_SYN_RECV))
 
 _ENDS = struct.Struct("!BB2xHH16x16s")
 """The start of `inet_diag_msg`: the family, the state, the local and the remote port, and the remote address."""
@@ -77,6 +80,12 @@ def connections(namespace: str) -> list[Connection]:
     """Return the open TCP connections of a network namespace. Raises OSError like `open_ports`."""
     with namespaces.inside(namespace, lambda: NetlinkSocket(_NETLINK_SOCK_DIAG)) as netlink:
         return [_parse_connection(message) for message in _dump_connections(netlink)]
+
+
+def connected_ports(namespace: str) -> set[int]:
+    """Return the local ports of a network namespace's open and half-open TCP connections. Raises OSError like `open_ports`."""
+    with namespaces.inside(namespace, lambda: NetlinkSocket(_NETLINK_SOCK_DIAG)) as netlink:
+        return {_ENDS.unpack_from(message, HEADER_BYTES)[2] for message in netlink.dump(_CLIENTS_REQUEST)}
 
 
 def abort_connections(namespace: str, peer: tuple[IPv4Address | IPv6Address, int], ports: Container[int]) -> None:

@@ -30,19 +30,23 @@ class DnatTarget:
 
 
 class DockerDnat:
-    """The nftables table that forwards host ports to Docker containers. Thread-safe."""
+    """The nftables table that forwards host ports to Docker containers. Only one thread at a time may call `load`."""
 
     def __init__(self, table: str) -> None:
         self._name = table
         self._table = OwnedTable(f"ip {table}")
+        self._loaded: Sequence[DnatTarget] | None = None
 
     def load(self, forwards: Sequence[DnatTarget]) -> None:
         """Replace all DNAT rules from host ports to Docker containers with `forwards`. A failure is only logged, because
         clients then reach the containers through the userspace proxy that listens on each port.
         """
+        if forwards == self._loaded:
+            return  # containers that start or stop together are in one load, and each load waits for the kernel
         try:
             if self._table.is_available:
                 self._table.replace(table(self._name, forwards) if forwards else "")
+                self._loaded = forwards
             if forwards:
                 keep_half_closed_connections()
         except NftFailed as error:

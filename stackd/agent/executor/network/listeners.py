@@ -94,9 +94,13 @@ def _parent(pid: int) -> int:
 
 def has_clients(pid: int, ports: Set[int]) -> bool:
     """Return True if there are connections to these TCP ports in the network namespace of a process."""
-    return bool(ports) and any(
-        row[3] in _CONNECTED and int(row[1].rpartition(":")[2], 16) in ports for row in _connections(pid)
-    )
+    if not ports:
+        return False
+    try:
+        return not ports.isdisjoint(sock_diag.connected_ports(f"/proc/{pid}/ns/net"))
+    except OSError:
+        pass  # the process has exited, or this requires root
+    return any(row[3] in _CONNECTED and int(row[1].rpartition(":")[2], 16) in ports for row in _connections(pid))
 
 
 def _connections(pid: int) -> Iterator[list[str]]:
