@@ -13,7 +13,7 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
-from stackd.agent.executor.base import Controller, TaskContext
+from stackd.agent.executor.base import Controller, TaskContext, TaskExitedError
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.base.time import MILLISECOND, MINUTE, Instant
 from stackd.engine.state.task_state import TaskState
@@ -161,6 +161,38 @@ def test_container_with_a_health_check_is_started_anew_unless_it_has_waited_only
             await wait_for_output(task)
             assert state()["Health"]["Status"] == "healthy"
             assert (state()["StartedAt"] == since) is (event == "its turn comes")
+            await task.remove()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("passes", [True, False])
+def test_program_gets_back_the_time_for_which_its_container_has_waited(
+    bench: DockerHarness, run: Run, monkeypatch: pytest.MonkeyPatch, passes: bool
+) -> None:
+    monkeypatch.setattr("stackd.agent.executor.docker.prestart.PATIENT_CHECK_SECONDS", 0)
+    monkeypatch.setattr("stackd.agent.executor.docker.waiter.BRIEF_WAIT_SECONDS", 60 if passes else 0.3)
+    check = Healthcheck(test=("CMD-SHELL", "test -e /ready"), interval_ns=300 * MILLISECOND, retries=2)
+    context = desired_ready(with_overlay(a_context(BEGIN, healthcheck=check), {"front": "10.9.0.2"}))
+
+    async def scenario() -> None:
+        async with bench.task(context) as task:
+            container = (await task.prepare()).container_id
+            waiting = asyncio.ensure_future(task.prestart(starts_soon=True))
+            while not (waiting.done() or await task.pid()):
+                await asyncio.sleep(0.02)
+            waiting.cancel()
+            starting = asyncio.ensure_future(task.start())
+            if passes:
+                await wait_for_output(task)
+                while not starting.done() and bench.dockerd.inspect(container)["State"]["Health"]["FailingStreak"] < 4:
+                    await asyncio.sleep(0.3)
+                await asyncio.to_thread(bench.dockerd.docker, "exec", container, "touch", "/ready")
+                await starting
+            else:
+                with pytest.raises(TaskExitedError) as failure:
+                    await starting
+                assert "unhealthy" in failure.value.exit.error
             await task.remove()
 
     run(scenario)

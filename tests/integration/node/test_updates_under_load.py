@@ -1,6 +1,8 @@
-"""Three tasks behind one published port are replaced under constant load without a failed request."""
+"""Tasks behind one published port are replaced under constant load without a failed request."""
 
 from __future__ import annotations
+
+import json
 
 import pytest
 
@@ -30,3 +32,36 @@ def test_no_request_fails_during_a_rolling_update_on_one_node(node: RunningNode,
 
     assert not before & {task.id for task in node.tasks("hello_web")}
     assert asked.failed == []
+
+
+def test_next_batch_waits_for_its_turn_and_loses_no_request(docker_node: RunningNode) -> None:
+    node, port = docker_node, free_port()
+    now = "cut -d' ' -f1 /proc/uptime"
+    program = f"trap exit TERM; {now}; mkdir /www; echo hello > /www/index.html; sleep 1; {now}; httpd -f -p 80 -h /www & wait"
+    web = {
+        "image": "python:3-alpine",
+        "command": ["sh", "-c", program],
+        "ports": [f"{port}:80"],
+        "healthcheck": {"test": "wget -qO- http://127.0.0.1/", "interval": "10s", "start_period": "1m"},
+        "deploy": {"replicas": 4, "update_config": {"order": "start-first", "parallelism": 2, "monitor": "1ns"}},
+        "x-stackd": {"drain_time": "10s"},
+    }
+
+    def apply(release: str) -> None:
+        file = node.home / "hello.yaml"
+        file.write_text(json.dumps({"name": "hello", "services": {"web": web | {"environment": {"RELEASE": release}}}}))
+        done = node.cli("apply", "-f", file, "--yes", seconds=120)
+        assert done.code == 0, done.err
+
+    apply("1")
+    with Requests(port) as asked:
+        node.eventually(lambda: asked.answered, "the service responds")
+        apply("2")
+    assert asked.failed == []
+    assert node.engine is not None
+    containers = node.engine.docker("ps", "--quiet", "--filter", "name=hello_web").split()
+    assert len(containers) == 4
+    times = [[float(word) for word in node.engine.docker("logs", container).split()] for container in containers]
+    began, listened = map(sorted, zip(*times, strict=True))
+    assert began[2] >= listened[0]
+    assert began[3] >= listened[1]

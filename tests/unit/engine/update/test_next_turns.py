@@ -1,30 +1,46 @@
-"""Docker nodes learn of a turn half a second ahead, and the update's pace stays as it is (design/releases)."""
+"""Docker nodes learn of a turn shortly ahead, and the update's pace stays as it is (design/releases)."""
 
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.base.time import MILLISECOND, SECOND
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.update.next_turns import NOTICE
-from stackd.spec.stack import UpdateOrder
-from tests.support.builders.engine import ToyCluster, a_spec
+from stackd.spec.stack import UpdateConfig, UpdateOrder
+from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.unit.engine.update.early_checks_support import checked, on_docker, replicas
 
 ROUND = 100 * MILLISECOND
+
+
+class LoadingCluster(ToyCluster):
+    """A cluster whose programs pass their health check after as many seconds as their image's name ends with."""
+
+    def _operate(self, task):
+        status = self.view.status_of(task.id)
+        if task.desired is not TaskState.RUNNING or status.state not in (TaskState.READY, TaskState.STARTING):
+            return super()._operate(task)
+        if status.state is TaskState.READY:
+            return replace(status, state=TaskState.STARTING)
+        if not status.checked_since:
+            return replace(status, check_interval_ns=10 * SECOND)
+        is_loaded = self.now >= status.checked_since + int(self._image(task)[-1]) * SECOND
+        return super()._operate(task) if is_loaded else None
 
 
 def notices(cluster, spec, wanted):
     """Release `spec`, and return for how long each new task was announced before it could run."""
     waited = {}
     cluster.run(spec, wanted)
-    for _ in range(150):
+    for _ in range(300):
         for task in cluster.live():
             if task.rollout:
                 is_announced = task.starts_soon and task.desired is TaskState.READY
                 waited[task.slot] = waited.get(task.slot, 0) + ROUND * is_announced
         cluster.round(ROUND)
-    assert cluster.images() == ["v2"] * wanted.replicas
+    assert cluster.images() == [spec.container.image] * wanted.replicas
     return [waited[slot] for slot in sorted(waited)]
 
 
@@ -32,7 +48,24 @@ def notices(cluster, spec, wanted):
 def test_each_task_after_the_first_batch_is_announced_just_before_its_turn(parallelism):
     wanted = replicas(5, order=UpdateOrder.START_FIRST, parallelism=parallelism)
     found = notices(on_docker(checked("v1"), wanted), checked("v2"), wanted)
-    assert found == [0] * parallelism + [NOTICE] * (5 - parallelism)
+    assert found == [0] * parallelism + [NOTICE * parallelism] * parallelism + [NOTICE] * (5 - 2 * parallelism)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "seconds"),
+    [
+        ("v1", "w1", [0, 1.0, 1.0]),
+        ("v4", "w4", [0, 1.5, 1.5]),
+        ("v1", "w4", [0, 4.0, 1.5]),  # the first batch corrects the estimate
+        ("v4", "w1", [0, 0, 1.0]),
+    ],
+)
+def test_next_batch_is_announced_while_this_one_loads(before, after, seconds):
+    wanted = settings(9, update=UpdateConfig(order=UpdateOrder.START_FIRST, parallelism=3, monitor_ns=1))
+    cluster = on_docker(checked(before), wanted, LoadingCluster)
+    cluster.rounds(60)
+    found = notices(cluster, checked(after), wanted)
+    assert [waited / SECOND for waited in found] == pytest.approx([one for one in seconds for _ in range(3)], abs=0.15)
 
 
 @pytest.mark.parametrize(

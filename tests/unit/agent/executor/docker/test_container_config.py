@@ -10,9 +10,11 @@ from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.engine.container_config import NetworkEndpoint, check_supported, create_body
 from stackd.agent.executor.docker.network.bridges import endpoints_of, network_body
 from stackd.base.errors import TaskFault
+from stackd.base.time import MINUTE, SECOND
 from stackd.spec.stack import (
     CredentialSpec,
     Device,
+    Healthcheck,
     LogDriver,
     Mount,
     MountType,
@@ -199,3 +201,13 @@ def test_ipv6_network_without_a_subnet_gets_a_deterministic_unique_local_subnet(
     assert first[0]["Subnet"].startswith("fd")
     given = NetworkSpec(name="a", ipv6=True, pools=(Pool(subnet="fd00::/64"),))
     assert network_body(given, "d", engine_name)["IPAM"]["Config"] == [{"Subnet": "fd00::/64"}]
+
+
+@pytest.mark.parametrize(
+    ("interval", "start_interval", "labels", "expected"),
+    [(0, 1, (), 5), (10, 1, (), 5), (2, 1, (), 2), (30, 8, (), 8), (10, 1, (("traefik.enable", "true"),), 1)],
+)
+def test_quick_start_checks_are_left_to_stackd_unless_a_proxy_waits_for_docker(interval, start_interval, labels, expected):
+    timing = {"interval_ns": interval * SECOND, "start_interval_ns": start_interval * SECOND, "start_period_ns": MINUTE}
+    context = a_context(healthcheck=Healthcheck(test=("CMD", "true"), **timing), labels=labels)
+    assert create_body(context, "data1", ())["Healthcheck"]["StartInterval"] == expected * SECOND

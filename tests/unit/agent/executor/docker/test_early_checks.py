@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from stackd.agent.executor.docker.early_checks import LOOK_SECONDS, LOOKS_MAX, CheckPauses
+from stackd.agent.executor.docker.early_checks import LOOK_SECONDS, LOOKS_MAX, MARGIN_SECONDS, CheckPauses
 from tests.support.simulator.loop import run
 
 
@@ -36,8 +36,16 @@ def test_only_the_pause_in_which_the_program_begins_to_listen_is_cut_short():
 
 
 def test_a_program_with_ports_is_checked_less_often_only_until_it_listens():
-    times, _ = check_times(0.2, listens_after=0.9, count=3, expects_listener=True)
-    assert times == pytest.approx([0.5, 0.9, 1.1], abs=LOOK_SECONDS + 0.01)
+    times, _ = check_times(0.2, listens_after=1.9, count=3, expects_listener=True)
+    assert times == pytest.approx([1.4, 1.9, 2.1], abs=LOOK_SECONDS + 0.01)
+
+
+@pytest.mark.parametrize("expects_listener", [False, True])
+@pytest.mark.parametrize("pause_seconds", [0.2, 0.5, 1])
+def test_a_program_that_opens_no_port_is_checked_within_two_seconds(pause_seconds, expects_listener):
+    (first,), _ = check_times(pause_seconds, listens_after=1000, count=1, expects_listener=expects_listener)
+    left_to_docker = 3 * MARGIN_SECONDS
+    assert round(first + left_to_docker, 3) <= 2
 
 
 def test_a_long_start_interval_stays_as_the_file_has_set_it():
