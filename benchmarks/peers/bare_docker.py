@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from docker import APIClient
 
 CHECK_SECONDS = 0.5
-"""The pause between the health checks of a starting container, as in stackd."""
+"""The pause between the health checks of a starting container: stackd's default `start_interval`."""
 TIMEOUT_SECONDS = 60
 
 
