@@ -95,7 +95,8 @@ async function followLog(root, stack, log) {
   const showEnd = followEnd(pane);
   const add = (lines) => {
     const block = document.createElement('div');
-    for (const line of lines) block.append(...coloured(line), '\n');
+    // The manager has made the control characters visible, for terminals.
+    for (const line of lines) block.append(...coloured(line.replaceAll('\\u001b[', '\x1b[')), '\n');
     pane.append(block);
     characters += block.textContent.length;
     while (characters > LOG_CHARACTERS && pane.firstChild !== block) {

@@ -142,7 +142,7 @@ async def test_log_tail_limit_applies_to_all_removed_tasks_of_a_replica_together
 @story
 async def test_log_search_warns_about_a_disconnected_node_because_it_may_have_logs(shop):
     shop.second.is_connected = False
-    assert await shop.texts("oldest") == ["node node2 is not connected", "error 1", "old 2"]
+    assert await shop.texts("oldest") == ["node host2 is not connected", "error 1", "old 2"]
     with pytest.raises(NotFound) as caught:
         await shop.texts("shop_api")
     assert caught.value.hint.endswith("doesn't respond: host2")
