@@ -215,7 +215,9 @@ def test_dashboard_allows_each_role_only_its_operations(who: str) -> None:
 def test_every_dashboard_route_and_action_is_covered_by_the_table_of_required_roles() -> None:
     app = DashboardApp(SessionStore(DashboardAddress(origins=tuple, sign_in_hint=""), lambda: 0.0))
     paths = {route.path for route in app.routes()._routes} - DASHBOARD_FILES - {"/{home}/do/{action}", "/{home}/plan/{action}"}
-    assert {path.removeprefix("/{home}/") for path in paths} | set(ACTIONS) == set(operations(DASHBOARD))
+    parts = dict.fromkeys(("open-log", "read-log", "close-log"), "logs")  # together, they make one call
+    names = {path.removeprefix("/{home}/") for path in paths}
+    assert {parts.get(name, name) for name in names} | set(ACTIONS) == set(operations(DASHBOARD))
 
 
 def test_network_prune_reaches_the_docker_engine_only_for_admins() -> None:
