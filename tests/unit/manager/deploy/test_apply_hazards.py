@@ -118,6 +118,41 @@ def test_other_commits_are_deployed(run, options, image, commit, warns):
     play(story)
 
 
+@pytest.mark.parametrize("words", [APPLIES, "plan"])
+def test_preview_is_stopped_by_a_hazard_that_it_introduces(run, words):
+    async def story(manager):
+        await run(manager, APPLIES, shop())
+        for name in ("shop-pr-7", "blog-pr-7"):
+            code, text = await run(manager, f"{words} --preview 1h", shop(name=name, keys="user: 'app${OWNER}'"))
+            assert (code, '"OWNER" is not set' in text) == (3, True), text
+        assert list(manager.view.stacks) == ["shop"]
+
+    play(story)
+
+
+@pytest.mark.parametrize("is_recorded", [True, False], ids=["deployed since", "deployed by 1.6"])
+def test_preview_is_not_stopped_by_a_hazard_that_its_original_runs_with(run, is_recorded):
+    untidy = "user: 'app${OWNER}'"
+
+    async def story(manager):
+        await manager.calls.call(APPLY, ApplyRequest(stacks=(load(shop(keys="user: app")).spec,), files=("shop.yaml",)), ANN)
+        if is_recorded:
+            assert (await run(manager, APPLIES, shop(keys=untidy)))[0] == 0
+        code, text = await run(manager, f"{APPLIES} --preview 1h", shop(name="shop-pr-7", image="db:2", keys=untidy))
+        assert (code, running(manager, "shop-pr-7")[0]) == (0, "db:2"), text
+
+    play(story)
+
+
+def test_preview_may_replace_its_temporary_volume(run):
+    async def story(manager):
+        await run(manager, f"{APPLIES} --preview 1h", shop())
+        code, text = await run(manager, f"{APPLIES} --preview 1h", shop("orders"))
+        assert (code, running(manager)[1].startswith("shop_orders-")) == (0, True), text
+
+    play(story)
+
+
 def test_all_hazards_are_reported_at_once(run):
     async def story(manager):
         await run(manager, APPLIES, shop(), SECOND)
