@@ -68,9 +68,8 @@ class BuilderHandlers:
         view = self._view()
         source = find_source(view, request.source)
         if source.suspension is not None:
-            raise Refused(
-                "source.suspended", f'source "{source.name}" is suspended', hint=f"run `stackd source resume {source.name}`"
-            )
+            message = source.suspension.describe(source.name)
+            raise Refused("source.suspended", message, hint=f"run `stackd source resume {source.name}`")
         builds = [build for build in builds_of(view, source.name) if build.hotfix == request.commit]
         if not builds:
             message = f"cannot deploy the hotfix {request.commit[:12]}: another hotfix has replaced it"

@@ -127,7 +127,7 @@ class CommitHandlers:
         settings = (await self._read(source, seen)).settings
         source = find_source(view, request.source)  # it may have changed during the read
         if source.suspension is not None:
-            message = f'cannot retry: source "{source.name}" is suspended'
+            message = f"cannot retry: {source.suspension.describe(source.name)}"
             raise Refused("source.suspended", message, hint=f"run `stackd source resume {source.name}`")
         if not request.commit:
             commit = seen  # a newer one may still be on trial in another source

@@ -105,7 +105,7 @@ class SyncController(ABC):
         """Poll a source now, or with "" all but previews. Raises NotFound, Refused if it is suspended, or the poll's error."""
         known = self._writer.view.sources.get(source)
         if known is not None and known.suspension is not None:
-            raise Refused("source.suspended", f'source "{source}" is suspended', hint=f"run `stackd source resume {source}`")
+            raise Refused("source.suspended", known.suspension.describe(source), hint=f"run `stackd source resume {source}`")
         if not await wait_event(self._started, START_TIMEOUT_SECONDS):
             raise _not_polling()
         options = SyncOptions(

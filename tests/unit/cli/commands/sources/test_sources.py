@@ -291,7 +291,7 @@ def test_sending_test_notifications_for_a_git_source_exits_with_1_if_one_fails(s
     )
     ended = stackd("source", "notify", "main")
     assert ended.code == 1
-    assert ended.out == 'TARGET   RESULT\nchat     told\npager    there is no secret "pager" (make one)\n'
+    assert ended.out == 'TARGET   RESULT\nchat     sent\npager    there is no secret "pager" (make one)\n'
 
 
 def test_source_update_with_no_after_also_clears_the_waiting_time(stackd: CliRunner) -> None:
