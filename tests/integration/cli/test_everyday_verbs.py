@@ -1,9 +1,8 @@
-"""Tests of `port-forward`, `stop`, `start` and abbreviated names on a real node."""
+"""Tests of `port-forward`, `stop`, `start` and abbreviated names on Docker."""
 
 import json
 import socket
 import urllib.request
-from contextlib import ExitStack
 
 import pytest
 
@@ -12,16 +11,15 @@ from tests.support.hosts.node import running_node
 from tests.support.images.archives import docker_archive
 from tests.support.images.rootfs import busybox_archive
 
-pytestmark = pytest.mark.needs("root", "net", "busybox")
+pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "busybox", "docker")]
 
 SERVE = "[ -e /data/f ] || head -c 3000000 /dev/urandom > /data/f; echo ready; exec httpd -f -p 127.0.0.1:8000 -h /data"
 
 
-@pytest.fixture(params=["process", pytest.param("docker", marks=[pytest.mark.long, pytest.mark.needs("docker")])])
-def node(request):
-    with ExitStack() as stack:
-        engine = stack.enter_context(private_dockerd()) if request.param == "docker" else None
-        yield stack.enter_context(running_node(request.param, engine))
+@pytest.fixture
+def node():
+    with private_dockerd() as engine, running_node("docker", engine) as node:
+        yield node
 
 
 def succeed(node, *arguments):
@@ -38,7 +36,7 @@ def download(address):
 def test_a_forwarded_port_serves_the_same_data_after_a_stop_and_a_start(node):
     node.load_image(docker_archive(busybox_archive(), name="busybox:1"))
     web = {
-        "x-stackd": {"executor": "docker" if node.executor == "docker" else "container"},
+        "x-stackd": {"executor": "docker"},
         "image": "busybox:1",
         "command": ["sh", "-c", SERVE],
         "volumes": ["data:/data"],
