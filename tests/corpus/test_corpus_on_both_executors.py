@@ -87,7 +87,7 @@ def stacks() -> Iterator[StackSpec]:
 
 
 def runs_on_both_executors(stack: StackSpec, service: ServiceSpec) -> bool:
-    """Return True if the service uses no key that docs/specification/executors.md lists as requiring Docker Engine."""
+    """Return True if the service uses no key that docs/specification/nodes.md lists as requiring Docker Engine."""
     networks = {network.name: network for network in stack.networks}
     node = NodeDescription(hostname="node", os="linux", arch=os.uname().machine)
     task = msgspec.structs.replace(service.task, ports=())  # ports are only assigned on deploy

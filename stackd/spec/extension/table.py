@@ -20,7 +20,7 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "executor",
         kinds.choice(*EXECUTORS),
-        "Whether a task runs in a container or [directly on the host](../specification/executors.md#tasks-as-processes)."
+        "Whether a task runs in a container or [directly on the host](../specification/nodes.md#tasks-as-processes)."
         " `container` runs the image on any node, and `docker` only on nodes with Docker. `process` runs the `command`"
         " without the image. With `auto`, the choice depends on the node.",
         Stored("executor", record=TaskSpec, shown_as="executor"),

@@ -1,6 +1,6 @@
 """One probe program sees the same on Docker and on the process executor, under a matrix of images and service settings.
 
-Whatever differs must be in DIFFERENCES, and each of those has a row in docs/specification/executors.md.
+Whatever differs must be in DIFFERENCES, and each of those has a row in docs/specification/nodes.md.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tests.support.images.archives import busybox_image, docker_archive, entry, 
 pytestmark = [pytest.mark.needs("root", "net", "docker"), pytest.mark.timeout(600)]
 
 PROBE = Path(archives.__file__).with_name("probe.sh").read_bytes()
-MANUAL = Path(__file__).parents[3] / "docs/specification/executors.md"
+MANUAL = Path(__file__).parents[3] / "docs/specification/nodes.md"
 DIRECTORY, SYMLINK = tarfile.DIRTYPE, tarfile.SYMTYPE
 CAP_NET_RAW, CAP_MKNOD = 1 << 13, 1 << 27
 FILE_CAPABILITY = {

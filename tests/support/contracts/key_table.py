@@ -1,6 +1,6 @@
 """Table of every task setting and its observable effect on each executor.
 
-The table in docs/specification/executors.md is generated from it.
+The table in docs/specification/nodes.md is generated from it.
 
 `tests/integration/keys` deploys the settings, one task per `group`, and checks their effects.
 `tests/unit/agent/executor/test_key_table.py` checks that every spec field is covered and that the documentation matches.
@@ -1061,7 +1061,7 @@ def _compose() -> tuple[Key, ...]:
 
 
 def render_table(table: tuple[Key, ...]) -> str:
-    """Render the Markdown table for docs/specification/executors.md: the keys that differ between the executors."""
+    """Render the Markdown table for docs/specification/nodes.md: the keys that differ between the executors."""
     alike: dict[tuple[str, str], list[str]] = {}
     for written in dict.fromkeys(key.written for key in table):
         rows = [key for key in table if key.written == written]

@@ -12,7 +12,7 @@ from stackd.spec import stack
 from tests.support.contracts.key_table import Inspect, Limit, Network, Planned, Probe, keys, render_table
 
 TABLE = keys(Path("/host"))
-DOCUMENT = Path(stack.__file__).parents[3] / "docs/specification/executors.md"
+DOCUMENT = Path(stack.__file__).parents[3] / "docs/specification/nodes.md"
 
 RECORDS: tuple[type[Record], ...] = (
     stack.ContainerSpec,
