@@ -25,7 +25,7 @@ _QUOTATIONS = {
 }
 """The part of a message that quotes a value, by the error's code."""
 
-_PRIVATE_KEY = re.compile(r"\S+\.(?:environment|command|entrypoint|healthcheck|backup\.before)\b")
+_PRIVATE_KEY = re.compile(r"\S+\.(?:environment|command|entrypoint|healthcheck|backup\.before|logging\.options|driver_opts)\b")
 _FOUND_VALUE = re.compile(r"(?<=not the (?:string|number) ).*", re.DOTALL)
 
 
@@ -36,6 +36,17 @@ def without_quoted_values(problem: Problem) -> Problem:
         if hint and _FOUND_VALUE.search(problem.message):
             hint = hint.partition(": ")[0]  # the corrected value follows
         return replace(problem, message=_FOUND_VALUE.sub(HIDDEN, problem.message), hint=hint)
+    if problem.code == "spec.variable.unset" and _is_part_of_assigned_value(problem):
+        hint = "put the value in single quotes, if the $ is part of it"
+        return replace(problem, message="a $ in a value starts a variable that is not set", hint=hint)
     if quotation := _QUOTATIONS.get(problem.code):
         return replace(problem, message=quotation.sub(HIDDEN, problem.message))
     return problem
+
+
+def _is_part_of_assigned_value(problem: Problem) -> bool:
+    """Return True for a variable without braces in a file such as `.env`, where it may be the end of a password."""
+    position = problem.position
+    if position is None or position.file.endswith((".yaml", ".yml", ".json")):
+        return False
+    return f"${problem.subject}" in position.text and f"${{{problem.subject}" not in position.text

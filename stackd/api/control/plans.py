@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
+from stackd.api.rpc.scope import Scope, Targets
 from stackd.api.views import PlanView, View
 from stackd.engine.state.values import UserRole
 from stackd.spec.stack import StackSpec
@@ -143,7 +144,24 @@ class NodeLossView(View, frozen=True, kw_only=True):
     """The sources that would lose their builder or their watched directory."""
 
 
-PLAN_SOURCE = Unary("Control.PlanSource", PlanSourceRequest, PlanView, needs=UserRole.VIEWER, timeout_seconds=PLAN_SECONDS)
+def _plan_targets(request: PlanSourceRequest) -> Targets:
+    """Let a limited user ask only what one commit of a source would do. The handler keeps to the user's stacks."""
+    plain = PlanSourceRequest(
+        source=request.source, commit=request.commit, hide_values=request.hide_values, hide_passwords=request.hide_passwords
+    )
+    if request.commit and request == plain:
+        return Targets(shared_sources=(request.source,))
+    return Targets(refused="plan a whole source")
+
+
+PLAN_SOURCE = Unary(
+    "Control.PlanSource",
+    PlanSourceRequest,
+    PlanView,
+    needs=UserRole.VIEWER,
+    scope=Scope(_plan_targets),
+    timeout_seconds=PLAN_SECONDS,
+)
 PLAN_NODE_LOSS = Unary("Control.PlanNodeLoss", PlanNodeLossRequest, NodeLossView, needs=UserRole.VIEWER)
 PLAN_ANY_LOSS = Unary("Control.PlanAnyLoss", Empty, LossReportView, needs=UserRole.VIEWER, timeout_seconds=PLAN_SECONDS)
 

@@ -11,6 +11,7 @@ from stackd.base.errors import Refused, SpecErrors, StackdError
 from stackd.engine.state.model import Source
 from stackd.gitops.git.credentials import Credentials
 from stackd.gitops.git.remote import validate_path
+from stackd.gitops.quoted_values import without_quoted_values
 from stackd.gitops.snapshot import ReadResult
 from stackd.spec.cluster_file.columns import Key
 from stackd.spec.cluster_file.keys import SOURCES, Entries, entries_in
@@ -30,7 +31,7 @@ def with_cluster_file(reading: ReadResult, files: Files) -> ReadResult:
     try:
         return replace(reading, cluster_file=read_cluster_file(files))
     except SpecErrors as error:
-        return replace(reading, problems=(*error.problems, *reading.problems))
+        return replace(reading, problems=(*map(without_quoted_values, error.problems), *reading.problems))
 
 
 def fields_for(record: type[msgspec.Struct], group: Key, value: Any) -> dict[str, Any]:

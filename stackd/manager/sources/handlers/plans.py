@@ -7,6 +7,8 @@ import threading
 from collections.abc import Callable
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from stackd.api.control.plans import (
     PLAN_ANY_LOSS,
     PLAN_NODE_LOSS,
@@ -19,14 +21,16 @@ from stackd.api.control.plans import (
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
-from stackd.base.errors import Refused
+from stackd.base.errors import Refused, StackdError
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import UserRole
+from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.core.interfaces import OffLoop
 from stackd.manager.core.lookup import find_node
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.plan_failures import loss_report, node_loss
 from stackd.manager.sources.plans.planner import SourcePlanner
+from stackd.manager.sources.plans.text import outline
 
 T = TypeVar("T")
 
@@ -45,7 +49,27 @@ class PlanHandlers:
         if request.checkout is not None and request.checkout.cluster_files and caller.role is not UserRole.ADMIN:
             hint = f"push the branch, and run `stackd plan --source {request.source} --ref BRANCH`"
             raise Refused("api.access.denied", "only an admin may plan an uncommitted cluster file", hint=hint)
+        if caller.limit is not None:
+            return await self._plan_within(caller.limit, request, for_viewer=not caller.sees_values)
         return await self._planner.plan(request, values=caller.sees_values, for_viewer=not caller.sees_values)
+
+    async def _plan_within(self, limit: StackLimit, request: PlanSourceRequest, *, for_viewer: bool) -> PlanView:
+        """Return the changes of a limited user's stacks. Errors, warnings and waits may quote others, and are left out."""
+        unknown = Refused("plan.refused", "cannot plan the commit", hint="ask an admin, who can see the reason")
+        try:
+            plan = await self._planner.plan(replace(request, hide_passwords=True), values=False, for_viewer=for_viewer)
+        except StackdError:
+            raise unknown from None
+        if plan.refused:
+            raise unknown
+        services = tuple(service for service in plan.services if limit.covers(service.stack))
+        objects = tuple(change for change in plan.objects if limit.covers(change.stack))
+        prune = tuple(filter(limit.covers, plan.prune))
+        own = PlanView(
+            base_version=plan.base_version, changes=False, services=services, objects=objects, prune=prune, values_hidden=True
+        )
+        lines = tuple(outline(own))
+        return replace(own, changes=bool(lines), outline=lines)
 
     @handles(PLAN_NODE_LOSS)
     async def plan_node_loss(self, request: PlanNodeLossRequest, caller: Caller) -> NodeLossView:

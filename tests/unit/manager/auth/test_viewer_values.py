@@ -7,14 +7,16 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.control.plans import PlanSourceRequest
+from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.control.service import EVENTS, HISTORY, INSPECT, PLAN, EventsRequest, HistoryRequest, NameRequest, PlanRequest
 from stackd.api.rpc.method import Caller
-from stackd.base.errors import SpecErrors
+from stackd.base.errors import Refused, SpecErrors
 from stackd.engine.state.values import UserRole
+from stackd.engine.state.values.user_limits import StackLimit
+from stackd.manager.sources.handlers.plans import PlanHandlers
 from stackd.spec.stack import ContainerSpec, TaskSpec
 from stackd.spec.stack.redact import redact_values
-from tests.support.builders.live_manager import ANN, play
+from tests.support.builders.live_manager import ANN, at_once, play
 from tests.support.builders.planned_source import STOPS, PlannedSource, app
 
 USES = {
@@ -82,6 +84,7 @@ def test_a_viewer_sees_no_variable_in_commands() -> None:
         ("environment: {KEY: 'a$1Wm39xk'}", "", "not a valid variable reference"),
         ("environment: 'KEY=Wm39xk'", "", "not the string (hidden)"),
         ("environment: KEY:Wm39xk", "", "not the string (hidden)"),
+        ("logging: {options: Wm39xk}", "", "not the string (hidden)"),
         ("command: 'serve ${KEY}'", 'KEY="Wm39xk\'"', "unterminated quote"),
         ("healthcheck: {test: ['check ${KEY}']}", "KEY=Wm39xk", "cannot start with"),
         ("env_file: .env", "KEY=a\nWm39xk b=", "name"),
@@ -98,3 +101,56 @@ def test_the_error_of_a_source_quotes_no_value(keys: str, variables: str, said: 
         assert "Wm39xk" not in text
 
     play(story)
+
+
+@pytest.mark.parametrize("value", ["*Wm39xk", "!Wm39xk"])
+def test_the_error_of_the_settings_quotes_no_value(value: str) -> None:
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add()
+        source.commit({".stackd.yaml": f"token: {value}\n", "shop.yaml": app()})
+        with pytest.raises(SpecErrors) as raised:
+            await source.plan(values=False)
+        assert "quote a value that starts with" in raised.value.hint
+        assert "Wm39xk" not in raised.value.message
+
+    play(story)
+
+
+@pytest.mark.parametrize(("value", "is_named"), [("a$Wm39xk", False), ("a${Wm39xk}", True)])
+def test_a_warning_names_no_variable_that_may_be_the_end_of_a_password(value: str, is_named: bool) -> None:
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add()
+        source.commit({"shop/stack.yaml": app(more="environment: {KEY: '${KEY}'}"), "shop/.env": f"KEY={value}"})
+        text = repr((await source.plan(values=False)).warnings)
+        assert "is not set" in text
+        assert ("Wm39xk" in text) == is_named
+
+    play(story)
+
+
+def test_a_limited_user_sees_what_a_commit_does_to_their_own_stacks() -> None:
+    async def story(manager) -> None:
+        source = await PlannedSource(manager).add()
+        await source.push({"shop.yaml": SHOP, "blog.yaml": app(), ".env": "AUTH=Wm39xk1"})
+        handlers = PlanHandlers(manager.writer, source.planner, at_once)
+        viewer = replace(ANN, role=UserRole.VIEWER, limit=StackLimit(stacks=("shop",)))
+
+        async def plan(files):
+            source.commit(files)
+            return await handlers.plan_source(PlanSourceRequest(source="main", commit=(await source.snapshot()).label), viewer)
+
+        shown = await plan({"blog.yaml": app("app:2"), "wiki.yaml": app(more="replcas: 2"), ".env": "AUTH=Wm39xk2"})
+        assert "~ update shop_web" in shown.outline[0]
+        assert [word for word in ("blog", "wiki", "Wm39xk") if word in repr(shown)] == []
+        with pytest.raises(Refused) as raised:
+            await plan(STOPS)
+        assert "wiki" not in f"{raised.value} {raised.value.hint}"
+
+    play(story)
+
+
+@pytest.mark.parametrize("fields", [{"commit": ""}, {"ref": "branch"}, {"stacks": ("blog",)}, {"approve_prune": True}])
+def test_a_limited_user_may_plan_only_a_commit_as_it_is(fields) -> None:
+    request = PlanSourceRequest(source="main", commit="abc", hide_passwords=True)
+    assert PLAN_SOURCE.scope.targets(request).shared_sources == ("main",)
+    assert PLAN_SOURCE.scope.targets(replace(request, **fields)).refused
