@@ -9,9 +9,9 @@ import pytest
 from stackd.api.control.service import STATUS
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty
+from stackd.api.views.problem_folding import fold_problems
 from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.values import SYSTEM, Availability
-from stackd.manager.core.problem_folding import fold_problems
 from stackd.manager.deploy.command_plans import plan_commands
 from stackd.manager.notify.topics import topics_of
 from tests.explore.restores_support import User

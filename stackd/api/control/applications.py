@@ -102,15 +102,25 @@ class DeploymentRequest(Message, frozen=True, kw_only=True):
     id: str = ""
 
 
+class StepView(View, frozen=True, kw_only=True):
+    """A step on a commit's way, such as its build. `status` is ok | progress | decision | warn | bad | idle."""
+
+    name: str
+    status: str
+    text: str
+
+
 class Deployment(Message, frozen=True, kw_only=True):
     """A commit's entries in the history, the requested one first, and the stacks that may have logs of its builds.
 
-    `releases` stand in for revisions that have expired, or that also concern stacks which the caller may not see.
+    `releases` stand in for revisions that have expired, or that also concern stacks which the caller may not see. `steps`
+    are those of the first entry.
     """
 
     items: tuple[RevisionView, ...] = ()
     releases: tuple[StackReleaseView, ...] = ()
     built_stacks: tuple[str, ...] = ()
+    steps: tuple[StepView, ...] = ()
 
 
 class VariablesRequest(Message, frozen=True, kw_only=True):

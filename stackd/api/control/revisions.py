@@ -202,6 +202,8 @@ class RevisionView(View, frozen=True, kw_only=True):
     """The way in which a correction reaches its stacks, if it has failed."""
     healings: tuple[HealingView, ...] = ()
     """The last times that `self_heal` has restored its stacks, newest first."""
+    live_in: tuple[str, ...] = ()
+    """If it has failed or was rolled back, the stacks in which it has worked and still runs."""
 
 
 class DiffRequest(Message, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import msgspec
 
 from stackd.api.views import ACT, ProblemView
+from stackd.api.views.problem_folding import FoldedProblem, fold_problems
 from stackd.api.views.problems import UNDONE_ROLLBACK
 from stackd.base.waiting import APPROVAL
 from stackd.engine.outcome.revisions import latest_revision
@@ -20,7 +21,6 @@ from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.values import NodeState, RevisionState, SentNotification, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.core.ingress_activity import IngressActivity
-from stackd.manager.core.problem_folding import FoldedProblem, fold_problems
 from stackd.manager.views.releases.canaries import CANARY
 from stackd.manager.views.routes.traffic import SERVER_ERRORS
 from stackd.manager.views.services.outages import without_outage

@@ -34,7 +34,7 @@ def test_overview_separates_failures_from_decisions_and_filters_stacks_through_t
         assert browser.run(TEXTS % ".pipeline:first-child .stage a") == [NEW[:7], OLD[:7], NEW[:7]]
         assert browser.run(TEXTS % ".way li") == [
             "staging: done",
-            "healthy for 10 s: done",
+            "healthy for 10s: done",
             "approval: needs a decision",
             "production: to come",
         ]
@@ -103,7 +103,8 @@ def test_a_commit_shows_the_phase_of_its_build(browser, phase):
         cluster.submit(RecordBuildFailure(build=build.key, attempt=0, error="it broke", principal=SYSTEM))
     with running_dashboard(cluster) as server:
         browser.open(server.link(), "Applications")
-        assert phase in " ".join(browser.run(TEXTS % ".gate"))
+        gate = "building notes_web for" if phase == "building" else "the build of notes_web has failed for"
+        assert gate in " ".join(browser.run(TEXTS % ".gate"))
         assert phase.capitalize() in browser.run(TEXTS % ".state")
         browser.visit(f"deployment/tools/{commit}", "Whole log: stackd logs notes --build --commit 5b5b5b5b")
         assert browser.run(TEXTS % ".title .badge") == [phase]
@@ -111,12 +112,14 @@ def test_a_commit_shows_the_phase_of_its_build(browser, phase):
     if phase == "building":
         cluster.put(replace(cluster.view.sources.get("tools"), builder="gone"))
         with running_dashboard(cluster) as server:
-            browser.open(server.link(), "Waiting for the build of notes_web: its builder is unknown")
+            browser.open(server.link(), "waiting for the build of notes_web: its builder is unknown")
 
 
 def test_sources_say_what_a_commit_waits_for(browser):
     cluster = a_cluster(8)
     cluster.put(replace(cluster.view.sources.get("production"), after_time_ns=HOUR))
+    recipe = BuildRecipe(context="", dockerfile="Dockerfile")
+    cluster.put(Build(source="tools", stack="notes", inputs="1", commit=OLD, services=("web",), recipe=recipe))
     waits = (
         Wait(stack="wiki", reason=WaitReason.WINDOW, until=cluster.now + HOUR),
         Wait(stack="grafana", reason=WaitReason.IMAGE, image="grafana:12"),
@@ -128,15 +131,15 @@ def test_sources_say_what_a_commit_waits_for(browser):
         browser.open(server.link(), "Applications")
         gates = "\n".join(browser.run(TEXTS % ".gate"))
         for line in (
-            f"{NEW[:7]} must stay healthy in staging until ",
-            "Waiting for a deployment window until ",
-            "Waiting for the image grafana:12",
-            "Waiting for the build of",
-            "Canary of grafana_web",
+            f"waits for staging ({NEW[:7]}, 59 minutes left)",
+            "changes to wiki are waiting for their deployment window: the window opens at ",
+            "is waiting for the image grafana:12",
+            "is waiting for the build of notes_web",
+            "the canary of grafana_web is running",
         ):
             assert line in gates
-        assert browser.run(TEXTS % ".way li")[1:3] == ["healthy for 1 h: in progress", "approval: to come"]
-        browser.visit(f"deployment/production/{NEW}", "must stay healthy in staging")
+        assert browser.run(TEXTS % ".way li")[1:3] == ["healthy for 1h: in progress", "approval: to come"]
+        browser.visit(f"deployment/production/{NEW}", "waits for staging")
 
 
 @pytest.mark.long

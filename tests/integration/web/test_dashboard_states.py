@@ -1,4 +1,4 @@
-"""The page beside `stackd status` and `stackd history`, after each step of a history on a real cluster."""
+"""The page beside `stackd status` and `stackd history`, after each step of several histories on a real cluster."""
 
 from __future__ import annotations
 
@@ -14,47 +14,113 @@ from tests.support.clients.browser import Browser
 from tests.support.hosts.cluster import cluster_of
 from tests.support.images.archives import busybox_image
 
-pytestmark = [pytest.mark.needs("chromium", "root", "net", "git"), pytest.mark.long]
+pytestmark = pytest.mark.needs("chromium", "root", "net", "git")
 
 SETTINGS = "on_failure: revert\nrevert_group: alone\n"
+PATIENCE_SECONDS = 90
+
+CARDS = """[...document.querySelectorAll('.problem')].map(card => ({
+    what: [...card.querySelectorAll('h3 > :first-child, [aria-label=Consequences] li')].map(one => one.textContent),
+    needsAction: card.matches('.bad, .decision'),
+    text: card.textContent,
+}))"""
+ROWS = """[...document.querySelectorAll('.revisions li')].map(row =>
+    ['a code', '.badge, .labelled', '.survivors'].map(part => row.querySelector(part)?.textContent ?? ''))"""
 
 
-def stack_file(version, command="sleep 3600"):
+def stack_file(version, command="trap 'exit 0' TERM; sleep 3600 & wait", failure_action=""):
+    action = f", failure_action: {failure_action}" if failure_action else ""
+    monitor = "1m" if "exit 1" in command else "100ms"  # a slow host must not miss the crash
     return f"""services:
   web:
     image: app:1
     command: [sh, -c, "{command} # {version}"]
-    stop_grace_period: 100ms
-    deploy: {{update_config: {{monitor: 2s}}, rollback_config: {{monitor: 100ms}}}}
+    deploy: {{update_config: {{monitor: {monitor}{action}}}, rollback_config: {{monitor: 100ms}}}}
 """
 
 
-def result_of(row):
+def row_of(row):
     ending = row.get("ending") or {"state": row["result"]}
     earlier = ending.get("earlier_state")
-    return f"{earlier}, then rolled back" if earlier else ending["state"].replace("_", " ")
+    result = f"{earlier}, then rolled back" if earlier else ending["state"].replace("_", " ")
+    return [row["commit"][:7], result, f"Still live in {', '.join(row['live_in'])}" if row["live_in"] else ""]
 
 
-def told_by_commands(node):
-    status, history = (json.loads(node.cli(command, "-o", "json").out) for command in ("status", "history"))
-    return {
-        "sources": [source["standing"].replace("_", " ").replace("-", " ") for source in status["sources"]],
-        "problems": sorted(problem["what"] for problem in status["problems"]),
-        "history": [[row["commit"][:7], result_of(row)] for row in history["items"] if not row.get("newer")],
-    }
+class Story:
+    """A source on a real cluster, and a browser on its dashboard."""
+
+    def __init__(self, node, repository, browser, folder):
+        self.node = node
+        self.repository = repository
+        self.browser = browser
+        self.folder = folder
+
+    def push(self, subject, files, *, until):
+        commit = self.repository.commit(files, subject)
+        self.node.cli("sync", "main")
+        self.compare(subject, until=until)
+        return commit
+
+    def repair(self, files):
+        self.repository.commit(files, "Repair")
+        assert self.node.cli("sync", "main", "--wait").code == 0
+        self.compare("Repair", until="Repair")
+        assert [problem for problem in self.status["problems"] if problem["source"]] == []
+        assert self.texts(".stage .badge") == ["converged"]
+
+    def compare(self, step, *, until):
+        """Wait for a text on the overview, and then until the page says what the commands do. Leaves screenshots."""
+        self.browser.visit("", "Applications")
+        self.browser.wait_for(until, PATIENCE_SECONDS)
+        deadline = time.monotonic() + PATIENCE_SECONDS
+        while True:
+            commands = self._told_by_commands()
+            page = self._told_by_page()
+            if page == commands or time.monotonic() > deadline:
+                break
+            time.sleep(1)
+        assert page == commands
+        self.history = page["history"]
+        self.browser.screenshot(self.folder / f"{step}-history.png")
+        self.browser.visit("", "Applications")
+        self.browser.screenshot(self.folder / f"{step}-overview.png")
+
+    def texts(self, selector):
+        return self.browser.run(TEXTS % selector)
+
+    def _told_by_commands(self):
+        self.status, history = (json.loads(self.node.cli(command, "-o", "json").out) for command in ("status", "history"))
+        problems = self.status["problems"]
+        (source,) = self.status["sources"]
+        is_well = not problems and (self.status["health"], self.status["sync"]) == ("healthy", "synced")
+        return {
+            "source": [source["standing"].replace("_", " ").replace("-", " ")],
+            "problems": sorted(problem["what"] for problem in problems),
+            "needs action": any(problem["level"] == "act" for problem in problems),
+            "is well": is_well,
+            "missing remedies": [],
+            "history": [row_of(row) for row in history["items"] if not row["newer"]],
+        }
+
+    def _told_by_page(self):
+        browser = self.browser
+        browser.visit("", "Applications")
+        cards = browser.run(CARDS)
+        remedies = (problem["next"] for problem in self.status["problems"] if not problem["is_consequence"])
+        choices = [choice.replace("`", "") for remedy in remedies for choice in remedy.split("; or ")]
+        told = {
+            "source": self.texts(".stage .badge"),
+            "problems": sorted(what for card in cards for what in card["what"]),
+            "needs action": any(card["needsAction"] for card in cards),
+            "is well": self.texts("h1") == ["All stacks are healthy"],
+            "missing remedies": [choice for choice in choices if not any(choice in card["text"] for card in cards)],
+        }
+        browser.visit("history", "Result")
+        return {**told, "history": browser.run(ROWS)}
 
 
-def told_by_page(browser):
-    browser.visit("", "Applications")
-    sources = browser.run(TEXTS % ".stage .badge")
-    problems = browser.run(TEXTS % ".problem h3 > :first-child, .consequences li")
-    browser.visit("history", "Result")
-    commits = browser.run(TEXTS % ".revisions a code")
-    results = browser.run(TEXTS % ".revisions :is(.badge, .labelled)")
-    return {"sources": sources, "problems": sorted(problems), "history": [*map(list, zip(commits, results, strict=True))]}
-
-
-def test_page_agrees_with_status_and_history_through_a_partial_revert_refusals_and_repairs(tmp_path):
+@pytest.fixture
+def story(tmp_path):
     with cluster_of(2, home=tmp_path) as cluster:
         node, follower = cluster.nodes
         repository = Repository(tmp_path / "ops")
@@ -64,6 +130,7 @@ def test_page_agrees_with_status_and_history_through_a_partial_revert_refusals_a
         cluster.until_ready(managers=2)
         node.load_image(busybox_image(name="app:1"))
         assert node.cli("source", "add", "main", "--git", repository.path, "--interval", "1h").code == 0
+        assert node.cli("sync", "main", "--wait").code == 0
         # The follower runs no tasks. Chromium would abort its requests whenever one adds a network interface.
         follower.where = follower.host_of.enter
         with (
@@ -71,35 +138,95 @@ def test_page_agrees_with_status_and_history_through_a_partial_revert_refusals_a
             Browser(tmp_path / "browser", enter=follower.host_of.enter) as browser,
         ):
             browser.open(ui.stdout.readline().split()[1], "Applications")
+            yield Story(node, repository, browser, tmp_path)
 
-            def push(subject, files):
-                commit = repository.commit(files, subject)
-                node.cli("sync", "main")
-                until = time.monotonic() + 30
-                while (page := told_by_page(browser)) != (commands := told_by_commands(node)) and time.monotonic() < until:
-                    time.sleep(0.5)
-                assert page == commands
-                browser.screenshot(tmp_path / f"{subject}-history.png")
-                browser.visit("", "Applications")
-                browser.screenshot(tmp_path / f"{subject}-overview.png")
-                return commit[:7], page
 
-            push("Break", {"shop.yaml": stack_file(2, "exit 1"), "blog.yaml": stack_file(2)})
-            browser.visit("history", "Still live in blog")
+def test_a_partial_revert_a_hazard_and_their_repair(story):
+    broken = {"shop.yaml": stack_file(2, "exit 1"), "blog.yaml": stack_file(2)}
+    commit = story.push("Break", broken, until="failed and was rolled back")
+    story.browser.visit("history", "Result")
+    story.browser.wait_for("Still live in blog", PATIENCE_SECONDS)
+    story.compare("Revert", until="shop is back on release")
+    assert [commit[:7], "Still live in blog"] in [[row[0], row[2]] for row in story.history]
 
-            _, page = push("Repair", {"shop.yaml": stack_file(3)})
-            assert page["sources"] == ["converged"]
-            assert "fail" not in f"{browser.run(TEXTS % 'h1, .problem')} {browser.run('document.title')}"
+    commit = story.push("Hazard", {"shop.yaml": stack_file("${UNSET} ${OTHER}")}, until="was skipped")
+    assert story.history[0] == [commit[:7], "refused", ""]
+    choices = story.texts("[aria-label=Choices]")
+    assert ["${UNSET:-}" in choices[0], "${OTHER:-}" in choices[1]] == [True, True]
+    events = json.dumps([line for line in story.node.cli("events").out.splitlines() if commit[:7] in line])
+    assert "not deployed: shop" in events
+    assert "converged" not in events
 
-            commit, page = push("Hazard", {"shop.yaml": stack_file("${UNSET}")})
-            assert (page["sources"], page["history"][0]) == (["error"], [commit, "refused"])
-            assert "${UNSET:-}" in browser.text()
-            browser.visit("events", "source error")
-            assert [row for row in browser.run(TEXTS % ".events li") if commit in row and "converged" in row] == []
+    story.repair({"shop.yaml": stack_file(3)})
+    assert story.texts(".problem.bad") == []
+    assert "attention" not in story.browser.run("document.title")
 
-            commit, page = push("Typo", {".stackd.yaml": "revert_grup: alone\n"})
-            assert (page["sources"], page["history"][0]) == (["error"], [commit, "refused"])
 
-            needs = SETTINGS + "stacks: {blog: {needs: [shop]}}\n"
-            push("Wait", {".stackd.yaml": needs, "shop.yaml": stack_file("${UNSET}"), "blog.yaml": stack_file(4)})
-            assert "they follow by themselves; or" in browser.wait_for("changes to blog are waiting for")
+@pytest.mark.long
+def test_a_refused_commit_and_a_stack_that_waits_for_another(story):
+    browser = story.browser
+    commit = story.push("Typo", {".stackd.yaml": "revert_grup: alone\n"}, until="cannot be synced")
+    assert story.history[0] == [commit[:7], "refused", ""]
+    browser.press("k", control=True)
+    browser.write("no such thing")
+    browser.wait_for("Nothing was found")
+    browser.run("document.querySelector('dialog input').select()")
+    browser.write(commit[:12])
+    browser.wait_for(f"{commit[:7]} Typo\ncommit main")
+    browser.press("Enter")
+    assert "revert_grup" in browser.wait_for("not deployed")
+    browser.visit("events", "source error")
+    browser.activate("Failures")
+    assert "source error" in story.texts(".events .kind")
+
+    needs = SETTINGS + "stacks: {blog: {needs: [shop]}}\n"
+    files = {".stackd.yaml": needs, "shop.yaml": stack_file("${UNSET}"), "blog.yaml": stack_file(4)}
+    story.push("Wait", files, until="changes to blog are waiting for")
+    assert "stackd approve main --now --stack blog" in story.texts(".problem.warn [aria-label=Choices] li")[1]
+    assert story.texts(".problem.warn a.button") == ["Changes", "Open shop"]
+    browser.activate("Changes")
+    assert "Waiting changes" in browser.wait_for("update blog_web")
+    browser.screenshot(story.folder / "plan.png")
+
+    story.repair({"shop.yaml": stack_file(4)})
+
+
+@pytest.mark.long
+def test_a_failure_that_stays_and_the_rollback_of_its_service(story):
+    broken = stack_file(2, "echo no such table; exit 1", failure_action="pause")
+    story.push("Break", {".stackd.yaml": "on_failure: keep\n", "shop.yaml": broken}, until="update paused")
+
+    assert story.node.cli("service", "rollback", "shop_web", "--override").code == 0
+    story.compare("Rescue", until="shop_web was rolled back by hand")
+    (card,) = story.texts(".problem")
+    assert "no such table" in card
+    assert "sync" not in f"{card} {story.status['problems'][0]['next']}".lower()
+    assert sorted(story.texts(".state")) == ["Live", "Rolled back"]
+
+    story.repair({"shop.yaml": stack_file(3)})
+
+
+@pytest.mark.long
+def test_an_approval_and_the_rollback_of_its_commit(story):
+    browser = story.browser
+    assert story.node.cli("source", "update", "main", "--approval", "manual").code == 0
+    files = {"shop.yaml": stack_file(1) + "    environment: {MODE: live}\n"}
+    commit = story.push("Wait", files, until="1 decision is waiting")
+    assert story.history[0] == [commit[:7], "waiting", ""]
+    browser.activate("Changes")
+    assert "Waiting changes" in browser.wait_for("MODE")
+    browser.screenshot(story.folder / "plan.png")
+
+    assert story.node.cli("approve", "main").code == 0
+    story.compare("Approve", until="All stacks are healthy")
+    assert story.node.cli("rollback", "--yes").code == 0
+    story.compare("Rollback", until="was rolled back to")
+    browser.visit("history", "MODE removed")
+    browser.run("[...document.querySelectorAll('input[name=from]')].at(-1).click()")
+    browser.wait_for("No differences")
+    browser.visit("events", "Failures")
+    browser.run("document.querySelector('input[type=search]').focus()")
+    browser.write("after the rollback")
+    browser.wait_for("all services have converged after the rollback")
+    browser.write(" and more")
+    browser.wait_for("No event matches")

@@ -14,13 +14,14 @@ from stackd.api.control.build_logs import BUILD_LOGS, READ_BUILD_LOG, BuildLogLi
 from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE
 from stackd.api.control.releases import RELEASES, ReleaseList
+from stackd.api.control.revisions import DIFF
 from stackd.api.control.service import HISTORY, SCALE, WHO, Revisions, ScaleRequest
 from stackd.api.control.sources import APPROVE_SOURCE
 from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, HostStatsList, StatsHistory
 from stackd.api.control.urls import URLS
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter, handlers_of, handles
-from stackd.api.views import CallerView, LogLineView, ServiceView
+from stackd.api.views import CallerView, LogLineView, PlanView, ServiceView
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
@@ -38,6 +39,7 @@ from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.lookup import find_node
 from stackd.manager.core.watermark import Watermark
 from stackd.manager.deploy.plan_failures import node_loss
+from stackd.manager.deploy.revisions import RevisionHandlers
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.releases.history import release_views
 from stackd.manager.views.releases.revisions import history
@@ -68,7 +70,7 @@ class DashboardServer:
         self.applied = Watermark(cluster.store.index)
         self._listener: Callable[[Changes], None] = lambda _changes: None
         self.port = 0
-        self.plan: Any = None
+        self.plan: Any = PlanView(base_version=1, changes=False, services=(), prune=())
         """The plan of any commit."""
         self.usage = ()
         self.hosts = ()
@@ -131,6 +133,10 @@ class DashboardServer:
     @handles(HISTORY)
     async def history(self, request, caller):
         return Revisions(items=history(self.view, request.source, passed=request.passed))
+
+    @handles(DIFF)
+    async def diff(self, request, caller):
+        return await RevisionHandlers(self, None).diff(request, caller)
 
     @handles(BUILD_LOGS)
     async def find_build_logs(self, request, caller):

@@ -106,7 +106,7 @@ class HourlyCluster:
     async def stream(self, method: Any, request: Any) -> AsyncIterator[Any]:
         for _ in range(10):
             self.seconds += 3600
-            yield DashboardDelta(news=b'"news"')
+            yield DashboardDelta(news=b'{"news": 1}')
             await asyncio.sleep(0.001)
         raise Refused("api.access.denied", "the test is over")
 

@@ -15,6 +15,7 @@ from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
 from stackd.manager.auth.scope_filter import is_visible
+from stackd.manager.views.applications.steps import steps_of
 from stackd.manager.views.contained import placeholder
 from stackd.manager.views.releases.history import release_view
 from stackd.manager.views.releases.revisions import passed_view, revision_view
@@ -38,8 +39,13 @@ def find_deployment(view: View, request: DeploymentRequest, limit: StackLimit | 
     if not is_whole:
         entries = [_undeployed_part(view, entry, stacks) for entry in entries[:1] if _leaves_out(entry, stacks)]
     releases = [] if entries and is_whole else _releases(view, request, stacks)
-    built = _built_stacks(view, request, [*entries, *releases])
-    return Deployment(items=tuple(entries), releases=tuple(releases), built_stacks=tuple(sorted(built & stacks)))
+    shown = [*entries, *releases]
+    return Deployment(
+        items=tuple(entries),
+        releases=tuple(releases),
+        built_stacks=tuple(sorted(_built_stacks(view, request, shown) & stacks)),
+        steps=steps_of(view, shown[0], stacks) if shown else (),
+    )
 
 
 def _entries(view: View, request: DeploymentRequest) -> Iterator[RevisionView]:

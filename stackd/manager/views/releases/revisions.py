@@ -31,7 +31,7 @@ from stackd.manager.views.releases.commit_builds import commit_builds
 from stackd.manager.views.releases.ending import ending_of_revision, may_reinstate
 from stackd.manager.views.releases.leftovers import remains_of
 from stackd.manager.views.releases.restores import snapshots_before
-from stackd.manager.views.releases.results import deployment_result, refusal_of, rolled_back_by
+from stackd.manager.views.releases.results import deployment_result, refusal_of, rolled_back_by, stacks_running
 from stackd.manager.views.remedies import fix_of_source
 
 _BUILD_SUMMARIES = {"building": "building {}", "failed": "the build of {} has failed", "waiting": "waiting for the build of {}"}
@@ -118,6 +118,10 @@ def _describe_wait(view: View, revision: Revision) -> str:
 def revision_view(view: View, revision: Revision) -> RevisionView:
     over = revision.finished_at
     result = refusal_of(view, revision) or deployment_result(view, revision)
+    ending = ending_of_revision(view, revision)
+    live_in: tuple[str, ...] = ()
+    if ending.state in FAILURES and not revision.kind.is_rollback:
+        live_in = stacks_running(view, revision.source, revision.label, revision.changed or ())
     return RevisionView(
         id=revision.id,
         commit=revision.label,
@@ -146,7 +150,8 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         may_revert=revision.may_revert,
         remains=_remains(view, revision),
         may_reinstate=may_reinstate(view, revision),
-        ending=ending_of_revision(view, revision),
+        ending=ending,
+        live_in=live_in,
         fix=_fix(view, revision),
         builds=_builds(view, revision),
         healings=tuple(map(_healing_view, reversed(revision.healings))),

@@ -4,16 +4,16 @@ import { deploymentView } from './deployment.js';
 import { h, patch } from './dom.js';
 import { eventsView } from './events.js';
 import { historyView } from './history.js';
-import { deploymentHref } from './links.js';
 import { namesView } from './names.js';
 import { nodesView } from './nodes.js';
 import { overviewView } from './overview.js';
 import { clusterStatus } from './problems.js';
 import { post } from './requests.js';
+import { openSearch } from './search.js';
 import { stackView } from './stack.js';
 import { cluster, clusterName, connect, state } from './store.js';
 import { volumesView } from './volumes.js';
-import { ago, icon, isFinishedCommand } from './format.js';
+import { ago, icon } from './format.js';
 
 /** Each view's title in the navigation, its function, and a test of the rest of its address. */
 const VIEWS = {
@@ -135,62 +135,6 @@ function header(current) {
     h('p.me', { title: 'Role: ' + state.me.role }, h('span', {}, state.me.name), ' ', h('button.plain', { type: 'button', onclick: signOut }, 'Sign out')),
     state.lost && h('p.lost', { role: 'status' }, state.lost),
   ];
-}
-
-/** Open the search dialog for stacks, services, nodes, host names, volumes and commits. */
-function openSearch() {
-  const dialog = document.getElementById('dialog');
-  const all = [
-    ...[...state.services.values()]
-      .filter((service) => !isFinishedCommand(service))
-      .map((service) => [service.name, 'service', `#/stack/${service.stack}/${service.name}`]),
-    ...[...state.stacks.keys()].map((name) => [name, 'stack', '#/stack/' + name]),
-    ...[...state.nodes.values()].map((node) => [node.hostname, 'node', '#/nodes']),
-    ...(cluster().names ?? []).map((route) => [route.name, 'host name', '#/names']),
-    ...[...new Set([...state.volumes.values()].map((volume) => volume.name))].map((name) => [name, 'volume', '#/volumes']),
-    ...[...state.revisions.values()].map((revision) => [
-      `${revision.commit.slice(0, 7)} ${revision.subject}`,
-      `commit ${revision.source}`,
-      deploymentHref(revision),
-    ]),
-  ];
-  let text = '';
-  const show = () => {
-    const found = all.filter(([name]) => name.toLowerCase().includes(text)).slice(0, 9);
-    patch(
-      dialog,
-      h(
-        'form',
-        {
-          key: 'find',
-          method: 'dialog',
-          onsubmit: () => {
-            if (found[0]) location.hash = found[0][2];
-          },
-        },
-        h('h2.visually-hidden', { id: 'dialog-title' }, 'Search'),
-        h('input', {
-          type: 'search',
-          placeholder: 'Stack, service, node, host name, volume or commit',
-          'aria-label': 'Stack, service, node, host name, volume or commit',
-          oninput: (event) => {
-            text = event.target.value.toLowerCase();
-            show();
-          },
-        }),
-        h(
-          'ul.found',
-          {},
-          found.map(([name, kind, href]) =>
-            h('li', { key: name + href }, h('a', { href, onclick: () => dialog.close() }, name, h('span.muted', {}, kind))),
-          ),
-        ),
-      ),
-    );
-  };
-  patch(dialog);
-  show();
-  dialog.showModal();
 }
 
 addEventListener('hashchange', () => {

@@ -6,13 +6,14 @@ import { changeList } from './changes.js';
 import { pipeline, pipelines } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
+import { planDetails } from './forecasts.js';
 import { ago, authorOf, badge, clock, duration, evidence, ownResult, plural, principalName, resultBadge, shortHash, showAllButton, survivors, withCode } from './format.js';
 import { deploymentHref, deploymentLink, externalLink, forgeLink } from './links.js';
 import { rollout } from './overview.js';
-import { isRolling, isUndoneByRollback } from './problems.js';
+import { isRolling, summary } from './problems.js';
 import { loaded } from './requests.js';
 import { steps } from './steps.js';
-import { problems, state } from './store.js';
+import { state } from './store.js';
 
 export function deploymentView(ui, name = '', commit = '', id = '') {
   const found = findDeployment(ui, name, commit, id);
@@ -22,15 +23,16 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
   const sources = pipelines().find((one) => one.includes(source));
   const present = sources && h('section', { key: 'now' }, h('h2', {}, 'The source now'), h('div.pipelines', {}, pipeline(sources)));
   const approve = commit && source?.awaits.startsWith(commit) && actionButton('approve', { source: name, commit: source.awaits });
+  const plan = waitingChanges(ui, name, revision?.commit ?? commit);
   if (!revision)
     return [
       h('header.title', { key: 'none' }, h('h1', {}, `No deployment of ${shortHash(commit)} yet`), h('p.actions', {}, approve)),
-      h('p.wide', { key: 'why' }, found.error ?? NOT_SEEN),
+      plan || h('p.wide', { key: 'why' }, found.error ?? NOT_SEEN),
       present,
     ];
   const builtStacks = found.built_stacks ?? [...new Set((revision.builds ?? []).map((build) => build.stack))];
   const builds = findBuilds(ui, revision, builtStacks);
-  const hasDetails = Boolean(revision.id) || builds.length > 0;
+  const hasDetails = Boolean(revision.id || plan) || builds.length > 0;
   const live = [...state.stacks.values()].filter((stack) => stack.source === name && stack.live?.commit === revision.commit);
   const rolling = [...state.services.values()].filter((service) => service.revision === revision.id && isRolling(service));
   return [
@@ -42,8 +44,8 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
       survivors(revision),
       h('p.actions', {}, approve, rollbackButtons(revision, source, live)),
     ),
-    steps(revision, builds, live.length > 0),
-    outcome(revision),
+    steps(found.steps),
+    (revision.id || !plan) && outcome(revision),
     h(
       'div.columns',
       { key: 'deployment' },
@@ -53,6 +55,7 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
         rolling.length > 0 && h('section', { key: 'rolling' }, h('h2', {}, 'Rollouts'), rolling.slice(0, STACKS_SHOWN).map(rollout)),
         failures(revision),
         buildsSection(ui, builds, builtStacks),
+        plan,
         revision.id && changes(revision),
         !hasDetails && present,
       ),
@@ -60,6 +63,23 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
     ),
   ];
 }
+
+/** Render the plan of a commit that waits, as a whole or for some stacks. The cluster hides what the user's role may not see. */
+function waitingChanges(ui, name, commit) {
+  const source = state.sources.get(name);
+  const waiting = [...state.stacks.values()].filter((stack) => stack.source === name && WAITING.includes(stack.state));
+  const commits = source
+    ? [source.awaits, source.promotion?.commit, source.waits.some((wait) => wait.reason !== 'build') && source.seen]
+    : waiting.map((stack) => stack.newer?.commit);
+  const whole = commit && commits.find((known) => known && known.startsWith(commit));
+  if (!whole) return null;
+  const version = JSON.stringify([source?.revision, waiting.map((stack) => [stack.name, stack.updated_at])]);
+  const plan = loaded(ui, 'plan', { source: name, commit: whole }, version);
+  const lines = plan?.outline?.length ? plan.outline : ['No changes.'];
+  return h('section', { key: 'plan' }, h('h2', {}, 'Waiting changes'), planDetails(plan && { ...plan, lines }));
+}
+
+const WAITING = ['needs_approval', 'waiting']; // a user who shares a source sees only the states of their stacks
 
 const NOT_SEEN =
   'If you have just pushed this commit, it appears here as soon as the source has it. ' +
@@ -78,7 +98,8 @@ function findDeployment(ui, source, commit, id) {
 /** Render the buttons that undo a failed deployment, or that return to an earlier one that worked. */
 function rollbackButtons(revision, source, live) {
   const { id, commit } = revision;
-  const broken = problems().filter((problem) => isUndoneByRollback(problem) && problem.failure.startsWith(id + '-'));
+  const cards = summary().cards.flatMap((card) => [card, ...card.consequences]);
+  const broken = cards.filter((card) => card.is_undone_by_rollback && card.problem.failure.startsWith(id + '-')).map((card) => card.problem);
   const stacks = [...new Set([...broken, ...(revision.remains ?? []).filter((remains) => remains.rollback)].map((one) => one.stack))];
   if (stacks.length) return stacks.map((stack) => h('span', { key: stack }, actionButton('release', { stack }, `Roll back ${stack}…`)));
   if (!revision.kept || ownResult(revision) !== 'converged') return null;

@@ -5,7 +5,7 @@ import { state } from './store.js';
 import { ago, principalName, withImageLabels } from './format.js';
 
 const KINDS = { '': 'All', users: 'Users and sources', bad: 'Failures' };
-const BAD = /failed|error|refused|unplaceable|paused|rolled_back|rollback_started/;
+const BAD = /failed|error|refused|paused|rolled_back|rollback_started|\.(unplaceable|unallocated|rejected|given_up|oom|stalled|frozen|down|stays)$/;
 export const eventLabel = (event) =>
   event.kind
     .replace('.', ' ')
@@ -28,15 +28,21 @@ function collapseRepeats(events) {
 }
 const isUserAction = (event) => !event.principal.startsWith('system:');
 
+/** Return an event's words as its row shows them, and as `stackd events` prints them. */
+const searchedText = (event) =>
+  [eventLabel(event), shortenHashes(`${event.subject} ${event.message}`), principalName(event.principal), event.kind, event.subject, event.message, event.principal]
+    .join(' ')
+    .toLowerCase();
+
 export function eventsView(ui) {
-  const text = ui.find.toLowerCase();
+  const text = ui.find.trim().toLowerCase();
   const events = [...state.events.values()]
     .reverse()
     .filter(
       (event) =>
         (ui.kind !== 'users' || isUserAction(event)) &&
         (ui.kind !== 'bad' || BAD.test(event.kind)) &&
-        (!text || `${event.kind} ${eventLabel(event)} ${event.subject} ${event.message} ${event.principal}`.toLowerCase().includes(text)),
+        (!text || searchedText(event).includes(text)),
     );
   return [
     h('header.title', { key: 'title' }, h('h1', {}, 'Events')),
@@ -79,6 +85,7 @@ export function eventsView(ui) {
           ),
         ),
     ),
+    !events.length && h('p', { key: 'none', role: 'status' }, 'No event matches.'),
   ];
 }
 

@@ -131,12 +131,7 @@ export function resultBadge(revision) {
 }
 
 /** Name the stacks that run a commit although it has failed, or was rolled back, in others. */
-export function survivors(revision) {
-  if (revision.back_from || !['failed', 'rolled_back'].includes(endingOf(revision).state)) return null;
-  const runsIt = ({ live }) => live?.source === revision.source && live.commit === revision.commit;
-  const names = [...state.stacks.values()].filter(runsIt).map((stack) => stack.name);
-  return names.length > 0 && h('p.survivors', {}, `Still live in ${names.join(', ')}`);
-}
+export const survivors = ({ live_in: stacks }) => stacks?.length > 0 && h('p.survivors', {}, `Still live in ${stacks.join(', ')}`);
 
 /** Render a short text with the icon of its status. */
 export const labelled = (status, ...text) => h('span.labelled', {}, icon(status), h('span', {}, text));
@@ -174,6 +169,10 @@ export const isFinishedCommand = ({ runs }) => Boolean(runs?.one_off_of && !runs
 
 /** Render text, turning the parts in backticks into <code> elements. */
 export const withCode = (text) => text.split('`').map((part, i) => (i % 2 ? h('code', {}, part) : part));
+
+/** Replace the exact times in a text with the browser's local ones. */
+export const withLocalTimes = (text) =>
+  text.replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, (at) => new Date(at).toLocaleString([], { dateStyle: 'short', timeStyle: 'short' }));
 
 /** Return the [CSS class, label] for a slot's current state. */
 export function slotStatus(list) {

@@ -1,7 +1,7 @@
 // The History view: revisions with their results and durations, and a comparison of any two.
 
 import { actionButton } from './actions.js';
-import { field, visibleChanges } from './changes.js';
+import { changeList } from './changes.js';
 import { h } from './dom.js';
 import { filterMenus, sourcePasses } from './filters.js';
 import { deploymentLink } from './links.js';
@@ -81,52 +81,20 @@ export function historyView(ui) {
           ),
         ),
       ),
-      compare(revisions, from, to),
+      compare(ui, revisions, from, to),
     ),
   ];
 }
 
-function compare(revisions, from, to) {
+function compare(ui, revisions, from, to) {
   if (revisions.length < 2) return h('section.compare', {}, h('p.muted', {}, 'At least two revisions are needed for a comparison.'));
   const at = (id) => revisions.findIndex((revision) => revision.id === id);
   const [newer, older] = [at(to), at(from)].sort((a, b) => a - b);
-  const fields = new Map();
-  const { source } = revisions[older],
-    isComparable = source === revisions[newer].source;
-  const between = revisions.slice(newer, older).filter((revision) => isComparable && revision.source === source);
-  for (const revision of between.reverse())
-    for (const change of visibleChanges(revision.changes)) {
-      const name = change.service + ' ' + change.field;
-      const entries = [...new Set([...(fields.get(name)?.entries ?? []), ...(change.entries ?? [])])];
-      fields.set(name, { ...change, entries, before: fields.get(name)?.before ?? change.before });
-    }
-  const services = [...Map.groupBy(fields.values(), (change) => change.service)];
   return h(
     'section.compare',
     { 'aria-live': 'polite' },
     h('h2', {}, 'From ', h('code', {}, shortHash(revisions[older].commit)), ' to ', h('code', {}, shortHash(revisions[newer].commit))),
-    services.length
-      ? services.map(([name, changes]) =>
-          h(
-            'div',
-            { key: name },
-            h('h3', {}, name),
-            h(
-              'ul.changes',
-              {},
-              changes.map((change) =>
-                h(
-                  'li',
-                  {},
-                  h('span', {}, change.field || change.action),
-                  field(change),
-                  change.file && h('code.muted', {}, `${change.file}:${change.line}`),
-                ),
-              ),
-            ),
-          ),
-        )
-      : h('p', {}, isComparable ? 'No differences.' : 'These revisions come from different sources.'),
+    differences(ui, revisions[older], revisions[newer], revisions.slice(newer, older)),
     h(
       'p.actions',
       {},
@@ -138,4 +106,15 @@ function compare(revisions, from, to) {
         ),
     ),
   );
+}
+
+/** Render what `stackd diff` finds. If it can't compare the two, render what each of the revisions `between` has changed. */
+function differences(ui, older, newer, between) {
+  if (older.source !== newer.source) return h('p', {}, 'These revisions come from different sources.');
+  const found = loaded(ui, 'diff', { before: older.id, after: newer.id }, '');
+  if (!found) return h('p.muted', {}, 'Comparing…');
+  if (!found.error) return changeList(found.changes) || h('p', {}, 'No differences.');
+  const own = (revision) =>
+    h('div', { key: revision.id }, h('h3', {}, deploymentLink(revision), ' ', revision.subject), changeList(revision.changes) || h('p', {}, 'No service changed.'));
+  return [h('p.muted', {}, `They can't be compared: ${found.error}. Each revision has changed:`), between.filter((revision) => revision.source === older.source).map(own)];
 }

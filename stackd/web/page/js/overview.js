@@ -6,7 +6,7 @@ import { sourcesSection } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
 import { deploymentLink } from './links.js';
-import { clusterStatus, isRolling, problemCard, problemsOf } from './problems.js';
+import { cardsOf, clusterStatus, isRolling, problemCard } from './problems.js';
 import { cluster, now, state } from './store.js';
 import { ago, duration, icon, labelled, lastRevisionOf, plural, principalName, showAllButton, squares, versions } from './format.js';
 
@@ -15,7 +15,7 @@ const CARDS_SHOWN = 6; // of each kind, so that many of one kind don't hide the 
 export function overviewView(ui) {
   const { status, text } = clusterStatus(),
     services = [...state.services.values()],
-    decisions = problemsOf('decision');
+    decisions = cardsOf('decision');
   return [
     h(
       'header.title.summary',
@@ -32,10 +32,10 @@ export function overviewView(ui) {
       h(
         'div',
         {},
-        cards(ui, 'Needs attention', problemsOf('bad'), problemCard, 'urgent'),
+        cards(ui, 'Needs attention', cardsOf('bad'), problemCard, 'urgent'),
         cards(ui, 'Waiting for a decision', decisions, problemCard, 'urgent'),
         cards(ui, 'Rollouts', services.filter(isRolling), rollout),
-        cards(ui, 'Warnings', problemsOf('warn'), problemCard),
+        cards(ui, 'Warnings', cardsOf('warn'), problemCard),
         status === 'ok' && h('p.no-problems', { key: 'none' }, icon('ok'), 'No problems, and no decision is waiting.'),
         latest(),
       ),

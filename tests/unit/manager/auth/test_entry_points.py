@@ -20,6 +20,7 @@ from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.networks import NETWORKS
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.releases import RELEASES, ReleasesRequest
+from stackd.api.control.revisions import DIFF, DiffRequest
 from stackd.api.control.service import EVENTS, HISTORY, INSPECT, EventsRequest, HistoryRequest, NameRequest
 from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, StatsHistoryRequest
 from stackd.api.control.urls import URLS, UrlsRequest
@@ -67,7 +68,7 @@ DOCKER = {
 }
 DASHBOARD = {
     "viewer": "watch, logs, usage, host-usage, why, plan, node-loss, releases, definition, urls, "
-    "history, deployment, variables, build-logs, build-log",
+    "history, diff, deployment, variables, build-logs, build-log",
     "deployer": "sync, prune, approve, follow, revision, release, rollback, restart, scale, pause, resume, run, stop, start",
     "admin": "drain, activate",
 }
@@ -80,6 +81,7 @@ DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
     "definition": (INSPECT, NameRequest(name="x")),
     "urls": (URLS, UrlsRequest(stacks=("shop",))),
     "history": (HISTORY, HistoryRequest(passed=True)),
+    "diff": (DIFF, DiffRequest(before="x")),
     "deployment": (DEPLOYMENT, DeploymentRequest(source="x", commit="abc")),
     "variables": (VARIABLES, VariablesRequest(stack="shop")),
     "build-logs": (BUILD_LOGS, BuildLogsRequest(stack="shop")),
@@ -110,7 +112,7 @@ ROWS_OF = {
 }
 NOT_FOR_LIMITED = """
     GET /events, GET /swarm, GET /nodes, GET /nodes/x, POST /networks/prune, GET /networks/net, DELETE /networks/net,
-    plan, node-loss, host-usage, sync, prune, approve, follow, revision
+    plan, diff, node-loss, host-usage, sync, prune, approve, follow, revision
 """
 """The operations of a deployer that are refused to one who is limited to the stack of TASK. The network `net` and the source
 `x` are not part of that stack.

@@ -1,4 +1,4 @@
-"""Puts the consequences of a failure under it, for `stackd status` and chat messages. No I/O."""
+"""Puts the consequences of a failure under it, for `stackd status`, the dashboard and chat messages. No I/O."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.api.views import ACT, ProblemView
+from stackd.api.views.problems import ACT, ProblemView
 
 
 class FoldedProblem(NamedTuple):
@@ -29,6 +29,13 @@ def fold_problems(problems: Sequence[ProblemView]) -> list[FoldedProblem]:
         else:
             standing.append(problem)
     return [_fold(problem, tuple(consequences[problem.failure])) for problem in standing]
+
+
+def mark_of(problem: ProblemView) -> str:
+    """Return the word with which `stackd status` begins a problem: problem, progress or warning."""
+    if problem.build:
+        return "progress"
+    return "problem" if problem.level == ACT else "warning"
 
 
 def _fold(problem: ProblemView, consequences: tuple[ProblemView, ...]) -> FoldedProblem:

@@ -1,0 +1,119 @@
+"""The problems of `stackd status` as the dashboard's cards, in the same order and with the buttons that end them. No I/O."""
+
+from __future__ import annotations
+
+import re
+
+import msgspec
+
+from stackd.api.views import ProblemView, StatusView
+from stackd.api.views.problem_folding import fold_problems, mark_of
+
+_STATUS_OF_MARK = {"problem": "bad", "progress": "progress", "warning": "warn"}
+_DECISIONS = ("approval", "canary", "held-back")
+
+_ACTIONS = {
+    "paused": ("rollback", "resume"),
+    "canary": ("resume", "rollback"),
+    "given-up": ("restart", "rollback"),
+    "held-back": ("prune",),
+    "approval": ("approve",),
+    "held": ("follow",),
+    "suspended": ("follow",),
+}
+"""The actions of `actions.js` that each kind of problem offers."""
+
+_COMMIT_LINKS = {
+    **dict.fromkeys(("build", "build-failed"), "Build log"),
+    **dict.fromkeys(("held", "stack-held", "revert-failed"), "Deployment"),
+    **dict.fromkeys(("approval", "window", "image", "stack-order"), "Changes"),
+}
+
+_OR = "; or "
+_WITH_HINT = re.compile(r"(?P<text>.*?) \((?P<hint>(?!commit )(?:[^()]|\([^()]*\))*)\)(?P<commit> \(commit \w+\))?")
+"""An error as a source stores it, with its hint in parentheses."""
+
+
+class Cause(msgspec.Struct, frozen=True):
+    """One reason for a problem, and the ways to settle it if a person has to choose."""
+
+    text: str
+    choices: tuple[str, ...] = ()
+
+
+class Card(msgspec.Struct, frozen=True, kw_only=True):
+    """A problem as the page shows it.
+
+    - `status`: bad | decision | progress | warn.
+    - `causes`, `hint`: the problem's `why` and `next`, with each choice on its own line.
+    - `commit_link`: the label of the link to the problem's commit, or "".
+    - `awaited_stack`: the stack for which its change waits, or "".
+    - `is_undone_by_rollback`: the rollback of its stack ends the failed release that has caused it.
+    """
+
+    problem: ProblemView
+    status: str
+    causes: tuple[Cause, ...]
+    hint: str
+    actions: tuple[str, ...]
+    commit_link: str
+    awaited_stack: str
+    is_undone_by_rollback: bool
+    consequences: tuple[Card, ...]
+
+
+def cards_of(status: StatusView) -> tuple[Card, ...]:
+    awaited = {wait.stack: wait.other for source in status.sources for wait in source.waits if wait.other}
+
+    def card(problem: ProblemView, consequences: tuple[ProblemView, ...] = ()) -> Card:
+        causes = _causes(problem)
+        hint = "" if problem.build else problem.next
+        if problem.kind in ("hazard", "stack-order") and _OR in hint:
+            causes = (Cause(problem.why, tuple(hint.split(_OR))),)
+            hint = ""
+        return Card(
+            problem=problem,
+            status=status_of(problem),
+            causes=causes,
+            hint=hint,
+            actions=_actions(problem),
+            commit_link=_COMMIT_LINKS.get(problem.kind, "") if problem.revision else "",
+            awaited_stack=awaited.get(problem.stack, "") if problem.kind == "stack-order" else "",
+            is_undone_by_rollback=_is_undone_by_rollback(problem),
+            consequences=tuple(map(card, consequences)),
+        )
+
+    return tuple(card(*folded) for folded in fold_problems(status.problems or ()))
+
+
+def status_of(problem: ProblemView) -> str:
+    return "decision" if problem.kind in _DECISIONS else _STATUS_OF_MARK[mark_of(problem)]
+
+
+def _causes(problem: ProblemView) -> tuple[Cause, ...]:
+    """Split the error of a source into its hazards. Any other reason stays one text."""
+    if problem.kind != "source" or _OR not in problem.why:
+        return (Cause(problem.why),)
+    causes = []
+    for part in problem.why.split("; and "):
+        found = _WITH_HINT.fullmatch(part)
+        if found is not None and _OR in found["hint"]:
+            causes.append(Cause(found["text"] + (found["commit"] or ""), tuple(found["hint"].split(_OR))))
+        else:
+            causes.append(Cause(part))
+    return tuple(causes)
+
+
+def _actions(problem: ProblemView) -> tuple[str, ...]:
+    if problem.is_ended_by_sync:
+        return ("sync",)
+    is_undone = _is_undone_by_rollback(problem)
+    may_roll_back = problem.follows_update if problem.kind == "failing" else is_undone
+    actions = _ACTIONS.get(problem.kind, ("rollback",) if may_roll_back else ())
+    if is_undone or problem.rolls_back_stack:
+        return tuple("release" if action == "rollback" else action for action in actions)
+    return actions
+
+
+def _is_undone_by_rollback(problem: ProblemView) -> bool:
+    return bool(problem.failure) and (problem.rolls_back_stack or problem.kind == "unavailable")

@@ -1,0 +1,67 @@
+"""The dashboard's wording of `stackd status`."""
+
+from __future__ import annotations
+
+import json
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from stackd.api.views import ProblemView
+from stackd.manager import views
+from stackd.web.cards import Cause
+from stackd.web.summary import summarize, with_summary
+from tests.support.builders.engine import ToyCluster
+
+
+def a_status(*problems):
+    return replace(views.status_view(ToyCluster().view, leader="host1", version="1", looks={}), problems=problems)
+
+
+def a_problem(kind, level="act", **fields):
+    return ProblemView(level=level, kind=kind, subject="shop", what=kind, **fields)
+
+
+def test_only_an_update_with_a_status_gets_a_summary():
+    assert with_summary(b'{"tasks":[]}') == b'{"tasks":[]}'
+    update = json.loads(with_summary(msgspec.json.encode({"clusters": [a_status()], "whole": True})))
+    assert (update["whole"], update["summary"]["text"]) == (True, "Nothing is deployed yet")
+
+
+def test_the_heading_counts_a_failure_once_and_before_decisions():
+    failure = a_problem("stack-held", "know", failure="1-a")
+    consequence = a_problem("failing", failure="1-a", is_consequence=True)
+    summary = summarize(a_status(a_problem("approval"), failure, consequence))
+    assert (summary.status, summary.text) == ("bad", "1 problem needs attention")
+    assert [(card.status, len(card.consequences)) for card in summary.cards] == [("decision", 0), ("bad", 1)]
+
+
+@pytest.mark.parametrize(
+    ("problem", "actions"),
+    [
+        (a_problem("by-hand", is_ended_by_sync=True), ("sync",)),
+        (a_problem("by-hand"), ()),
+        (a_problem("failing"), ()),
+        (a_problem("failing", follows_update=True), ("rollback",)),
+        (a_problem("paused", rolls_back_stack=True), ("release", "resume")),
+        (a_problem("unavailable", failure="1-a"), ("release",)),
+    ],
+)
+def test_a_card_offers_the_actions_that_end_its_problem(problem, actions):
+    assert summarize(a_status(problem)).cards[0].actions == actions
+
+
+@pytest.mark.parametrize(
+    ("problem", "causes", "hint"),
+    [
+        (a_problem("hazard", next="a; or b"), [Cause("", ("a", "b"))], ""),
+        (a_problem("hazard", next="a"), [Cause("")], "a"),
+        (a_problem("source", why="x (y) (a (1); or b); and z (c)"), [Cause("x (y)", ("a (1)", "b")), Cause("z (c)")], ""),
+        (a_problem("source", why="x (a; or b) (commit f00)"), [Cause("x (commit f00)", ("a", "b"))], ""),
+        (a_problem("source", why="x; or (y; and z", next="fix it"), [Cause("x; or (y"), Cause("z")], "fix it"),
+    ],
+)
+def test_a_card_lists_the_choices_of_each_hazard(problem, causes, hint):
+    (card,) = summarize(a_status(problem)).cards
+    assert (list(card.causes), card.hint) == (causes, hint)
