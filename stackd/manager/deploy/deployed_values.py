@@ -35,7 +35,7 @@ _NAMES_IN_DIFF = {
 
 
 class Likeness(enum.IntEnum):
-    """How a value compares with the deployed one. It is UNKNOWN if the specs can't tell, as for the argument of a build."""
+    """The result of comparing a value with the deployed one. It is UNKNOWN if no spec has it, like a build's argument."""
 
     DIFFERENT = 0
     UNKNOWN = 1
