@@ -27,6 +27,7 @@ from stackd.api.control.dashboard import (
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import EventView, NodeView, ServiceView, StatusView, TaskView, rfc3339
+from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.slots.health import ServiceCondition
 from stackd.engine.state.limited_access import LimitedAccess
@@ -107,12 +108,14 @@ class DashboardHandlers:
     @handles(WATCH_DASHBOARD)
     async def stream_snapshots(self, request: Empty, caller: Caller) -> AsyncIterator[DashboardDelta]:
         """Stream the dashboard's data: first all of it, then only what changed. A slow viewer receives several changes in one
-        message.
+        message. Raises Unavailable("manager.no_leader") once this manager has stopped leading, as its state is stale then.
         """
         seen: DashboardSnapshot = {}
         part: DashboardSnapshot = {}
         while True:
             shown = await self._next_snapshot(seen)
+            if not self._writer.is_leader:
+                raise Unavailable("manager.no_leader", "this manager is no longer the leader", hint="try again in a moment")
             if caller.limit is None:
                 yield DashboardDelta(news=b"{}" if shown is seen else self._encode_delta(seen, shown))
             else:

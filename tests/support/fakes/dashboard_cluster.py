@@ -91,6 +91,8 @@ class DashboardServer:
 
     # The parts of the manager's writer interface that watchers use.
 
+    is_leader = True
+
     @property
     def view(self) -> Any:
         return self.cluster.view

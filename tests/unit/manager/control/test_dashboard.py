@@ -8,10 +8,12 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 import msgspec
+import pytest
 
 from stackd.api.control.dashboard import WATCH_DASHBOARD
 from stackd.api.control.service import EVENTS, NODES, SERVICES, STATUS, TASKS, Empty, EventsRequest, ListRequest, ScaleRequest
 from stackd.api.control.service import SCALE as SCALE_SERVICE
+from stackd.base.errors import Unavailable
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.simulator.stacks import a_service, a_stack
 
@@ -134,5 +136,17 @@ def test_idle_dashboard_stream_sends_keepalives() -> None:
         began = asyncio.get_running_loop().time()
         assert await client.receive() == {}
         assert asyncio.get_running_loop().time() - began <= 16
+
+    play(story)
+
+
+def test_dashboard_stream_ends_when_its_manager_stops_leading() -> None:
+    async def story(manager: LiveManager) -> None:
+        await manager.settle()
+        client = DashboardClient(manager.calls.stream(WATCH_DASHBOARD, Empty(), ANN))
+        await client.receive()
+        manager.consensus.step_down()
+        with pytest.raises(Unavailable, match="no longer the leader"):
+            await client.receive()
 
     play(story)
