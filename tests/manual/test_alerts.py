@@ -25,5 +25,6 @@ def test_a_webhook_receives_the_test_message_and_a_problem_with_the_documented_f
         assert (body["source"], news["event"], news["stack"]) == ("cluster", "problem", "shop")
         assert "no such table" in news["evidence"]
         assert "no such table" not in body["text"]
-        cells = re.findall(r"^\| (`.*?) \|", REFERENCE.text.partition("## Webhook format")[2], re.MULTILINE)
+        section = REFERENCE.text.partition("## Webhook format")[2].partition("\n## ")[0]
+        cells = re.findall(r"^\| (`.*?) \|", section, re.MULTILINE)
         assert {*body, *news} == set(re.findall(r"\w+", " ".join(cells)))
