@@ -22,7 +22,7 @@ from stackd.engine.state.model import Service, SpecRow
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest, manifest_of, mix_stacks
 from stackd.engine.state.model.releases import Release, Served
 from stackd.engine.state.releases.definitions import as_defined, has_definition
-from stackd.engine.state.releases.history import served_before
+from stackd.engine.state.releases.history import served_before, since_creation
 from stackd.engine.state.values import PreviousSpec, RevisionState
 from stackd.engine.state.view import View
 from stackd.engine.update.versions import has_worked
@@ -234,7 +234,7 @@ class _Judge:
 
 
 def _previous_record(view: View, history: Sequence[Release]) -> Judgement | None:
-    for _, served in served_before(history):
+    for _, served in served_before(since_creation(view, history)):
         if (row := view.manifests.get(served.manifest)) is not None:
             return Judgement(served, row.stack)
     return None

@@ -63,6 +63,16 @@ def test_stack_commands_deploy_list_and_remove_as_those_of_docker_do(stackd, nod
     node.eventually(lambda: not node.status().stacks, "the stack is gone")
 
 
+def test_a_failed_stack_does_not_bring_back_a_removed_one_of_its_name(stackd, node):
+    write_shop("removed")
+    stackd("apply -f shop.yaml")
+    stackd("stack rm shop")
+    node.until(lambda services: not services, "the service is gone")
+    write_shop("new", deploy={"placement": {"constraints": ["node.labels.gpu==yes"]}})
+    stackd("apply -f shop.yaml", code=5)
+    assert releases(node) == []
+
+
 @pytest.mark.commands("stop", "start", "restart")
 def test_a_stack_is_stopped_started_and_restarted(stackd, node):
     write_shop()

@@ -5,13 +5,13 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.engine.admit.inputs import Applied, FullPass, Rejected
+from stackd.engine.admit.inputs import Applied, FullPass, Rejected, RemoveStack
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ContainerSpec, Mount, MountType
 from stackd.spec.stack.service import OnFailure
 from tests.support.builders.dependencies import COMPLETED, JOB, a_job_spec, after, deploy_with_migration
-from tests.support.builders.engine import BAD, ToyCluster, a_spec, settings
+from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 from tests.unit.engine.releases.revert_support import a_cluster_with_source, commit, results
 from tests.unit.engine.sources.moved_sources_support import INFRA
 
@@ -79,6 +79,23 @@ def test_failed_manual_deploy_reverts_only_its_own_stack() -> None:
     cluster.settle()
     assert cluster.images("shop_web") == cluster.images("blog_web") == ["v1"]
     assert results(cluster)[-1] == ("shop-1", "converged", "shop-2")
+
+
+def test_failed_manual_deploy_does_not_bring_back_a_removed_stack_of_its_name() -> None:
+    cluster = ToyCluster()
+    cluster.deploy(("web", a_spec("removed"), settings(1)), label="old")
+    cluster.settle()
+    cluster.submit(RemoveStack(name="shop", principal=TEST_USER))
+    cluster.settle()
+    for label, replicas in ("first", 1), ("second", 2):
+        cluster.deploy(("web", a_spec(BAD), settings(replicas)), label=label, reverts=True)
+        cluster.until(lambda label=label: (label, "failed", "") in results(cluster))
+    assert [label for label, _, _ in results(cluster)] == ["old", "first", "second"]
+
+    cluster.deploy(("web", a_spec("v1"), settings(1)), label="good", reverts=True)
+    cluster.settle()
+    cluster.deploy(("web", a_spec(BAD), settings(1)), label="bad", reverts=True)
+    cluster.until(lambda: results(cluster)[-1] == ("good", "converged", "bad"))
 
 
 def test_failed_commit_stays_deployed_without_automatic_revert() -> None:
