@@ -123,6 +123,8 @@ def _work_costs(stacks: int) -> dict[str, list[float]]:
         for version in range(1, RUNS + 1):
             _everyday_work(bench, version)
             _new_features(bench, version)
+        for version in range(RUNS + 1, 2 * RUNS + 1):  # last, because later releases are compared with each rollback
+            bench.push(stack_file(RUNNING, version, replicas=1))
             with bench.timed("rollback"):
                 bench.command("rollback", f"stack{RUNNING}")
         with bench.timed("idle"):
