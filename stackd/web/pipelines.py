@@ -1,4 +1,4 @@
-"""What stands between a source and its newest commit, from `stackd status`. No I/O."""
+"""The gates between a source and its newest commit, from `stackd status`. No I/O."""
 
 from __future__ import annotations
 
