@@ -40,7 +40,7 @@ MAX_READERS = 256
 
 
 class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """What a pane shows. `search` is plain text, in any case. A pane that resumes gives the time of its first line."""
+    """A pane's filters. `search` is plain text, in any case. A pane that resumes gives the time of its first line."""
 
     name: str
     search: str = ""
@@ -49,7 +49,7 @@ class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LogUpdate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What a reader has collected since the last update.
+    """The output that a reader has collected since the last update.
 
     - `found`: the number of all matches, once the stored log has been searched.
     - `has_ended`: none of the present tasks can write more.
