@@ -9,7 +9,6 @@ from pathlib import Path
 
 import click
 
-from stackd.cli.core import options
 from stackd.cli.main import SECTIONS, cli
 
 WIDTH = 110
@@ -19,7 +18,7 @@ INTRODUCTION = """\
 
 # CLI reference
 
-This page lists every `stackd` command with its options and examples, as `--help` prints them.
+This page lists every `stackd` command with its options and examples, in the words of `--help`.
 [Using the command line](commands.md) describes what the commands share: output formats, errors, exit codes and environment
 variables."""
 
@@ -29,24 +28,45 @@ SHARED_INTRODUCTION = """\
 Every command has `-h` and `--help`. The following options mean the same wherever a command lists them as "Shared"."""
 
 
-@click.command(add_help_option=False)
-@options.output_option("table", "json")
-@options.address_options
-@options.wait_options
-@options.override_option
-@options.file_options
-def _shared() -> None:
-    """Carry the options that the page explains only once."""
+SHARED_OPTIONS = {
+    "rollback": ("--output", "--host", "--context", "--detach", "--timeout", "--yes"),
+    "service update": ("--override",),
+    "plan": (
+        *("--file", "--name", "--project-name", "--project-directory", "--env-file", "--profile", "--environment"),
+        *("--suffix", "--dialect", "--show-values"),
+    ),
+    "daemon": ("--data-dir", "--executor", "--docker-host"),
+    "status": ("--local",),
+    "launch": ("--install", "--package"),
+}
+"""The options that the page explains once at its top, under a command whose help supplies their text."""
+
+LOCAL_HOST = "--host (local)"
+"""The page's name for the `--host` of the commands that reach only the local daemon, such as `cluster join`."""
+
+RELATED_COMMANDS = {
+    "launch": "source add",
+    "source update": "source add",
+    "cluster init": "source add",
+    "service update": "service create",
+    "service logs": "logs",
+    "cluster ca user": "user add",
+}
+"""Each command here links to the other one for the options that both describe in the same words."""
+
+HelpRecord = tuple[str, str]
+"""An option's synopsis and description."""
 
 
 def render_page() -> str:
     """Return the whole page: a table of the top-level commands, then the help of each command."""
     root = cli.context_class(cli, info_name="stackd", terminal_width=WIDTH, max_content_width=WIDTH, **cli.context_settings)
-    blocks = [INTRODUCTION, "\n".join(_table_rows()), SHARED_INTRODUCTION, f"```\n{_shared_help(root)}```"]
+    shared = _shared_options(root)
+    blocks = [INTRODUCTION, "\n".join(_table_rows()), SHARED_INTRODUCTION, f"```\n{_shared_help(root, shared)}```"]
     for heading, entries in SECTIONS.items():
         blocks.append(f"## {heading}")
         for entry in entries:
-            blocks.extend(_help_blocks(root, entry.name, level=3))
+            blocks.extend(_help_blocks(_find_context(root, entry.name), shared, level=3))
     return "\n\n".join(blocks) + "\n"
 
 
@@ -57,50 +77,96 @@ def _table_rows() -> Iterator[str]:
         yield from (f"| [`{entry.name}`](#stackd-{entry.name}) | {entry.summary} |" for entry in entries)
 
 
-def _help_blocks(parent: click.Context, name: str, level: int) -> Iterator[str]:
-    """Yield the heading and the help of a command, followed by those of its subcommands."""
-    command = parent.command.get_command(parent, name)
-    if command.hidden:
-        return
-    context = command.context_class(command, parent, name, **command.context_settings)
-    path = " ".join(_command_names(context))
-    yield f"{'#' * level} {path}"
-    yield f"```\n{_own_help(context)}\n```"
-    if isinstance(command, click.Group):
-        for subcommand in command.list_commands(context):
-            yield from _help_blocks(context, subcommand, level=4)
+def _shared_options(root: click.Context) -> dict[str, HelpRecord]:
+    """Return the shared options, by the name under which commands list them."""
+    shared = {}
+    for path, names in SHARED_OPTIONS.items():
+        records = _help_records(_find_context(root, path))
+        shared |= {name: records[name] for name in names}
+    shared[LOCAL_HOST] = _help_records(_find_context(root, "cluster join"))["--host"]
+    return shared
 
 
-def _shared_help(context: click.Context) -> str:
-    formatter = context.make_formatter()
-    formatter.write_dl(list(_help_records(_shared, context).values()))
+def _shared_help(root: click.Context, shared: dict[str, HelpRecord]) -> str:
+    synopsis, description = shared[LOCAL_HOST]
+    formatter = root.make_formatter()
+    formatter.write_dl(list((shared | {LOCAL_HOST: (f"{synopsis} (local)", description)}).values()))
     return formatter.getvalue()
 
 
-def _own_help(context: click.Context) -> str:
-    """Return a command's help, in which an option that is exactly a shared one is only named."""
+def _help_blocks(context: click.Context, shared: dict[str, HelpRecord], level: int) -> Iterator[str]:
+    """Yield the heading and the help of a command, followed by those of its subcommands."""
+    names = _command_names(context)
+    yield f"{'#' * level} {' '.join(names)}"
+
+    records = _help_records(context)
+    shared_names = {record: name for name, record in shared.items()}
+    own = {name: record for name, record in records.items() if record not in shared_names}
+    listed = [shared_names[record] for record in records.values() if record in shared_names]
+    linked = []
+    if related := RELATED_COMMANDS.get(" ".join(names[1:])):
+        related_context = _find_context(context.find_root(), related)
+        described = _help_records(related_context).values()
+        linked = [name for name, record in own.items() if record in described]
+    yield f"```\n{_own_help(context, [record for name, record in own.items() if name not in linked], listed)}\n```"
+    if linked:
+        options = ", ".join(f"`{name}`" for name in linked)
+        yield _fill(f"It also takes these options of {_link(related, related_context)}: {options}.")
+
+    subcommands = _subcommands(context)
+    if subcommands:
+        yield _fill(f"Commands: {', '.join(_link(subcommand.info_name, subcommand) for subcommand in subcommands)}.")
+    for subcommand in subcommands:
+        yield from _help_blocks(subcommand, shared, level=4)
+
+
+def _own_help(context: click.Context, own: list[HelpRecord], shared_names: list[str]) -> str:
+    """Return a command's help with only the given options, and without the list of its subcommands."""
     command, formatter = context.command, context.make_formatter()
-    records, shared = _help_records(command, context), _help_records(_shared, context).values()
     command.format_usage(context, formatter)
     command.format_help_text(context, formatter)
-    if own := [record for record in records.values() if record not in shared]:
+    if own:
         with formatter.section("Options"):
             formatter.write_dl(own)
-    if names := [name for name, record in records.items() if record in shared]:
+    if shared_names:
         formatter.write_paragraph()
-        formatter.write(
-            textwrap.fill(f"Shared: {', '.join(names)}", WIDTH, subsequent_indent="  ", break_on_hyphens=False) + "\n"
-        )
-    if isinstance(command, click.Group):
-        command.format_commands(context, formatter)
+        formatter.write(_fill(f"Shared: {', '.join(shared_names)}", indent="  ") + "\n")
     command.format_epilog(context, formatter)
     return formatter.getvalue().rstrip()
 
 
-def _help_records(command: click.Command, context: click.Context) -> dict[str, tuple[str, str]]:
-    """Return the synopsis and the description of each visible option, by its long name."""
-    found = (one for one in command.params if isinstance(one, click.Option))
-    return {max(one.opts, key=len): record for one in found if (record := one.get_help_record(context))}
+def _help_records(context: click.Context) -> dict[str, HelpRecord]:
+    """Return the help of each visible option, by its long name, such as `--ref` or `--init/--no-init`."""
+    records = {}
+    for parameter in context.command.params:
+        if isinstance(parameter, click.Option) and (record := parameter.get_help_record(context)):
+            records["/".join([max(parameter.opts, key=len), *parameter.secondary_opts])] = record
+    return records
+
+
+def _find_context(parent: click.Context, path: str) -> click.Context:
+    """Return the context of the command that words such as "source add" select below `parent`."""
+    context = parent
+    for name in path.split():
+        command = context.command.get_command(context, name)
+        context = command.context_class(command, context, name, **command.context_settings)
+    return context
+
+
+def _subcommands(context: click.Context) -> list[click.Context]:
+    """Return the contexts of a command's visible subcommands."""
+    if not isinstance(context.command, click.Group):
+        return []
+    found = (_find_context(context, name) for name in context.command.list_commands(context))
+    return [subcommand for subcommand in found if not subcommand.command.hidden]
+
+
+def _link(text: str, context: click.Context) -> str:
+    return f"[`{text}`](#{'-'.join(_command_names(context))})"
+
+
+def _fill(text: str, indent: str = "") -> str:
+    return textwrap.fill(text, WIDTH, subsequent_indent=indent, break_on_hyphens=False)
 
 
 def _command_names(context: click.Context) -> list[str]:

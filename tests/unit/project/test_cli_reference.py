@@ -5,7 +5,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import click
 import pytest
+
+from stackd.cli.main import cli
 
 ROOT = Path(__file__).parents[3]
 
@@ -33,8 +36,38 @@ def test_cli_reference_includes_nested_commands_and_omits_hidden_options(generat
     assert "--with-registry-auth" not in generated
 
 
+def section(page, path):
+    return page.partition(f"### stackd {path}\n")[2].partition("\n##")[0]
+
+
 def test_cli_reference_explains_a_shared_option_once_and_keeps_one_that_differs(generated):
-    sync = generated.partition("### stackd sync\n")[2].partition("###")[0]
-    assert "Shared: --timeout, --output, --host, --context\n" in sync
+    assert "Shared: --yes, --timeout, --output, --host, --context\n" in section(generated, "sync")
     assert generated.count("Daemon address:") == 1
-    assert "Socket of the local daemon" in generated
+    assert generated.count("Socket of the local daemon") == 1
+    assert "--host (local)" in section(generated, "cluster join")
+    assert "--output [table|json|github|sarif]" in section(generated, "validate")
+
+
+def test_cli_reference_links_to_a_related_command_for_the_options_that_it_describes(generated):
+    assert "[`service create`](#stackd-service-create)" in section(generated, "service update")
+    assert "Health check command." in section(generated, "service create")
+    assert "Health check command." not in section(generated, "service update")
+
+
+def visible_commands(group, prefix=""):
+    context = click.Context(group)
+    for name in group.list_commands(context):
+        command = group.get_command(context, name)
+        if not command.hidden:
+            yield prefix + name, command
+            if isinstance(command, click.Group):
+                yield from visible_commands(command, f"{prefix}{name} ")
+
+
+def test_cli_reference_names_every_option_in_the_section_of_its_command(generated):
+    missing = []
+    for path, command in visible_commands(cli):
+        named = re.findall(r"--[\w-]+", section(generated, path))
+        options = [option for option in command.params if isinstance(option, click.Option) and not option.hidden]
+        missing += [(path, option.opts) for option in options if not set(option.opts) & set(named)]
+    assert missing == []
