@@ -40,6 +40,17 @@ def test_commit_to_a_stack_without_the_line_waits_for_the_last_manager_and_other
     before_upgrade(story)
 
 
+def test_a_list_of_public_ports_needs_no_upgraded_managers():
+    async def story(source):
+        await add_managers(source)
+        await source.change(wiki='x-stackd: {defaults: "1.3", public_ports: []}\n' + app("wiki:2"))
+        assert (source.images()["wiki"], source.status.error) == ("wiki:2", "")
+        await source.finish_upgrade()
+        assert source.releases()["wiki"] == 2
+
+    before_upgrade(story)
+
+
 def test_what_a_returning_leader_of_the_previous_release_deploys_isnt_deployed_again():
     async def story(source):
         await add_managers(source)
