@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from stackd.api.control.applications import StepView
+from stackd.api.control.applications import CommitStepView
 from stackd.api.views import ProblemView, SourceView, StatusView
 from stackd.base.time import SECOND
 from stackd.spec.syntax.durations import duration_text
@@ -34,7 +34,7 @@ class Way(msgspec.Struct, frozen=True):
     """A commit that is being promoted to a source. `reached` is the index of its present step."""
 
     commit: str
-    steps: tuple[StepView, ...]
+    steps: tuple[CommitStepView, ...]
     reached: int
 
 
@@ -113,7 +113,7 @@ def _way(source: SourceView, commit: str, present: str, status: str) -> Way:
     reached = list(names).index(present)
     statuses = ["ok"] * reached + [status] + ["idle"] * (len(names) - reached - 1)
     steps = (
-        StepView(name=name, status=status, text=_STEP_WORDS.get(status, "to come"))
+        CommitStepView(name=name, status=status, text=_STEP_WORDS.get(status, "to come"))
         for name, status in zip(names.values(), statuses, strict=True)
     )
     return Way(commit, tuple(steps), reached)

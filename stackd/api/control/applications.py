@@ -102,7 +102,7 @@ class DeploymentRequest(Message, frozen=True, kw_only=True):
     id: str = ""
 
 
-class StepView(View, frozen=True, kw_only=True):
+class CommitStepView(View, frozen=True, kw_only=True):
     """A step on a commit's way, such as its build. `status` is ok | progress | decision | warn | bad | idle."""
 
     name: str
@@ -120,7 +120,7 @@ class Deployment(Message, frozen=True, kw_only=True):
     items: tuple[RevisionView, ...] = ()
     releases: tuple[StackReleaseView, ...] = ()
     built_stacks: tuple[str, ...] = ()
-    steps: tuple[StepView, ...] = ()
+    steps: tuple[CommitStepView, ...] = ()
 
 
 class VariablesRequest(Message, frozen=True, kw_only=True):

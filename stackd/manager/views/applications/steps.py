@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 
-from stackd.api.control.applications import StepView
+from stackd.api.control.applications import CommitStepView
 from stackd.api.control.revisions import EndingView, RevisionView
 from stackd.base.formatting import format_short_duration
 from stackd.engine.state.model.builds import BuildState
@@ -28,7 +28,7 @@ _RESULTS = {
 }
 
 
-def steps_of(view: View, entry: RevisionView, stacks: Set[str]) -> tuple[StepView, ...]:
+def steps_of(view: View, entry: RevisionView, stacks: Set[str]) -> tuple[CommitStepView, ...]:
     """Return the steps of an entry of the history. `stacks` are those of its source that the reader may see."""
     ending = entry.ending or EndingView(state=entry.result)
     steps = {
@@ -37,7 +37,7 @@ def steps_of(view: View, entry: RevisionView, stacks: Set[str]) -> tuple[StepVie
         "Deploy": _deploy(entry, ending.earlier_state or ending.state),
         "Result": _result(view, entry, ending.state, stacks),
     }
-    return tuple(StepView(name=name, status=step[0], text=step[1]) for name, step in steps.items() if step is not None)
+    return tuple(CommitStepView(name=name, status=step[0], text=step[1]) for name, step in steps.items() if step is not None)
 
 
 def _build(view: View, entry: RevisionView, stacks: Set[str]) -> tuple[str, str] | None:
