@@ -73,7 +73,7 @@ DEPLOYER = f"""{VIEWER}
 """
 LIMITED = """
     Control: StartRun StopRun FollowRun
-    Control: EnvironmentKeys Drift Releases PreviewStackRollback RollbackStack
+    Control: EnvironmentKeys Drift Releases PreviewStackRollback RollbackStack PlanSource
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls BuildOutput SourceWaits Plan Snapshots
     Control: BuildLogs ReadBuildLog Deployment Variables ImageLabels Applications
