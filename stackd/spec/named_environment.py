@@ -13,6 +13,7 @@ from stackd.spec.nodes import shortened
 ENVIRONMENT_VARIABLE = "STACKD_ENVIRONMENT"
 HOST_VARIABLE = "STACKD_PREVIEW_HOST"
 NUMBER_VARIABLE = "STACKD_PREVIEW_NUMBER"
+PRODUCTION_NAMES = frozenset({"prod", "production"})
 
 _NAME = re.compile(r"(?!override$)[a-z0-9][a-z0-9_-]{0,31}")
 _SUFFIX = re.compile(r"[a-z0-9_-]{0,31}[a-z0-9]")

@@ -17,13 +17,12 @@ from stackd.spec.env.encrypted import VARIABLE_TEMPLATE, split_key
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
 from stackd.spec.env.placeholders import PLACEHOLDER
 from stackd.spec.load_context import FileText, LoadContext
-from stackd.spec.named_environment import NUMBER_VARIABLE, NamedEnvironment
+from stackd.spec.named_environment import NUMBER_VARIABLE, PRODUCTION_NAMES, NamedEnvironment
 from stackd.spec.names import scoped
 from stackd.spec.stack import StackSpec
 
 INHERITED = "environment.inherited"
 
-_PRODUCTION = ("prod", "production")
 _MISSING = ("spec.variable.unset", "spec.variable.required")
 _MISSING_FILE = ("spec.file.missing",)
 
@@ -132,7 +131,7 @@ def _is_production(environment: NamedEnvironment) -> bool:
     """Return True for the deployment to which the common files belong. Any other suffix marks a copy, such as a preview."""
     if not environment.name:
         return not environment.suffix
-    return environment.name in _PRODUCTION and environment.suffix.lstrip("-_") in ("", *_PRODUCTION)
+    return environment.name in PRODUCTION_NAMES and environment.suffix.lstrip("-_") in ("", *PRODUCTION_NAMES)
 
 
 def _own_file(around: LoadContext) -> str:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.document import Located, MountDocument, ServiceDocument, StackDocument
+from stackd.spec.hazards import Hazard
 
 
 def mount_label(mount: MountDocument) -> str:
@@ -50,7 +51,16 @@ def _without_entries(service: ServiceDocument, problems: Problems) -> ServiceDoc
     assert omit is not None
     targets = {port.value.target for port in service.ports}
     labels = {_normal(mount_label(mount.value)) for mount in service.volumes}
-    unused: list[Located[object]] = [entry for entry in omit.ports if entry.value not in targets]
+    unused: list[Located[object]] = []
+    for entry in omit.ports:
+        if entry.value in targets:
+            continue
+        meant = {port.value.target for port in service.ports if port.value.published == entry.value}
+        meant -= {other.value for other in omit.ports}
+        if meant:
+            _report_published_number(service, entry, min(meant), problems)
+        else:
+            unused.append(entry)
     unused += [entry for entry in omit.volumes if _normal(entry.value) not in labels]
     for entry in unused:
         message = f"{entry.path} has no effect: {service.name} has no {entry.value}"
@@ -63,6 +73,15 @@ def _without_entries(service: ServiceDocument, problems: Problems) -> ServiceDoc
         volumes=tuple(mount for mount in service.volumes if _normal(mount_label(mount.value)) in labels),
         extension=replace(service.extension, omit=None),
     )
+
+
+def _report_published_number(service: ServiceDocument, entry: Located[int], target: int, problems: Problems) -> None:
+    message = f"{entry.path} names the node's port {entry.value} instead of the container's, so it stays published"
+    choices = (f"to leave it out, write {target}", "to publish it, remove the entry")
+    key = f"services.{service.name}.ports"
+    hazard = Hazard(code="spec.omit.published", subject=str(entry.value), message=message, choices=choices, key=key)
+    problems.warning(hazard.code, message, entry.node.position(), hazard.hint, subject=hazard.subject)
+    problems.hazards.append(hazard)
 
 
 def _normal(label: str) -> tuple[str, ...]:

@@ -3,6 +3,6 @@
 - `definitions`: the one form of a stack that finders read.
 - `finders`: the list of finders, and the hazards of what runs.
 - `reports`: those as warnings and problems.
-- `database_ports`, `folders`, `routes`: the finders.
+- `databases`, `folders`, `open_ports`, `routes`: the finders.
 - `foreseen`: what they would find on a new server.
 """

@@ -10,11 +10,12 @@ from collections.abc import Callable, Iterable
 
 from stackd.engine.state.view import View
 from stackd.manager.views.hazards.backup_folders import find_unnamed_folders
-from stackd.manager.views.hazards.database_ports import database_port_hazards
+from stackd.manager.views.hazards.databases import find_second_servers
 from stackd.manager.views.hazards.definitions import Definition, running_definition
 from stackd.manager.views.hazards.dropped_files import find_dropped_files
 from stackd.manager.views.hazards.folders import folder_hazards
 from stackd.manager.views.hazards.later_images import find_outdated_images
+from stackd.manager.views.hazards.open_ports import open_port_hazards
 from stackd.manager.views.hazards.routes import route_hazards
 from stackd.spec.hazards import Hazard, distinct
 
@@ -23,7 +24,8 @@ Finder = Callable[[View, Definition], Iterable[Hazard]]
 
 FINDERS: tuple[Finder, ...] = (
     find_dropped_files,
-    database_port_hazards,
+    open_port_hazards,
+    find_second_servers,
     folder_hazards,
     route_hazards,
     find_unnamed_folders,

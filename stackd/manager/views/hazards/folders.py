@@ -18,6 +18,7 @@ from stackd.manager.views.hazards.definitions import DefinedService, Definition
 from stackd.spec.hazards import Hazard
 from stackd.spec.names import scoped
 from stackd.spec.stack import Mount, ServiceSettings
+from stackd.spec.volumes.mount_targets import is_database_directory
 
 
 def folder_hazards(view: View, definition: Definition) -> Iterator[Hazard]:
@@ -29,6 +30,8 @@ def folder_hazards(view: View, definition: Definition) -> Iterator[Hazard]:
             copies = (copy for copy in view.copies_of(path) if _may_run_at(view, service, copy))
             owners = {source for copy in copies for source in _other_sources(view, definition, copy)}
             if owners:
+                # The loader refuses a database's directory in the list.
+                shared = "true" if is_database_directory(service.task.container, mount.target) else f"[{mount.target}]"
                 yield Hazard(
                     code="volume.other_source",
                     subject=path,
@@ -37,7 +40,7 @@ def folder_hazards(view: View, definition: Definition) -> Iterator[Hazard]:
                     choices=(
                         "mount another folder",
                         "mount it with `:ro`",
-                        f"if both are meant to write there, set `x-stackd: {{volumes: {{shared: [{mount.target}]}}}}`",
+                        f"if both are meant to write there, set `x-stackd: {{volumes: {{shared: {shared}}}}}`",
                     ),
                     key=f"services.{service.name}.volumes.{mount.target}",
                 )

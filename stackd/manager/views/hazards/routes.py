@@ -37,6 +37,17 @@ def served_route_hazards(view: View, definition: Definition) -> Iterator[Hazard]
                 yield _certificate_hazard(view, definition, service, router)
 
 
+def protected_ports(view: View, definition: Definition) -> set[tuple[str, int]]:
+    """Return the services and ports to which a route passes only some visitors."""
+    routes = _StackRoutes(view, definition)
+    return {
+        (service.name, router.route.port)
+        for service in definition.services
+        for router in routes.routers(service)
+        if routes.restricts_access(service, router)
+    }
+
+
 class _StackRoutes:
     """The routers and middlewares of one version of a stack. `RouteResolver` reads only what is stored."""
 
@@ -62,6 +73,9 @@ class _StackRoutes:
             return False
         twins = (other for other in routers if _is_public(other) and _covers(other, router))
         return not self._redirects(service, router) and all(self._redirects(service, twin) for twin in twins)
+
+    def restricts_access(self, service: DefinedService, router: Router) -> bool:
+        return any(one.rules.restricts_access for one in self._middlewares(service, router))
 
     def _redirects(self, service: DefinedService, router: Router) -> bool:
         """Return True if a router only sends its visitors to HTTPS."""

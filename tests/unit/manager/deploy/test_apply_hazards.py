@@ -171,3 +171,25 @@ def test_job_that_is_overtaken_after_its_plan_exits_with_7():
 @pytest.mark.parametrize(("value", "allows"), [("1", True), ("True", True), ("0", False), ("", False)])
 def test_variable_allows_an_older_commit(value, allows):
     assert allows_older_commit({ALLOW_OLDER_COMMIT: value}) is allows
+
+
+@pytest.mark.parametrize(
+    ("name", "options", "stops"),
+    [
+        ("shop", "--environment staging", True),
+        ("shop", "--environment staging --suffix -staging", False),
+        ("shop", "--environment staging --adopt", False),
+        ("shop", "--environment production", False),
+        ("shop-staging", "--environment staging", False),
+    ],
+)
+def test_forgotten_suffix_turns_no_running_stack_into_another_environment(run, tmp_path, name, options, stops):
+    for environment in ("staging", "production"):
+        (tmp_path / f"stack.{environment}.yaml").write_text("services: {db: {environment: {OVERLAY: used}}}")
+
+    async def story(manager):
+        await run(manager, APPLIES, shop(name=name))
+        code, text = await run(manager, f"{APPLIES} {options}", shop(name=name))
+        assert (code, "`--suffix -staging`" in text) == (3 if stops else 0, stops), text
+
+    play(story)

@@ -31,6 +31,12 @@ def test_only_the_listed_entries_are_omitted():
     assert [mount.target for mount in task_of(stack).container.mounts] == ["/later"]
 
 
+@pytest.mark.parametrize(("omitted", "stops"), [("8080", True), ("80", False), ("80, 8080", False), ("25", False)])
+def test_omitting_a_port_by_its_number_on_the_node_is_a_hazard(omitted, stops):
+    stack = load('ports: ["8080:80"]', f"x-stackd: {{omit: {{ports: [{omitted}]}}}}")
+    assert [hazard.choices[0] for hazard in stack.hazards] == ["to leave it out, write 80"] * stops
+
+
 def test_another_mount_at_an_omitted_target_stays():
     stack = load('volumes: ["src:/app"]', 'x-stackd: {omit: {volumes: ["./src:/app"]}}')
     assert len(task_of(stack).container.mounts) == 1

@@ -147,6 +147,52 @@ def test_allowlist_of_another_stack_restricts_a_router():
     play(story)
 
 
+PUBLISHED = {"ports": ["8080:80"]}
+OFFICE_ONLY = route({"allow": ["10.0.0.0/8"]})
+
+
+@pytest.mark.parametrize(
+    ("service", "cluster", "stops"),
+    [
+        (OFFICE_ONLY | PUBLISHED, {}, True),
+        (traefik(f"routers.a.middlewares=office {OFFICE}") | PUBLISHED, {}, True),
+        (OFFICE_ONLY | {"ports": ["127.0.0.1:8080:80"]}, {}, False),
+        (OFFICE_ONLY | {"ports": ["0.0.0.0:8080:80"]}, {}, False),
+        (OFFICE_ONLY | {"ports": ["2222:22", "80:80/udp"]}, {}, False),
+        (route({}) | PUBLISHED, {}, False),
+        (OFFICE_ONLY | PUBLISHED, {"address": "192.168.1.7"}, False),
+        (OFFICE_ONLY | PUBLISHED, {"entry": "off"}, False),
+    ],
+)
+def test_port_that_a_route_protects_needs_an_address(service, cluster, stops):
+    assert stops_on_new_cluster(stack(service), ACME, **cluster) == ["deploy.port.protected"] * stops
+
+
+SERVER = {"image": "postgres:16", "volumes": ["data:/var/lib/postgresql/data"]}
+
+
+@pytest.mark.parametrize(
+    ("second", "stops"),
+    [
+        ({}, True),
+        ({"image": "postgres:17", "command": "postgres -c fsync=off"}, True),
+        ({"volumes": ["other:/var/lib/postgresql/data"]}, False),
+        ({"volumes": ["data:/var/lib/postgresql/data:ro"]}, False),
+        ({"command": "sh /backup.sh"}, False),
+        ({"image": "pgbackrest:2"}, False),
+        ({"deploy": {"replicas": 0}}, False),
+        ({"deploy": {"mode": "replicated-job"}}, False),
+        ({"deploy": {"placement": {"constraints": ["node.hostname == host2"]}}}, False),
+        ({"x-stackd": {"volumes": {"shared": True}}}, False),
+    ],
+)
+def test_two_database_servers_need_two_volumes(second, stops):
+    text = json.dumps(
+        {"name": "shop", "services": {"db": SERVER, "db2": SERVER | second}, "volumes": {"data": {}, "other": {}}}
+    )
+    assert stops_on_new_cluster(text) == ["volume.second_database"] * stops
+
+
 SECURE = "routers.a.entrypoints=websecure"
 
 
@@ -259,6 +305,17 @@ def test_folder_that_another_source_writes_stops_a_second_writer(first, second, 
             await source.sync()
         assert bool(source.images()) != stops
         assert not list(hazard_problems(manager.view))
+
+    play(story)
+
+
+def test_choice_to_share_the_folder_of_a_database_is_one_that_the_loader_accepts():
+    async def story(manager):
+        await first_writer(manager)
+        second = {"volumes": ["/srv/db:/var/lib/mysql"]}
+        (violation,) = (await manager.plan(load(stack(second, "blog")).spec)).violations
+        assert "{volumes: {shared: true}}" in violation.hint
+        assert await stops_of(manager, stack(second | {"x-stackd": {"volumes": {"shared": True}}}, "blog")) == []
 
     play(story)
 

@@ -1,0 +1,99 @@
+"""Recognizes the images of databases, and finds two servers of one stack on the same directory (design/volumes). Pure."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+
+from stackd.engine.state.view import View
+from stackd.manager.views.hazards.definitions import DefinedService, Definition
+from stackd.spec.deploy import JOB_MODES
+from stackd.spec.hazards import Hazard
+from stackd.spec.names import scoped
+from stackd.spec.stack import ContainerSpec, Mount, Port, ServiceMode
+from stackd.spec.volumes.mount_kinds import LASTING_VOLUMES, MountKind, writes_to
+from stackd.spec.volumes.mount_targets import is_database_directory
+
+_USUAL_PORTS = {
+    1433: "mssql",
+    2379: "etcd",
+    3306: "mariadb mysql percona",
+    5432: "pgvector postgis postgres postgresql timescaledb",
+    5984: "couchdb",
+    6379: "dragonfly keydb redis valkey",
+    7687: "neo4j",
+    8086: "influxdb",
+    8123: "clickhouse",
+    8529: "arangodb",
+    9042: "cassandra scylla",
+    9200: "elasticsearch opensearch",
+    11211: "memcached",
+    26257: "cockroach",
+    27017: "mongo mongodb",
+    28015: "rethinkdb",
+}
+_DATABASES = {name: port for port, names in _USUAL_PORTS.items() for name in names.split()}
+"""Unlike `tiers.is_known_store`, this leaves out brokers, object stores and HTTP caches, which often serve the public."""
+
+_SERVER_PROGRAMS = frozenset({"mariadbd", "mongod", "mysqld", "postgres", "redis-server", "valkey-server"})
+_STORAGE = LASTING_VOLUMES | {MountKind.DATA_FOLDER}
+
+
+def is_database_port(image: str, port: Port) -> bool:
+    """Return True for any port of an image like `redis`, but only for the usual one of `redis-stack` or `redis-commander`."""
+    words = re.split(r"[^a-z0-9]+", _repository(image))
+    return _is_database_image(image) or any(_DATABASES.get(word) == port.target for word in words)
+
+
+def find_second_servers(view: View, definition: Definition) -> Iterator[Hazard]:
+    """Yield a hazard for each directory that two database servers would open. Other constraints may mean other nodes."""
+    servers: defaultdict[object, list[tuple[DefinedService, Mount]]] = defaultdict(list)
+    for service in definition.services:
+        for mount in _data_directories(service):
+            servers[mount.source, mount.subpath, service.task.placement.constraints].append((service, mount))
+    for (first, _), *others in servers.values():
+        for service, mount in others:
+            if service.name != first.name:
+                yield _hazard(definition, first, service, mount)
+
+
+def _data_directories(service: DefinedService) -> Iterator[Mount]:
+    """Yield the mounts that a lasting database server writes its files to, unless they are templates or declared as shared."""
+    settings = service.settings
+    container = service.task.container
+    is_idle = settings.mode is ServiceMode.REPLICATED and not settings.replicas
+    if is_idle or settings.mode in JOB_MODES or settings.shares_data or not _runs_server(container):
+        return
+    for mount in container.mounts:
+        if writes_to(mount, _STORAGE) and is_database_directory(container, mount.target) and "{{" not in mount.source:
+            yield mount
+
+
+def _runs_server(container: ContainerSpec) -> bool:
+    """Return True if a database's image runs its server, and no tool such as a backup script."""
+    if container.entrypoint or not _is_database_image(container.image):
+        return False
+    return not container.command or container.command[0].startswith("-") or container.command[0] in _SERVER_PROGRAMS
+
+
+def _is_database_image(image: str) -> bool:
+    return _repository(image).rpartition("/")[2] in _DATABASES
+
+
+def _repository(image: str) -> str:
+    return re.sub(r"(:[^:/]*)?(@.*)?$", "", image, count=1).lower()
+
+
+def _hazard(definition: Definition, first: DefinedService, second: DefinedService, mount: Mount) -> Hazard:
+    names = sorted(scoped(definition.stack, service.name) for service in (first, second))
+    return Hazard(
+        code="volume.second_database",
+        subject=f"{mount.source} {' '.join(names)}",
+        message=f"{' and '.join(names)} are database servers, and would both write to {mount.source}",
+        choices=(
+            "give one of them another volume",
+            "if they never run at the same time, set `x-stackd: {volumes: {shared: true}}`",
+        ),
+        key=f"services.{second.name}.volumes.{mount.target}",
+    )
