@@ -88,3 +88,5 @@ def _movable_data(view: View, service: Service, task: Task, spec: TaskSpec) -> I
     targets = [mount.target for mount in spec.container.mounts if mount_kind(mount) is MountKind.ANONYMOUS_VOLUME]
     targets += (one.target for one in found if not is_folder(one.name))
     yield from (f"the anonymous volume at {target}" for target in dict.fromkeys(targets) if target not in disposable)
+    for folder in view.status_of(task.id).outside_data:
+        yield f"the {'database' if folder.has_database else 'uploads'} in its container's {folder.path}"

@@ -9,6 +9,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.data_identity import DataMount
 from stackd.engine.state.values.layers import DataFolder
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
+from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.hazards.definitions import DefinedService, Definition
 from stackd.manager.views.hazards.dropped_files import find_dropped_files
 from stackd.spec.stack import Mount, MountType, ServiceSettings, UpdateConfig, UpdateOrder
@@ -113,3 +114,11 @@ def test_release_is_a_hazard_only_if_the_files_have_no_place(folder, spec, dispo
     wanted = DefinedService("web", spec, replace(START_FIRST, disposable_paths=disposable))
     hazards = list(find_dropped_files(cluster.view, Definition("shop", "", (wanted,))))
     assert [hazard.code for hazard in hazards] == ["volume.files_dropped"] * is_held
+
+
+def test_drain_names_the_files_that_it_leaves_in_the_container():
+    cluster = a_cluster()
+    (task,) = cluster.live("shop_web")
+    write_uploads(cluster, task)
+    (line,) = node_loss(cluster.store, task.node_id, drain=True).left_behind
+    assert line.endswith("the uploads in its container's /app/uploads")
