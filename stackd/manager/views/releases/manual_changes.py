@@ -49,6 +49,8 @@ def with_undo_step(view: View, problem: ProblemView) -> ProblemView:
     """Give a problem about changes by hand the way to undo them. A suspended or held source doesn't sync."""
     name, stack = problem.source, problem.stack
     if rescued := ", ".join(rescued_services(view, stack)):
+        if awaits_correction(view, stack):
+            return problem.with_remedies(_await_release(name))
         return problem.with_remedies(f"{fix_of_stack(view, stack).text}; a sync would bring back what {rescued} has left")
     source = view.sources.get(name)
     if source is not None and source.hold is not None and (current := latest_revision(view, name)) is not None:
@@ -60,16 +62,20 @@ def with_undo_step(view: View, problem: ProblemView) -> ProblemView:
     if source is not None and source.suspension is not None:
         return problem.with_remedies(f"run `stackd source resume {name}` and `{sync}` to undo the change")
     if awaits_correction(view, stack):
-        step = f"the next release replaces the change; run `stackd source inspect {name}` to see why it isn't deployed yet"
-        return problem.with_remedies(step)
+        return problem.with_remedies(_await_release(name))
     return replace(problem, next=f"run `{sync}` to undo the change", is_ended_by_sync=not spares_others)
+
+
+def _await_release(source: str) -> str:
+    return f"the next release replaces the change; run `stackd source inspect {source}` to see why it isn't deployed yet"
 
 
 def _as_rescue(view: View, stack: Stack, service: Service, problem: ProblemView) -> ProblemView:
     """Describe a service that has left the version in its files by a rollback, or while that was failing."""
     if current_rollback(view, service) is not None:
         problem = replace(problem, what=f"{service.name} was rolled back by hand")
-    problem = replace(problem, next=fix_of_stack(view, stack.name).text)
+    step = _await_release(problem.source) if awaits_correction(view, stack.name) else fix_of_stack(view, stack.name).text
+    problem = replace(problem, next=step)
     cause, last_lines = _failure_left(view, service)
     if cause:
         return replace(problem, why=f"the version in {stack.owner.file} has failed: {cause}", evidence=last_lines)
