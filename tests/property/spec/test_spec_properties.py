@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -38,7 +39,8 @@ TIMES = settings(max_examples=150, deadline=None, suppress_health_check=[HealthC
 
 def check_outcome(data: bytes) -> None:
     """Assert that the file either loads or fails with problems whose positions are inside it."""
-    lines = data.decode("utf-8", "replace").splitlines() or [""]
+    encoding = json.detect_encoding(data)  # in YAML, a zero byte at the start means UTF-16
+    lines = data.decode(encoding, "replace").splitlines() or [""]
     found = problems_of(data)
     assert len(found) <= 51
     for problem in found:
