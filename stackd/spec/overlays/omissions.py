@@ -52,15 +52,15 @@ def _without_entries(service: ServiceDocument, problems: Problems) -> ServiceDoc
     targets = {port.value.target for port in service.ports}
     labels = {_normal(mount_label(mount.value)) for mount in service.volumes}
     unused: list[Located[object]] = []
-    for entry in omit.ports:
-        if entry.value in targets:
+    for number in omit.ports:
+        if number.value in targets:
             continue
-        meant = {port.value.target for port in service.ports if port.value.published == entry.value}
-        meant -= {other.value for other in omit.ports}
+        meant = {port.value.target for port in service.ports if port.value.published == number.value}
+        meant -= {entry.value for entry in omit.ports}
         if meant:
-            _report_published_number(service, entry, min(meant), problems)
+            _report_published_number(service, number, min(meant), problems)
         else:
-            unused.append(entry)
+            unused.append(number)
     unused += [entry for entry in omit.volumes if _normal(entry.value) not in labels]
     for entry in unused:
         message = f"{entry.path} has no effect: {service.name} has no {entry.value}"
