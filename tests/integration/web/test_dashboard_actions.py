@@ -155,8 +155,7 @@ def test_other_actions_are_refused(team, user, stack, allowed):
         for target in (params, {"stack": stack}) if action in ("restart", "stop", "start") else (params,):
             for plan in ("", "digest"):
                 reply = team.browser.run(SEND % (f"do/{action}", json.dumps(target | {"plan": plan})))
-                is_allowed = (user, action, plan) == ("limited", "sync", "")  # as `stackd sync` is, for a shared source
-                assert reply.get("code") == (None if is_allowed else "api.access.denied"), action
+                assert reply.get("code") == "api.access.denied", action
 
 
 def test_refused_action_says_why_and_cannot_be_confirmed(team):
