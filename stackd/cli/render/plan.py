@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -20,13 +21,15 @@ from stackd.base.waiting import describe_deferrals
 from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import warning_lines
 from stackd.cli.render.humanize import count, format_times
-from stackd.cli.stack_loading import StackFile
 from stackd.redaction.plan_entries import as_written, format_place, format_values, located
 from stackd.redaction.plan_facts import entry_lines, heading, listed_services, object_lines, rollout_notes, task_effect
 from stackd.redaction.plan_values import hide_values, mask_variables
 from stackd.redaction.plan_words import key_in_words, reason_in_words
 from stackd.redaction.render import code_block
 from stackd.spec.diagnostics.problems import in_file_order
+
+if TYPE_CHECKING:  # `stackd rollback` prints plans, but needs no parser
+    from stackd.cli.stack_loading import StackFile
 
 STEPS_SHOWN = 12
 """Maximum number of predicted rollout steps, such as a task starting or stopping, that `stackd plan` shows per service. `-o

@@ -26,6 +26,7 @@ NEVER = {"cryptography", "rich", "stackd.spec.routing.traefik"}
             "0",
             {"asyncio", "grpc", "stackd.api.views", "stackd.spec.routing.redirects", "stackd.spec.template"},
         ),
+        ("rollback shop --yes --host unix:///nonexistent/stackd.sock", "1", {"ruamel.yaml", "stackd.spec.load"}),
         (
             "status --host unix:///nonexistent/stackd.sock",
             "1",

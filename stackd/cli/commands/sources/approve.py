@@ -17,7 +17,7 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import Duration
 from stackd.cli.commands.sources.status import fetch_status, format_status
-from stackd.cli.commands.stacks.source_plan import waiting_plan
+from stackd.cli.commands.sources.waiting import waiting_plan
 from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.errors import RolledBack, RolloutFailed, Superseded
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
