@@ -3,7 +3,7 @@
 Swarm and stackd run in turn on the same five Docker Engines, each in a network namespace. The service has 40 tasks of one
 static image (eight per node) on Docker's bridge network, with restart delay 0 and, by default, monitor 1 ns. Each scenario is
 measured identically on both and printed with the ratio. `--ours-only` skips Swarm, and `--rows` selects scenarios. Needs root
-and dockerd, and takes nine minutes on an idle machine.
+and dockerd, and takes 20 minutes on two cores.
 """
 
 from __future__ import annotations
