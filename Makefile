@@ -1,5 +1,6 @@
 # Start with `make demo` and `make test`. `make help` lists the other targets.
-PYTHON ?= python3
+PYTHON_VERSION := $(file <.python-version)
+PYTHON ?= $(if $(shell command -v python$(PYTHON_VERSION)),python$(PYTHON_VERSION),python3)
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
@@ -16,8 +17,10 @@ unexport PYTHONDONTWRITEBYTECODE
 
 DEPLOY := tests/integration/node/test_deploy_and_roll_back.py
 COMPILE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --universal --fork-strategy fewest \
-  --python-version 3.11 --generate-hashes --no-emit-index-url --no-emit-find-links
-RESOLVE := $(COMPILE) pyproject.toml
+  --generate-hashes --no-emit-index-url --no-emit-find-links
+# One version of each library must serve all servers, down to Debian 12's Python.
+FOR_SERVERS := $(COMPILE) --python-version 3.11
+RESOLVE := $(FOR_SERVERS) pyproject.toml
 UPGRADE ?= --upgrade
 
 # The start gate's binaries are committed, so that installing stackd needs no compiler. Builds differ between Zig versions.
@@ -94,7 +97,7 @@ test-lowest:     ## run the unit tests and one deployment with the oldest allowe
 
 # SAMPLE=1 leaves out most tests, and HAProxy and the engine, which come from Debian unstable and may change any day.
 CURRENT := build/current
-CURRENT_PYTHON := 3.14
+CURRENT_PYTHON := 3.15
 CURRENT_TESTS := tests/unit tests/integration/security tests/integration/backup tests/integration/images \
   tests/integration/docker tests/integration/takeover tests/integration/ingress tests/integration/node/test_encrypted_secrets.py \
   tests/integration/node/test_host_shutdown.py tests/integration/cluster/test_volume_backups.py $(DEPLOY)
@@ -233,8 +236,8 @@ lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the l
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt --extra dns --extra notify
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-dev.txt --extra dev
 	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
-	$(COMPILE) $(UPGRADE) --output-file packaging/requirements-docs.txt packaging/requirements-docs.in
-	$(COMPILE) $(UPGRADE) --output-file packaging/requirements-build.txt packaging/requirements-build.in
+	$(COMPILE) --python-version $(PYTHON_VERSION) $(UPGRADE) --output-file packaging/requirements-docs.txt packaging/requirements-docs.in
+	$(FOR_SERVERS) $(UPGRADE) --output-file packaging/requirements-build.txt packaging/requirements-build.in
 
 build/zig-$(ZIG_VERSION)/.installed:
 	$(PYTHON) -m venv $(@D)

@@ -14,7 +14,7 @@ variables:
   NUMBER: $CI_MERGE_REQUEST_IID
 
 .client:
-  image: python:3.13
+  image: python:3.14
   before_script:
     - pip install "$STACKD_PACKAGE"
 

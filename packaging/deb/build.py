@@ -27,7 +27,7 @@ CHECKOUT = HERE.parents[1]
 REQUIREMENTS = CHECKOUT / "packaging/requirements.txt"
 
 PYTHONS = (11, 12, 13, 14)
-"""Supported minor versions of Python 3. The oldest is that of Debian 12."""
+"""Supported minor versions of Python 3. The oldest is that of Debian 12. ruamel.yaml.clib has no wheel for 3.15."""
 
 GLIBC = 36
 """Minor version of the oldest supported glibc, which is Debian 12's."""
@@ -47,14 +47,14 @@ _COMPLETIONS = {
 def main() -> None:
     parser = argparse.ArgumentParser(description="Build stackd's Debian package.")
     parser.add_argument("--out", type=Path, default=CHECKOUT, help="directory for the package files (default: the checkout)")
-    parser.add_argument("--this-python", action="store_true", help="support only the running Python, which builds faster")
+    parser.add_argument("--system-python", action="store_true", help="support only /usr/bin/python3, which builds faster")
     parser.add_argument("--architectures", nargs="+", choices=MACHINES, help="one package for each (default: this machine's)")
     arguments = parser.parse_args()
     if shutil.which("dpkg-deb") is None:
         sys.exit("cannot build the package: dpkg-deb is not installed. Build it on Debian or Ubuntu.")
     if sys.version_info.minor not in PYTHONS:
         sys.exit(f"cannot build the package with Python {platform.python_version()}: use 3.{PYTHONS[0]} to 3.{PYTHONS[-1]}.")
-    pythons = (sys.version_info.minor,) if arguments.this_python else PYTHONS
+    pythons = (_system_python(),) if arguments.system_python else PYTHONS
     os.umask(0o022)
     try:
         build_all(arguments.out, pythons, arguments.architectures or [_own_architecture()])
@@ -93,6 +93,10 @@ def build(scratch: Path, out: Path, pythons: Sequence[int], architecture: str) -
 def debian_version(version: str) -> str:
     """Convert a version such as 1.1.0.dev0 to Debian's form, in which only a tilde sorts before the release."""
     return version.replace(".dev", "~dev")
+
+
+def _system_python() -> int:
+    return int(_output("/usr/bin/python3", "-c", "import sys; print(sys.version_info.minor)"))
 
 
 def _own_architecture() -> str:

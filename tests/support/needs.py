@@ -66,8 +66,8 @@ def _docker_stack_config() -> str | None:
 
 
 def _debootstrap() -> str | None:
-    if sys.version_info[:2] != (3, 11):
-        return "packages for this Python version don't work with Debian 12's Python"
+    if Path("/usr/bin/python3").resolve().name != "python3.11":
+        return "packages for this system's Python don't work with Debian 12's"
     return None if shutil.which("debootstrap", path=_search_path()) else "no debootstrap"
 
 

@@ -118,7 +118,8 @@ def _copy_checkout(target: Path) -> None:
 
 def _fetch_packages(target: Path) -> None:
     """Download every package that `make env` installs, using this machine's pip settings."""
-    fetch = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", "download", "--dest", str(target)]
+    pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "--quiet", "--disable-pip-version-check"]
+    fetch = [*pip, "download", "--dest", str(target)]
     requirements = CHECKOUT / "packaging" / "requirements-dev.txt"
     for wanted in (["--no-deps", "--requirement", str(requirements)], ["setuptools", "wheel"]):
         subprocess.run([*fetch, *wanted], stdin=subprocess.DEVNULL, check=True, timeout=MAKE_SECONDS)

@@ -33,6 +33,7 @@ stages=()
 @pytest.fixture
 def run(tmp_path):
     shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
+    shutil.copy(ROOT / ".python-version", tmp_path)
     (tmp_path / "tests/support").mkdir(parents=True)
     shutil.copy(ROOT / "tests/support/cpu_time.py", tmp_path / "tests/support")
     script = tmp_path / ".ci/run"
