@@ -91,7 +91,7 @@ test-system: $(STAMP)  ## run the other tests that this machine supports, and li
 test-long: $(STAMP)  ## run the tests with real applications and clients that are too slow for CI; needs root
 	STACKD_LONG=1 $(if $(ARGS),$(BIN)/pytest -m long tests $(ARGS),tests/all.sh $(BIN)/pytest)
 
-test-lowest:     ## run the unit tests and one deployment with the oldest allowed dependencies (Python 3.11 or 3.12)
+test-lowest:     ## run the unit tests and one deployment with the oldest allowed dependencies (PYTHON=python3.11)
 	$(call environment,build/lowest,requirements-lowest.txt)
 	build/lowest/bin/pytest -q $(PARALLEL) -p no:cacheprovider tests/unit $(DEPLOY)
 

@@ -51,7 +51,7 @@ def save(store: ImageStore, image: Image, file: BinaryIO, on_progress: ProgressC
 
 def _digest(layer: BinaryIO) -> str:
     layer.seek(0)
-    return f"sha256:{hashlib.file_digest(layer, 'sha256').hexdigest()}"  # type: ignore[arg-type]  # a readable binary file
+    return f"sha256:{hashlib.file_digest(layer, 'sha256').hexdigest()}"  # type: ignore[call-overload]  # a readable binary file
 
 
 def _pack(tree: str, file: BinaryIO) -> None:

@@ -76,7 +76,7 @@ class _LayoutWriter:
 
     def _add_blob(self, file: BinaryIO, media_type: str) -> dict[str, Any]:
         file.seek(0)
-        digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]  # a readable binary file
+        digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[call-overload]  # a readable binary file
         if digest not in self._written:
             self._written.add(digest)
             add_to_tar(self._tar, f"blobs/sha256/{digest}", file)

@@ -149,7 +149,7 @@ class AcmeClient:
             if self._find_account(url):  # some CAs accept a binding only once
                 return self._account
             payload["externalAccountBinding"] = self._binding(url, external)
-        self._account = self._post(url, payload)[1]["Location"]
+        self._account = str(self._post(url, payload)[1]["Location"])
         return self._account
 
     def _find_account(self, url: str) -> bool:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import argparse
 import difflib
-import io
 import json
 import logging
+import logging.handlers
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,7 +15,7 @@ from typing import Any
 from urllib.parse import quote_plus
 
 import dns.resolver
-from lexicon._private.discovery import find_providers, load_provider_module  # the public client can't list options
+from lexicon._private import discovery  # the public client can't list options
 from lexicon.config import ConfigResolver
 
 _COMMON_OPTIONS = ("ttl", "zone")
@@ -24,15 +24,16 @@ _NOT_FOR_ACME = ("auto", "localzone")
 
 
 def _provider_class(name: str) -> Any:
-    known = {one: is_usable for one, is_usable in find_providers().items() if one not in _NOT_FOR_ACME}
+    known = [one for one in discovery.find_providers() if one not in _NOT_FOR_ACME]
     if name not in known:
         similar = ["ddns"] if name == "rfc2136" else difflib.get_close_matches(name, known, cutoff=0.3)
         sys.exit(f"there is no such provider; similar names: {', '.join(similar) or 'none'}")
-    if not known[name] and find_spec("pip") is None:
+    missing = discovery.find_missing_extras(name)
+    if missing and find_spec("pip") is None:
         sys.exit("it needs packages that this installation lacks; use `stackd cluster update --acme-hook PROGRAM` instead")
-    if not known[name]:
+    if missing:
         sys.exit(f"it needs more packages; run `{sys.executable} -m pip install 'dns-lexicon[{name}]'` on every manager")
-    return load_provider_module(name).Provider
+    return discovery.load_provider_module(name).Provider
 
 
 def _parser(provider_class: Any) -> argparse.ArgumentParser:
@@ -83,6 +84,12 @@ def _explanations(error: BaseException | None) -> Iterator[str]:
         error = error.__cause__ or error.__context__
 
 
+def _first_logged(records: Sequence[logging.LogRecord]) -> Iterator[str]:
+    for record in records[:1]:
+        yield record.getMessage()
+        yield from _explanations(record.exc_info[1] if record.exc_info else None)
+
+
 def _doubts(provider_class: Any, options: Mapping[str, str]) -> Iterator[str]:
     """Yield likely mistakes in the options. They only explain a failure: a provider may accept more than it declares."""
     declared = {one.dest: one.choices for one in _parser(provider_class)._actions}
@@ -95,13 +102,13 @@ def _doubts(provider_class: Any, options: Mapping[str, str]) -> Iterator[str]:
 
 def main() -> None:
     name, options, arguments = json.load(sys.stdin)
-    logged = io.StringIO()  # some providers only log why they fail
-    logging.basicConfig(stream=logged, level=logging.ERROR, format="%(message)s")
+    logged = logging.handlers.BufferingHandler(capacity=sys.maxsize)  # some providers only log why they fail
+    logging.basicConfig(handlers=[logged], level=logging.ERROR)
     provider_class = _provider_class(name)
     try:
         _edit(name, provider_class, options, arguments)
     except Exception as error:  # each provider raises its own
-        cause = ": ".join((*_explanations(error), *logged.getvalue().splitlines()[:1]))
+        cause = ": ".join((*_explanations(error), *_first_logged(logged.buffer)))
         sys.exit("; ".join((*_doubts(provider_class, options), without_credentials(cause, options))))
 
 

@@ -105,7 +105,7 @@ class _SavedImage:
         layout = split_archive(self._archive)
         if layout is None:
             self._archive.seek(0)
-            digest = hashlib.file_digest(self._archive, "sha256").hexdigest()  # type: ignore[arg-type]  # a binary file
+            digest = hashlib.file_digest(self._archive, "sha256").hexdigest()  # type: ignore[call-overload]  # a binary file
             self.contents: tuple[ImageContent, ...] = (ImageContent(digest=digest, size_bytes=self._archive.tell()),)
         else:
             self._layers = {layer.digest: (offset, layer) for offset, layer in layout.placed_layers()}
@@ -168,7 +168,7 @@ class _ImageInStore:
         offset = self._spool.append([LAYER_PREFIX])
         self._spool.append(layer.read())
         self._spool.file.seek(offset)
-        digest = hashlib.file_digest(self._spool.file, "sha256").hexdigest()  # type: ignore[arg-type]  # a binary file
+        digest = hashlib.file_digest(self._spool.file, "sha256").hexdigest()  # type: ignore[call-overload]  # a binary file
         self._offsets[digest] = offset
         return ImageContent(digest=digest, size_bytes=self._spool.file.tell() - offset)
 

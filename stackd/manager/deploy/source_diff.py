@@ -77,8 +77,8 @@ def _differences(before: tuple[Any, Any], after: tuple[Any, Any], values: bool) 
             if field == "container.env" and old is not None and new is not None:
                 left, right = (dict(line.partition("=")[::2] for line in spec.container.env) for spec in (old, new))
                 for name in sorted(name for name in left | right if left.get(name) != right.get(name)):
-                    texts = (left.get(name, "(unset)"), right.get(name, "(unset)")) if values else ("", "")
-                    yield f"environment.{name}", *texts
+                    old_text, new_text = (side.get(name, "(unset)") if values else "" for side in (left, right))
+                    yield f"environment.{name}", old_text, new_text
             elif values and field not in ("container.secrets", "container.configs"):
                 yield file_key(field), *format_change(field, was, will)
             else:

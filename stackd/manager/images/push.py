@@ -108,7 +108,7 @@ def read_upload(store: ContentStore, content: str, read_names: Callable[[BinaryI
     with open_joined(store, layout) as file:
         names = read_names(file, path.parent)
         file.seek(0)
-        digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[arg-type]  # a readable binary file
+        digest = hashlib.file_digest(file, "sha256").hexdigest()  # type: ignore[call-overload]  # a readable binary file
         return Upload(StoredContent(digest, file.tell()), names, content, layout.digests)
 
 

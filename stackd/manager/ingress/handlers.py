@@ -39,7 +39,9 @@ def ingress_changes(request: IngressRequest | None) -> IngressChanges | None:
     if request is None:
         return None
     middlewares = None if request.middlewares is None else pairs(request.middlewares)
-    return IngressChanges(**msgspec.structs.asdict(request) | {"middlewares": middlewares})
+    fields = msgspec.structs.asdict(request)
+    fields["middlewares"] = middlewares
+    return IngressChanges(**fields)
 
 
 def updated_acme_settings(request: ClusterRequest, known: Acme | None, sealer: SecretSealer) -> Acme | None:

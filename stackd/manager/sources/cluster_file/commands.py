@@ -74,7 +74,8 @@ class EntryCommands:
                 yield from self._put_file(path, value)
             case "networks":
                 yield from self.remove(path) if (old := self._view.networks.get(name)) and not old.stack else ()
-                fields = fields_for(NetworkSpec, key, value) | {"pools": tuple(Pool(**one) for one in value["pools"])}
+                fields = fields_for(NetworkSpec, key, value)
+                fields["pools"] = tuple(Pool(**one) for one in value["pools"])
                 yield inputs.CreateNetwork(spec=NetworkSpec(name=name, **fields), principal=who)
             case "registries":
                 if name != (usual := normalize_registry(name)):
@@ -83,7 +84,8 @@ class EntryCommands:
                 yield inputs.SetLogin(registry=name, login=seal_login(login, self._sealer, now), principal=who)
             case "backup_targets":
                 fields = fields_for(Repository, key, value)
-                repository = Repository(**fields | {"variables": _variables(fields["variables"])})
+                fields["variables"] = _variables(fields["variables"])
+                repository = Repository(**fields)
                 yield inputs.SetBackupTarget(name=name, target=seal_target(name, repository, self._sealer, now), principal=who)
             case "users":
                 yield from self._put_user(path, value)
