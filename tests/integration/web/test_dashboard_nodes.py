@@ -6,7 +6,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.integration.web.test_shared_dashboard import URL, run, status_of, trusting_browser
+from tests.integration.web.host_name_support import URL, run, status_of, trusting_browser
 from tests.support.builders.sources import Repository
 from tests.support.hosts.build_client import build_client
 from tests.support.hosts.cluster import cluster_of

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
-
 import pytest
 
-from tests.support.clients.browser import Browser
+from tests.integration.web.host_name_support import URL, run, status_of, trusting_browser
 from tests.support.hosts.cluster import cluster_of
 from tests.support.images.archives import busybox_image, docker_archive
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "haproxy", "chromium")]
 
-URL = "https://ui.team.test"
 SIBLING = """
 name: shop
 x-stackd: {executor: container}
@@ -24,25 +21,6 @@ services:
     x-stackd: {route: "*.team.test:8000"}
 """
 CSRF = "import('./js/store.js').then((store) => store.csrf())"
-
-
-def run(node, *command):
-    done = node.cli(*command)
-    assert done.code == 0, f"{done.err}\n{node.report()}"
-    return done
-
-
-def status_of(entry, path="/", cookie=""):
-    name = ("--resolve", f"ui.team.test:443:{entry.host_of.address}", "--noproxy", "*", "-H", f"Cookie: {cookie}")
-    command = [*entry.host_of.enter, "curl", "-skm", "20", "-o", "/dev/null", "-w", "%{http_code}", *name, URL + path]
-    return int(subprocess.run(command, capture_output=True, check=False).stdout)
-
-
-def trusting_browser(home, root, entry, host=None):
-    (store := home / ".pki" / "nssdb").mkdir(parents=True)
-    subprocess.run(["certutil", "-d", f"sql:{store}", "-Aa", "-t", "C,,", "-n", "stackd"], input=root.encode(), check=True)
-    names = (f"--host-resolver-rules=MAP *.team.test {entry.host_of.address}, MAP * ~NOTFOUND", "--no-proxy-server")
-    return Browser(home / "browser", enter=(*(host or entry.host_of).enter, "env", f"HOME={home}"), more=names)
 
 
 def cookie_of(browser):

@@ -24,7 +24,7 @@ ARCHIVES = sorted((Path(__file__).parents[3] / "released").glob("*/data.tar.gz")
 @pytest.fixture(params=ARCHIVES, ids=lambda archive: archive.parent.name)
 def store(request, tmp_path):
     with tarfile.open(request.param) as archive:
-        archive.extractall(tmp_path)
+        archive.extractall(tmp_path, [member for member in archive if not member.isdev()])
     return Store.restore(state_at(tmp_path / "data", "", sys.maxsize))
 
 

@@ -287,10 +287,10 @@ def test_stack_copy_with_a_suffix_but_no_environment_may_not_share_a_volume_with
     assert play(story).code == "environment.shared"
 
 
-def test_the_plan_warns_before_an_existing_stack_gets_an_environment():
+def test_the_plan_warns_before_an_existing_stack_becomes_production():
     async def story(manager):
         await apply(manager, name="shop", preview=0)
-        request = PlanRequest(stacks=(load(WITH_DATA, name="shop").spec,), files=("shop.yaml",), environment="staging")
+        request = PlanRequest(stacks=(load(WITH_DATA, name="shop").spec,), files=("shop.yaml",), environment="production")
         return await manager.calls.call(PLAN, request, ANN)
 
-    assert any("--suffix -staging" in one.hint for one in play(story).warnings)
+    assert any("--suffix -production" in one.hint for one in play(story).warnings)
