@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from stackd.base.errors import Unavailable
 from stackd.content.store import ContentStore
+from stackd.util.shielding import shielded
 
 log = logging.getLogger(__name__)
 
@@ -53,7 +54,7 @@ class ContentFetcher:
             if task is None:
                 task = self._downloads[digest] = asyncio.create_task(self._download(digest), name=f"content {digest[:12]}")
                 task.add_done_callback(lambda done: self._on_download_done(digest, done))
-            await asyncio.shield(task)
+            await shielded(task)
         return await asyncio.to_thread(self.store.path, digest)
 
     async def close(self) -> None:

@@ -16,6 +16,7 @@ from typing import Any, cast
 
 from stackd.http.splice import splice
 from stackd.http.tls import TlsSession
+from stackd.util.shielding import shielded
 
 log = logging.getLogger(__name__)
 
@@ -78,7 +79,7 @@ class Stream(asyncio.Protocol):
             data = self._tls.take_outgoing()
         self._transport.write(data)
         if self._drain_waiter is not None:
-            await asyncio.shield(self._drain_waiter)
+            await shielded(self._drain_waiter)
         if self._is_lost:
             raise ConnectionResetError("client disconnected")
 

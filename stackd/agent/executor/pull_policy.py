@@ -21,6 +21,7 @@ from stackd.images.rate_limit import RateLimitError
 from stackd.images.rejected_login import RejectedLoginError
 from stackd.spec.stack import ContainerSpec, TaskSpec
 from stackd.util.retry import Backoff
+from stackd.util.shielding import shielded
 
 RETRY_SECONDS = 1.0, 60.0
 """First and longest pause before a registry is asked again for an image, after a transient failure."""
@@ -106,7 +107,7 @@ class ImagePulls:
             self._forget_old()
             pull = self._pulls[key] = self._start(*key)
         try:
-            await asyncio.shield(asyncio.wrap_future(pull))
+            await shielded(asyncio.wrap_future(pull))
         except StackdError as error:
             if isinstance(error, RejectedLoginError):
                 error.retry = Retry.LATER  # unlike a command, a task can wait for the login to be renewed

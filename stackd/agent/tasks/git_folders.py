@@ -42,6 +42,7 @@ from stackd.engine.state.status import FileConflict
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.spec.stack import Mount, TaskSpec
 from stackd.spec.volumes.git_volumes import git_volumes, prefers_git
+from stackd.util.shielding import shielded
 
 log = logging.getLogger(__name__)
 
@@ -222,6 +223,6 @@ async def _uninterrupted(work: Callable[[], T]) -> T:
     """Run `work` in a thread. A cancellation waits for it, so that the volume's lock outlasts the thread."""
     running = asyncio.ensure_future(asyncio.to_thread(work))
     try:
-        return await asyncio.shield(running)
+        return await shielded(running)
     finally:
         await asyncio.wait((running,))

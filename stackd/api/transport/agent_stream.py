@@ -17,6 +17,7 @@ from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.rpc import codec
 from stackd.api.rpc.stream import Stream, StreamClosed
 from stackd.base.errors import Unavailable
+from stackd.util.shielding import shielded
 
 CLOSE_SECONDS = 1.0
 """Time to wait for the manager to end its half of the gRPC call after an agent closes its session."""
@@ -61,7 +62,7 @@ class _CallStream(Generic[In, Out]):
         """
         writing = asyncio.ensure_future(self._write(codec.encode(message)))
         writing.add_done_callback(_retrieve_exception)
-        await asyncio.shield(writing)
+        await shielded(writing)
 
     async def _write(self, payload: bytes) -> None:
         async with self._writing:

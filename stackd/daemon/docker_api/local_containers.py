@@ -5,7 +5,6 @@ The engine doesn't know these networks. They are taken out of requests and attac
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -28,6 +27,7 @@ from stackd.docker_api.filters import decode_filters
 from stackd.docker_api.spec_from_json import convert_json, decode_json_object
 from stackd.http.messages import Hijack, HttpError, Request, Response
 from stackd.spec.docker.api_object import ApiObject
+from stackd.util.shielding import shielded
 
 if TYPE_CHECKING:
     from stackd.agent.executor.docker.attached_containers import AttachedContainers
@@ -146,7 +146,7 @@ class LocalContainerHandlers:
         if not overlays:
             return await self._pass_on(request, body)
         requests = {found.id: endpoints[name].on(found.name) for name, found in overlays.items()}
-        return await asyncio.shield(self._create_attached(request, caller, data, overlays, [*requests.values()]))
+        return await shielded(self._create_attached(request, caller, data, overlays, [*requests.values()]))
 
     async def _create_attached(
         self,

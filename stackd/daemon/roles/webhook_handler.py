@@ -13,6 +13,7 @@ from stackd.base.errors import StackdError
 from stackd.gitops.sources.webhooks import WebhookSignature
 from stackd.http.messages import HttpError, Request, Response
 from stackd.http.server import Limits
+from stackd.util.shielding import shielded
 
 log = logging.getLogger(__name__)
 
@@ -46,7 +47,7 @@ class WebhookHandler:
         if "wait" not in request.head.parameters:
             return Response(202, b"sync triggered\n")
         try:
-            return _json(200, await asyncio.shield(poll))
+            return _json(200, await shielded(poll))
         except StackdError as error:
             return _json(409, {"code": error.code, "message": error.message})
 

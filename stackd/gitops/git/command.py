@@ -22,6 +22,7 @@ from stackd.base.truncation import truncate_middle
 from stackd.gitops.git.credentials import CredentialFiles, Credentials
 from stackd.gitops.git.remote import Remote
 from stackd.util import oom_score
+from stackd.util.shielding import shielded
 from stackd.util.subprocesses import reap
 
 MAX_OUTPUT_BYTES = 64 * 1024 * 1024
@@ -158,7 +159,7 @@ class GitCommand:
             )
         )
         try:
-            return await asyncio.shield(starting)
+            return await shielded(starting)
         except FileNotFoundError as exc:
             raise StackdError("source.git.missing", "git is not installed on this host", hint="install git") from exc
         except asyncio.CancelledError:

@@ -42,6 +42,7 @@ from stackd.gitops.sources.missing_files import FileVersion, Reading
 from stackd.gitops.trees.directory import RECENT_CHANGE_NS
 from stackd.gitops.trees.directory_copy import RecordingTree
 from stackd.spec.load_context import RecordingEnvironment
+from stackd.util.shielding import shielded
 
 T = TypeVar("T")
 
@@ -142,7 +143,7 @@ class WatchedDirectory:
         await self._turn.acquire()
         reading = asyncio.ensure_future(asyncio.to_thread(read))
         reading.add_done_callback(lambda _: self._turn.release())
-        return await asyncio.shield(reading)
+        return await shielded(reading)
 
     def _copy(self) -> CopiedReading:
         reading = self._read()

@@ -16,6 +16,7 @@ from stackd.engine.state.services.member_groups import has_members
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import Execute
+from stackd.util.shielding import shielded
 
 WAIT_SECONDS_MAX = 900
 """Time after which a command stops waiting for its turn. It asks once a second."""
@@ -58,4 +59,4 @@ class MemberHold:
     async def aclose(self) -> None:
         if self._is_member:
             with suppress(Unavailable):  # the next leader ends all holds
-                await asyncio.shield(self._command(replace(self._hold, is_held=False)))
+                await shielded(self._command(replace(self._hold, is_held=False)))

@@ -23,6 +23,7 @@ from stackd.manager.volumes import backup_scheduler
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.spec.stack import ContainerSpec, Mount, MountType, TaskSpec, WhenLost
 from stackd.spec.stack.canary import CanarySettings
+from stackd.util.shielding import shielded
 from tests.support.builders.engine import settings
 from tests.support.builders.jobs import scheduled
 from tests.support.builders.live_manager import ANN, at_once, play
@@ -169,7 +170,7 @@ def test_error_during_the_cleanup_for_one_object_does_not_swallow_the_controller
         await asyncio.sleep(1)
         task.cancel()
         with pytest.raises(asyncio.CancelledError):
-            await asyncio.wait_for(asyncio.shield(task), 5)
+            await asyncio.wait_for(shielded(task), 5)
 
     controller = Controller("one", reconcile)
     run(main())

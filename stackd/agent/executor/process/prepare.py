@@ -33,6 +33,7 @@ from stackd.net.kernel.nftables import NftFailed
 from stackd.net.ports.backend import PortBackend
 from stackd.spec.stack import NetworkAttachment, PublishMode, Resources, TaskSpec
 from stackd.spec.stack.rehearsal import SEALED_LABEL
+from stackd.util.shielding import shielded
 
 T = TypeVar("T")
 
@@ -223,7 +224,7 @@ async def in_thread(function: Callable[[], T]) -> T:
     """Run a short blocking call in a thread. On cancellation, wait for the call, so that it cannot take effect later."""
     work = asyncio.get_running_loop().run_in_executor(None, function)
     try:
-        return await asyncio.shield(work)
+        return await shielded(work)
     except asyncio.CancelledError:
         await asyncio.wait([work])
         raise

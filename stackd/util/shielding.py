@@ -1,0 +1,20 @@
+"""Waits for work that must go on if its waiter is cancelled."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+async def shielded(work: Awaitable[T]) -> T:
+    """Return the result of `work`, and leave it running if the caller is cancelled.
+
+    From Python 3.14, `asyncio.shield` then logs any failure of the work as unhandled, even if other code handles it.
+    """
+    future = asyncio.ensure_future(work)
+    if not future.done():
+        await asyncio.wait([future])
+    return future.result()
