@@ -74,7 +74,8 @@ def record_revision(
         source = draft.sources.get(given.source)
         if source is not None:
             revision = _with_other_stacks(draft, source, revision)
-    draft.put(replace(revision, changed=tuple(sorted(changed)), reverts_services=_reverts_services(draft, given, changed)))
+    deployed = changed & {*released, *written}  # a stack whose hold merely ends has nothing to revert
+    draft.put(replace(revision, changed=tuple(sorted(changed)), reverts_services=_reverts_services(draft, given, deployed)))
 
 
 def _with_change_details(view: View, revision: Revision, commit: DeployCommit, changed: Set[str]) -> Revision:
