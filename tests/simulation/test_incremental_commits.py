@@ -33,8 +33,10 @@ from stackd.engine.state.view import View
 from stackd.gitops.reader import StackReader
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.sources.deciding.deployer import SourceDeployer
+from stackd.manager.sources.deciding.stack_drafts import pin_unchanged
 from stackd.manager.sources.options import POLL, SyncOptions
 from stackd.manager.sources.watching.watcher import SourceWatcher
+from stackd.manager.views.releases.drift import stack_hold
 from stackd.spec.stack import ExternalKind
 from stackd.spec.stack.digest import blob_digest
 from tests.support.builders.commits import FaultyNode
@@ -192,11 +194,16 @@ def _changed_stacks_among_all(*arguments):
         return changed_stacks(*arguments)
 
 
+def _pin_only_held(view, prepared):
+    """Nothing else pins a held stack, whose specs would then be staged a second time without their pins."""
+    return pin_unchanged(view, prepared) if stack_hold(view, prepared.manifests[0].name) else None
+
+
 def look_at_every_stack(patch: pytest.MonkeyPatch) -> None:
     """Turn off the memo, and everything that skips a stack because of its results."""
     patch.setattr("stackd.engine.state.store.Tables.memoized", View.memoized)
     patch.setattr("stackd.gitops.trees.git_tree.GitTree.edits_since", lambda *_: None)
-    patch.setattr("stackd.manager.sources.deciding.stack_drafts.pin_unchanged", lambda *_: None)
+    patch.setattr("stackd.manager.sources.deciding.stack_drafts.pin_unchanged", _pin_only_held)
     patch.setattr("stackd.manager.sources.deciding.decide.changes_volumes", lambda *_: True)
     patch.setattr("stackd.engine.admit.unchanged_stacks.without_unchanged_stacks", lambda _, given: given)
     patch.setattr("stackd.manager.sources.deciding.approvals.changed_stacks", _changed_stacks_among_all)
