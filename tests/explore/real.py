@@ -76,7 +76,8 @@ class RealWorld:
 
     def program(self, role, build):
         page = "" if build.kind == "wrong" else "/dev/shm/page"
-        serves = f"sleep {HEALTHY_SECONDS}; touch /{_HEALTHY} {page}; exec busybox httpd -f -p {build.port} -h /dev/shm"
+        address = f"127.0.0.1:{build.port}" if build.kind == "unreachable" else build.port
+        serves = f"sleep {HEALTHY_SECONDS}; touch /{_HEALTHY} {page}; exec busybox httpd -f -p {address} -h /dev/shm"
         jobs = {
             "migrate": f"sleep {MIGRATION_SECONDS}; exit {int(build.kind == 'bad-migration')}",
             "smoke": f"sleep 1; busybox wget -qO- http://web:{build.port}/page",

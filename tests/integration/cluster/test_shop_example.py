@@ -158,7 +158,7 @@ def _crash_and_rename_the_proxy(shop: Shop) -> None:
 
 def _rename_the_stack(shop: Shop) -> None:
     shop.folder = shop.folder.rename(shop.folder.with_name("store"))
-    held = shop.deploy("rename the stack", code=3)
+    held = shop.deploy("rename the stack", code=1)
     assert "`name: shop_pgdata`" in held.err
     assert any("waiting for a decision about data" in problem for problem in shop.problems())
     assert shop.request() == "version 2: 2 orders, 2 shipped"
