@@ -1,6 +1,7 @@
 """Guarantee 4 after a rollback: a person's rollback stays, and a failed release runs again exactly when somebody asks."""
 
 from tests.explore.checks.check import Check
+from tests.explore.checks.migrations import REBUILDS
 from tests.explore.shapes import STACK
 
 
@@ -82,7 +83,12 @@ class Retries(Check):
         if self._is_rolled_back and not self._may_retry:
             self.require("web" not in started, "a release is retried unasked", build)
         attempts = [process for process in self.world.processes()[: self._older_processes] if process.role == "migrate"]
-        if not self._may_migrate and _roles(attempts, build):
+        is_new_stack = self.exempt(
+            self.run.is_doing(*REBUILDS),
+            "A job does run if its whole stack has to be created again",
+            "specification/releases.md",
+        )
+        if not self._may_migrate and not is_new_stack and _roles(attempts, build):
             self.require("migrate" not in started, "a migration is repeated unasked", build)
 
 

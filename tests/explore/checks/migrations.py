@@ -4,7 +4,8 @@ from tests.explore.checks.check import PLANNED_WORK, Check
 from tests.explore.shapes import STACK, STAGING
 from tests.explore.world import STOPPED
 
-REPLACE_DATA = ("undo", "undo-failing-over", "rebuild", "rebuild-on-disks")
+REBUILDS = ("rebuild", "rebuild-on-disks")
+REPLACE_DATA = ("undo", "undo-failing-over", *REBUILDS)
 
 
 class Migrations(Check):
