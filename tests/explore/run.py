@@ -47,7 +47,8 @@ class Push(NamedTuple):
     """When a commit was pushed, the stacks that it changed, and whether a service had been changed by hand or stopped.
 
     `overlays` are the stacks of which it changed only another environment's files. `late` are those that waited for a build,
-    and so were deployed after the others. `is_group` is true with `revert_group: all`.
+    and so were deployed after the others. `retried` are the reverted stacks that an empty commit deploys again. `is_group` is
+    true with `revert_group: all`.
     """
 
     at: float
@@ -56,6 +57,7 @@ class Push(NamedTuple):
     met_stop: bool
     overlays: tuple[str, ...] = ()
     late: tuple[str, ...] = ()
+    retried: tuple[str, ...] = ()
     is_group: bool = False
 
     def reverted_with(self, stack):
@@ -94,6 +96,8 @@ class Run:
         self.is_paused = False
         self.is_stopped = False
         self.is_settled = False
+        self.restores = []
+        """The time of each restore of the cluster, and that of the state which it restored."""
         self._trace = trace
         self._quiet_seconds = quiet_seconds
         self._waiting = []
@@ -124,6 +128,17 @@ class Run:
     @property
     def away(self):
         return self.drained | self.lost | self.retired
+
+    @property
+    def is_scaled_by_hand(self):
+        return self.has_drift and self.world.definitions[WEB].replicas != self.release.replicas
+
+    def is_reverted(self, stack):
+        """Return True if a stack's newest build has failed, and a working one has replaced it without a person's rollback."""
+        build = self.release.build_of(stack)
+        has_started = any((process.stack, process.build) == (stack, build) for process in self.world.processes())
+        running = {process.build for process in self.witness.running(stack)}
+        return has_started and bool(running) and build not in running and stack not in self.rejected
 
     def next_number(self):
         return max(build.number for build in self.builds) + 1
@@ -326,13 +341,18 @@ class Run:
             if process.exit_code in (KILLED, CRASHED):
                 # Without a health check, a service's first task counts as running before it listens.
                 running_at = process.healthy_at if self.shape.has_check else min(process.started_at, process.healthy_at)
-                earlier.append(max(process.ended_at - running_at, 0))
+                earlier.append(max(self._noticed_end(process) - running_at, 0))
             elif len(earlier) >= 2 and is_serving and process.build.is_good:
                 proof_seconds = 2 * max(earlier[-2:])
                 if self.shape.task_history in (1, 2):  # the user has chosen to delete the records of both run times
                     proof_seconds = 60
                 until = max(until, process.healthy_at + proof_seconds + REPORT_SECONDS)
         return until
+
+    def _noticed_end(self, process):
+        """Return when the cluster learned that a process had ended. A restored state may still list it as running."""
+        forgetting = (at for at, saved_at in self.restores if process.started_at <= saved_at < process.ended_at <= at)
+        return max(forgetting, default=process.ended_at)
 
     async def settle(self, quiet_seconds=None):
         """Wait until nothing is in progress and the same replicas have served for a while, and then run the checks."""

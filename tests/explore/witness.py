@@ -69,6 +69,8 @@ class Witness:
             return False
         if stack == STACK and not self._has_worker_name(release, stack + suffix):
             return False
+        if stack + suffix == STACK and self._run.is_scaled_by_hand:
+            return False  # the count of processes matches while an added replica is between two crashes
         return Counter(map(Program.of, running)) == self.asked(release, stack)
 
     def unserved(self, release, stack, since, suffix, unnoticed_until):

@@ -144,7 +144,7 @@ class Verdicts(Check):
             "is judged only by the stacks that have `all`",
             "reference/source-settings.md",
         )
-        return push.stacks or push.overlays or (() if are_independent else self.shape.stacks)
+        return push.stacks or push.overlays or (push.retried if are_independent else self.shape.stacks)
 
     def _works(self, suffix=""):
         stacks = self._judged_stacks(self.run.newest_commit)

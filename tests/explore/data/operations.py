@@ -259,6 +259,7 @@ async def save_cluster(run):
 async def restore_cluster(run):
     run.is_stopped = run.world.saved_as_stopped
     await run.world.restore_state()
+    run.restores.append((run.world.now(), run.world.saved_at))
     run.drained.clear()
     run.expect_effects_within(40)
 

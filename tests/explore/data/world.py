@@ -44,6 +44,7 @@ class DataWorld(SimulatedWorld):
         self.saved_log, self.saved_disks = None, []
         self.cluster_files = self._git.cluster_files
         self.saved_as_stopped = False
+        self.saved_at = 0
         self.volume = VOLUME
         self._log = {}
         self._has_rejoined = False
@@ -140,6 +141,7 @@ class DataWorld(SimulatedWorld):
         await self.set_powered(node, True)
 
     def save_state(self):
+        self.saved_at = self.now()
         self.saved_log = [data for data in self._log.values() if data]
 
     async def restore_state(self):
