@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -18,3 +18,13 @@ async def shielded(work: Awaitable[T]) -> T:
     if not future.done():
         await asyncio.wait([future])
     return future.result()
+
+
+async def in_thread(function: Callable[[], T]) -> T:
+    """Run a blocking call in a thread. On cancellation, wait for the call, so that it cannot take effect later."""
+    work = asyncio.get_running_loop().run_in_executor(None, function)
+    try:
+        return await shielded(work)
+    except asyncio.CancelledError:
+        await asyncio.wait([work])
+        raise

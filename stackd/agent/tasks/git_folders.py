@@ -8,11 +8,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -42,11 +41,10 @@ from stackd.engine.state.status import FileConflict
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.spec.stack import Mount, TaskSpec
 from stackd.spec.volumes.git_volumes import git_volumes, prefers_git
-from stackd.util.shielding import shielded
+from stackd.util.shielding import in_thread
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 REPORTED_CONFLICTS = 10
 """Maximum number of files that a task's status names."""
@@ -157,7 +155,7 @@ class GitFolders:
         if (record := await asyncio.to_thread(read_record, folder)) is not None:
             return record
         last_used = await self._files_of(_last_used(self._runners.values(), mount.source) or mount)
-        return await _uninterrupted(partial(begin_record, folder, last_used, user))
+        return await in_thread(partial(begin_record, folder, last_used, user))
 
     async def _files_of(self, mount: Mount) -> GitFiles:
         return GitFiles(mount.content, await self._files.unpacked(mount)) if mount.content else NO_FILES
@@ -168,7 +166,7 @@ class GitFolders:
             return []
         wanted = await self._files_of(mount)
         mount_points = await self._mount_points_in(mount.source)
-        paths = await _uninterrupted(Merge(folder, record, wanted, partial(prefers_git, spec, mount.source), mount_points).run)
+        paths = await in_thread(Merge(folder, record, wanted, partial(prefers_git, spec, mount.source), mount_points).run)
         if not paths:
             self._withdraw_conflicts(mount.source)
         return paths
@@ -217,12 +215,3 @@ def _last_used(runners: Iterable[TaskRunner], volume: str) -> Mount | None:
 
 def _has_run(runner: TaskRunner) -> bool:
     return runner.is_started or runner.status.exit_code is not None or runner.status.state is TaskState.FAILED
-
-
-async def _uninterrupted(work: Callable[[], T]) -> T:
-    """Run `work` in a thread. A cancellation waits for it, so that the volume's lock outlasts the thread."""
-    running = asyncio.ensure_future(asyncio.to_thread(work))
-    try:
-        return await shielded(running)
-    finally:
-        await asyncio.wait((running,))

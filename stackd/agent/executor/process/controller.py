@@ -56,7 +56,7 @@ from stackd.agent.executor.process.plan.unsupported import (
     runs_image,
     with_assigned_executor,
 )
-from stackd.agent.executor.process.prepare import in_thread, prepare_task
+from stackd.agent.executor.process.prepare import prepare_task
 from stackd.agent.executor.process.task_ports import TaskPorts
 from stackd.agent.executor.process.task_volumes import TaskVolumes
 from stackd.agent.executor.templates import expand_templates
@@ -68,6 +68,7 @@ from stackd.engine.state.status import ListeningSocket
 from stackd.spec.stack import ContainerSpec
 from stackd.spec.templating import uses_task_port
 from stackd.util.retry import first_of
+from stackd.util.shielding import in_thread
 
 KILL_SECONDS = 15.0
 """Time to wait for a task to exit after SIGKILL. A task that takes longer is stuck in the kernel, and the stop is retried."""

@@ -12,10 +12,10 @@ from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.plan.build import hostname_of, resolve_privileges, task_environment
 from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
 from stackd.agent.executor.process.plan.rootless import with_host_network
-from stackd.agent.executor.process.prepare import in_thread
 from stackd.agent.executor.templates import expand_templates
 from stackd.images.model import Image
 from stackd.spec.stack import ContainerSpec
+from stackd.util.shielding import in_thread
 
 
 async def plan_command(

@@ -5,10 +5,6 @@ The task's record file is written last, so a task that has one is fully set up. 
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable
-from typing import TypeVar
-
 import msgspec
 
 from stackd import __version__
@@ -33,9 +29,7 @@ from stackd.net.kernel.nftables import NftFailed
 from stackd.net.ports.backend import PortBackend
 from stackd.spec.stack import NetworkAttachment, PublishMode, Resources, TaskSpec
 from stackd.spec.stack.rehearsal import SEALED_LABEL
-from stackd.util.shielding import shielded
-
-T = TypeVar("T")
+from stackd.util.shielding import in_thread
 
 _LOOPBACK = "127.0.0.1"
 """Address at which the userspace proxies for published ports reach tasks that have no network namespace."""
@@ -218,13 +212,3 @@ def _ports(spec: TaskSpec, publishing: PortBackend, *, relayed: bool) -> tuple[P
         for port in spec.ports
         if publishing.needs_relay(port.host_ip) is relayed
     )
-
-
-async def in_thread(function: Callable[[], T]) -> T:
-    """Run a short blocking call in a thread. On cancellation, wait for the call, so that it cannot take effect later."""
-    work = asyncio.get_running_loop().run_in_executor(None, function)
-    try:
-        return await shielded(work)
-    except asyncio.CancelledError:
-        await asyncio.wait([work])
-        raise

@@ -13,10 +13,10 @@ from stackd.agent.executor.network.task_sockets import host_sockets, own_sockets
 from stackd.agent.executor.process.host import ProcessHost, check_port_free, port_fault
 from stackd.agent.executor.process.monitor_client import MonitorClient, ended_within
 from stackd.agent.executor.process.plan.unsupported import host_network
-from stackd.agent.executor.process.prepare import in_thread
 from stackd.base.time import SECOND
 from stackd.engine.state.status import ListeningSocket
 from stackd.spec.templating import uses_task_port
+from stackd.util.shielding import in_thread
 
 DRAIN_POLL_SECONDS = 0.02
 
