@@ -7,6 +7,8 @@ from unittest import mock
 
 import pytest
 
+from stackd.engine.orchestrate.ready_requests import ready_request
+from stackd.engine.slots.slots import is_live
 from tests.explore.ready_support import WARM_UP_SECONDS, Site
 from tests.support.simulator.loop import run
 
@@ -360,3 +362,35 @@ def test_a_new_leader_judges_by_new_answers(files, image, left):
         assert site.images("web" if files is stack else "back") == [left]
 
     play(files("app:1"), story)
+
+
+def test_a_failing_task_keeps_its_request_until_it_is_stopped_for_a_version_that_declares_none():
+    """The order to stop follows the rollback in a later entry. A task without a request counts as ready at once."""
+    unasked = []
+
+    def watched_request(view, service, task):
+        request = ready_request(view, service, task)
+        answer = view.status_of(task.id).answer
+        if request is None and is_live(task) and answer is not None and answer.fails:
+            unasked.append(task)
+        return request
+
+    async def story(site):
+        with mock.patch("stackd.manager.dispatcher.assignments.ready_request", watched_request):
+            await site.apply(stack("errors:2"), code=6)
+        assert (unasked, site.seen) == ([], {200})
+
+    play(stack("app:1", ready=None), story)
+
+
+def test_removing_the_key_releases_a_failing_task_at_once():
+    async def story(site):
+        await site.apply(stack("errors:2"), "--detach")
+        await asyncio.sleep(20)
+        assert site.seen == {200}
+        await site.apply(stack("errors:2", ready=None), "--detach")
+        began = site.now()
+        await site.until_serving("web", "errors:2")
+        assert site.now() - began < 1
+
+    play(stack("app:1"), story)

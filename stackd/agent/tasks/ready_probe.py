@@ -21,11 +21,6 @@ PAUSE_MIN_SECONDS, PAUSE_SHARE, PAUSE_MAX_SECONDS = 0.25, 0.05, 30.0
 
 PASSING_PAUSE_SECONDS = 5.0
 
-STOP_ORDER_SECONDS = 5.0
-"""Time for which a failing task stays without traffic once its request is gone. A rollback to a version that declares none
-removes it a moment before the order to stop.
-"""
-
 
 class ReadyProbe:
     """The requests to one task. Managers judge the answers, and nothing here stops or withdraws a RUNNING task."""
@@ -114,9 +109,6 @@ class ReadyProbe:
                         await self._changed.wait()
                 if request.is_required:  # when its release fails, the requirement ends a moment before the order to stop
                     give_up_at = now() + ERROR_WAIT / SECOND
-        answer = self._task.status.answer
-        if request is None and answer is not None and answer.fails:
-            await asyncio.sleep(STOP_ORDER_SECONDS)
         return True
 
     async def _poll(self, handle: TaskHandle, request: ReadyRequest) -> None:

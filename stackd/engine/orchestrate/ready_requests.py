@@ -35,9 +35,10 @@ def ready_request(view: View, service: Service, task: Task) -> ReadyRequest | No
     checked.
     """
     status = view.status_of(task.id)
-    if not asked_path(service) or not is_live(task) or is_terminal(status.state):
+    path = asked_path(service) or _failed_path(service, task, status)
+    if not path or not is_live(task) or is_terminal(status.state):
         return None
-    request = _addressed_request(view, service, version_of(service, task), asked_path(service))
+    request = _addressed_request(view, service, version_of(service, task), path)
     if request is None:
         return None
     if (comparison := comparison_of(service)) is not None:
@@ -54,6 +55,17 @@ def ready_request(view: View, service: Service, task: Task) -> ReadyRequest | No
     is_required = must_pass(view, service, task)
     withholds = not status.serves_early and _has_better_peer(view, service, task, is_required=is_required)
     return replace(request, is_required=is_required, withholds_traffic=withholds)
+
+
+def _failed_path(service: Service, task: Task, status: TaskStatus) -> str:
+    """Return the path that keeps a task from serving if another version is to replace it, or "".
+
+    That version may declare none, and its rollback or update stops the task only later.
+    """
+    answer = status.answer
+    if answer is None or not answer.fails or status.state is not TaskState.STARTING:
+        return ""
+    return answer.path if task.spec != service.submitted.spec else ""
 
 
 def _in_comparison(
