@@ -99,7 +99,7 @@ class Node:
         self._check_source()
         try:
             async with asyncio.TaskGroup() as group:
-                feeding = group.create_task(feed_watchdog(os.environ, self.supervisor.has_autolock), name="watchdog")
+                feeding = group.create_task(feed_watchdog(os.environ, self.supervisor.data_dir.has_autolock), name="watchdog")
                 group.create_task(self.supervisor.run(), name="supervisor")
                 await self.supervisor.wait_past(0)
                 yield

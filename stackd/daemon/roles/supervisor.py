@@ -122,10 +122,6 @@ class Supervisor:
         if self._failure is not None:
             raise self._failure.with_traceback(None)
 
-    def has_autolock(self) -> bool:
-        """Return True if this node would need an unlock key after a restart."""
-        return is_manager(self.current_role) and bool(self.current_role.unlock_key)
-
     def switch_role(self) -> None:
         """Switch the node to the role (such as worker or manager) that its data directory now specifies."""
         self._switch_requested.set()

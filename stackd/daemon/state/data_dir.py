@@ -26,8 +26,8 @@ from stackd.daemon.state.credentials import Credentials, write_private
 from stackd.daemon.state.identity import Identity, forget_identity, load_identity, save_identity
 from stackd.raft.directory import RaftDirectory, is_created, open_directory
 from stackd.raft.frame import RaftIdentity as LogIdentity
+from stackd.security import keyfile
 from stackd.security.identity import NodeKey
-from stackd.security.keyfile import REPLACE_NODE_HINT
 from stackd.security.keyring import NodeKeys
 from stackd.security.keys import RootKey
 from stackd.util.files import write_atomic
@@ -64,7 +64,7 @@ class DataDir:
             raise StackdError(
                 "daemon.identity.missing",
                 f"{path} contains a Raft log, but its node.json is missing",
-                hint=REPLACE_NODE_HINT,
+                hint=keyfile.REPLACE_NODE_HINT,
             )
         self.credentials = Credentials.load(path) if self._identity is not None and Credentials.exist(path) else None
         self.excluded_by = self.exclusion.read_text(errors="replace") if self.exclusion.exists() else ""
@@ -109,6 +109,14 @@ class DataDir:
         if self.key.exists() or is_created(self.log):
             return NodeKeys.open(self.key, unlock_key)
         return NodeKeys.create(self.key)
+
+    def has_autolock(self) -> bool:
+        """Return True if a daemon needs an unlock key to start as this manager."""
+        try:
+            contents = keyfile.read(self.key)
+        except StackdError:  # a worker has no key file, and no unlock key opens a damaged one
+            return False
+        return isinstance(contents, keyfile.KeyFileContents) and not contents.kek
 
     def open_log(self, keys: NodeKeys) -> RaftDirectory:
         """Open the Raft log, creating an empty one if necessary. Raises the errors of `open_directory`."""

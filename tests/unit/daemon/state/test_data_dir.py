@@ -129,3 +129,13 @@ def test_manager_addresses_are_saved_and_an_empty_list_is_ignored(tmp_path: Path
     assert DataDir(tmp_path).identity.managers == ("a:2377",)
     data_dir.save_managers(("b:2377", "a:2377"))
     assert DataDir(tmp_path).identity.managers == ("b:2377", "a:2377")
+
+
+def test_autolock_is_known_before_the_manager_is_unlocked(tmp_path):
+    assert not DataDir(tmp_path).has_autolock()
+    keys = DataDir(tmp_path).open_keys()
+    assert not DataDir(tmp_path).has_autolock()
+    keys.lock()
+    assert DataDir(tmp_path).has_autolock()
+    keys.set_unlock_key("")
+    assert not DataDir(tmp_path).has_autolock()
