@@ -9,8 +9,11 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from stackd.base.ids import RevisionId
 from stackd.engine.slots.slot_set import task_name
+from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service, Task
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
@@ -86,6 +89,16 @@ def evidence_of(view: View, revision: Revision, failing: Iterable[Service]) -> t
     unchanged = [service for service in failing if service.id not in revision.services]
     sources = [*((service, revision.id) for service in changed), *((service, service.revision) for service in unchanged)]
     return tuple(islice(_evidence(view, sources), SERVICES_MAX))
+
+
+def add_canary_output(draft: Draft) -> None:
+    """Complete the evidence of a deployment that a canary has failed. Its node reports the output only after stopping it."""
+    for task in filter(None, map(draft.tasks.get, draft.changed(TaskStatus))):
+        if not task.is_canary or not draft.status_of(task.id).last_lines:
+            continue
+        revision = draft.revisions.get(task.revision)
+        if revision is not None and revision.cause is not None and not revision.evidence:
+            draft.put(replace(revision, evidence=evidence_of(draft, revision, ())))
 
 
 def _evidence(view: View, sources: Iterable[tuple[Service, RevisionId]]) -> Iterator[FailureEvidence]:

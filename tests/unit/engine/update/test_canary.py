@@ -327,3 +327,18 @@ def test_failed_canary_reverts_its_commit_and_the_revert_has_no_canary(action):
     cluster.settle()
     assert (cluster.running(), cluster.images("shop_api")) == (before, ["v1"] * 3)
     assert [row.back_from for row in cluster.view.revisions.values() if row.back_from] == ["v2"]
+
+
+def test_failed_commit_gets_the_output_that_its_canary_reports_after_the_revert_has_begun():
+    cluster = ToyCluster(3)
+    cluster.put(Source(name="ops", kind=SourceKind.GIT, location="/repo"))
+    cluster.deploy(("web", a_spec("v1"), wanted()), source="ops", label="v1", reverts=True)
+    cluster.settle()
+    cluster.deploy(("web", a_spec("v2"), wanted()), source="ops", label="v2", reverts=True)
+    until(cluster, CanaryPhase.OBSERVING)
+    (canary,) = canaries(cluster)
+    judge(cluster, FAILED)
+    assert cluster.view.revisions.get(canary.revision).cause is not None
+    cluster.report(canary, TaskState.SHUTDOWN, last_lines=("KeyError",))
+    cluster.settle()
+    assert [one.last_lines for one in cluster.view.revisions.get(canary.revision).evidence] == [("KeyError",)]
