@@ -13,7 +13,9 @@ RESTORE = {**BACKUP, "volumes": {"when_missing": "restore"}}
 
 
 @pytest.fixture
-def site(tmp_path):
+def site(tmp_path, monkeypatch):
+    # The test hosts form a cluster with today's client. Every command is that of the host's own release.
+    monkeypatch.setattr("stackd.api.transport.client.is_supported", lambda _version: True)
     with network_of_hosts(1) as network:
         yield Site(tmp_path, network)
 
