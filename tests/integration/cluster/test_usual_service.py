@@ -219,14 +219,12 @@ class TestReleases:
         site.install()
         with site.losing_no_request() as sent:
             site.release()
-        assert site.cause_of("crash") in site.release("crash")  # it wrote nothing, so the old version returns
-        site.until_served()
-        assert site.visits() == len(sent)
-        output = site.release("unreachable", failure=FAILED)
-        assert site.cause_of("unreachable") in output
-        assert site.visit() == 503, "the old version has started unasked"
-        site.roll_back_as_told(output)
-        assert site.visits() == len(sent)
+        for kind in ("crash", "unreachable"):  # both change the volume, into which the entrypoint writes app.ini
+            output = site.release(kind, failure=FAILED)
+            assert site.cause_of(kind) in output
+            assert site.visit() == 503, "the old version has started unasked"
+            site.roll_back_as_told(output)
+            assert site.visits() == len(sent)
         run(three_nodes, "stop", site.name)
 
 

@@ -15,7 +15,6 @@ pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "haproxy", "peb
 
 HOST = "shop.example.com"
 STACK = f"""
-x-stackd: {{executor: process}}
 services:
   web:
     image: host

@@ -169,7 +169,7 @@ def test_the_process_executor_gives_the_same_answers():
         database = Database(node, "queue", REDIS | {"x-stackd": {"executor": "container"}}, "data:/data")
         database.redis("set job 7")
         assert "from its image's VOLUME" in database.refuse()
-        database.refuse(f"{node.home}/redis:/data", because="policy.path")
+        database.refuse(f"{node.home}/redis:/data", because=f"queue_db bind-mounts {node.home}/redis")
         database.follow(f"stackd cluster update --allow-add {node.home}")
         *steps, _abandon = quoted_in(database.refuse(f"{node.home}/redis:/data"))
         database.follow(*steps)
