@@ -86,6 +86,12 @@ def test_the_same_holds_under_the_rules_of_compose(node: RunningNode) -> None:
     check_life_of_volumes(node, "compose")
 
 
+def test_a_cache_starts_and_keeps_its_volume_under_the_rules_of_compose(process_node: RunningNode) -> None:
+    """The image's VOLUME is no mount of the file, which would make this Redis a database."""
+    store = Store(process_node, "/data", image="redis", dialect="compose")
+    assert len(store.volumes()) == 1
+
+
 def check_life_of_volumes(node: RunningNode, dialect: str) -> None:
     store = Store(node, "/data", "/www", "/tmp", dialect=dialect)
     store.shell("echo tea > /data/orders; echo x > /tmp/scratch; echo 7 > /www/server.pid")

@@ -152,7 +152,8 @@ class ProcessController:
         if image is not None:
             context = with_container(context, with_image_defaults(context.spec.container, image.settings))
             self._set_container_spec(context.spec.container)
-        mounts = with_kept_volumes(context, context.spec.container.mounts, self._host.volumes)
+        # The spec without the image's defaults decides, as it does for the managers and in `lacks_kept_volume`.
+        mounts = with_kept_volumes(self._context, context.spec.container.mounts, self._host.volumes)
         context = with_container(context, msgspec.structs.replace(context.spec.container, mounts=mounts))
         check_command(context.spec)
         if rootless:
