@@ -79,17 +79,17 @@ def test_the_allowlist_of_a_source_replaces_that_of_the_cluster(tmp_path):
         assert "/data, /media, /mnt, /srv" in user.follow(block, 0)
         repository.commit({"shop.yaml": json.dumps(web_stack(deploy={"replicas": 0}))})
         user.type(f"stackd source add shop --git {repository.path}")
-        assert "policy.path" in commit(devices=["/dev/dri/card0"]).stdout
+        assert "/dev/dri/card0, which is not allowed" in commit(devices=["/dev/dri/card0"]).stdout
         user.follow(block, 1)
         user.type("stackd sync --wait; stackd cluster update --allow-add host")
         user.follow(block, 2)
-        assert "policy.host" in commit(privileged=True).stdout
+        assert "privileged mode, which is not allowed" in commit(privileged=True).stdout
 
         commit()
         user.follow(PAGE["Change the allowlist", 1], 0)
         assert commit(environment={"PLACE": "${REGION}"}).returncode == 0
         assert "north" in user.type("stackd service inspect shop_web")
-        assert "policy.path" in commit(volumes=["/data:/data"]).stdout
+        assert "bind-mounts /data, which is not allowed" in commit(volumes=["/data:/data"]).stdout
         user.follow(PAGE["Change the allowlist", 1], 1)
         user.type("stackd sync --wait")
 

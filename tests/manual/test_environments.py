@@ -21,7 +21,7 @@ def test_a_commit_goes_through_staging_to_production(tmp_path):
         user.follow(PAGE["Add staging", 2])
         assert "DB_PASSWORD=of-staging" in user.type("stackd exec shop-staging_web env")
         assert "LOG: debug" in user.follow(PAGE["Overlays"], 0)
-        assert "environment.LOG: debug -> (unset)" in user.follow(PAGE["Overlays"], 1, 2)
+        assert "~ shop_web  environment.LOG\n" in user.follow(PAGE["Overlays"], 1, 2)  # outside a terminal, without values
 
         user.follow(PAGE["Promotion"])
         user.write("ops/page", "second")

@@ -92,8 +92,12 @@ def process_node(request: pytest.FixtureRequest) -> Iterator[RunningNode]:
 
 @pytest.fixture(params=[DOCKER, PROCESS])
 def idle_node(request: pytest.FixtureRequest) -> Iterator[RunningNode]:
-    """Provide a node that has not been started yet."""
-    with running_node(request.param, _engine_for(request.param, request), started=False) as node:
+    """Provide a node that has not been started yet, without the volumes of earlier tests."""
+    engine = _engine_for(request.param, request)
+    if engine is not None:
+        for volume in engine.docker("volume", "ls", "--quiet", "--filter", "dangling=true").split():
+            engine.docker("volume", "rm", volume)
+    with running_node(request.param, engine, started=False) as node:
         yield node
 
 

@@ -42,7 +42,7 @@ def test_ten_windows_show_their_logs_over_plain_http_and_block_no_action(browser
                 browser.new_tab(in_window=True)
                 windows.append(browser.tab)
                 browser.open(url, "listening")
-            assert server.followed_logs == 10
+            poll_until(lambda: server.followed_logs == 10, "each window follows one log", IDLE_SECONDS, browser.text)
             browser.activate("Why?")
             browser.wait_for("Reason")
             server.apply_change(lambda cluster: cluster.join(2))
