@@ -52,9 +52,7 @@ async def commit_readme(run):
 
 @operation("empty", _uses_git)
 async def commit_nothing(run):
-    retried = tuple(filter(run.is_reverted, run.shape.stacks))
     push(run, run.release)
-    run.pushes[run.newest_commit] = run.pushes[run.newest_commit]._replace(retried=retried)
     await deploy(run)
 
 

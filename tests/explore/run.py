@@ -98,6 +98,7 @@ class Run:
         self.is_settled = False
         self.restores = []
         """The time of each restore of the cluster, and that of the state which it restored."""
+        self._pushed_files = {}
         self._trace = trace
         self._quiet_seconds = quiet_seconds
         self._waiting = []
@@ -133,7 +134,7 @@ class Run:
     def is_scaled_by_hand(self):
         return self.has_drift and self.world.definitions[WEB].replicas != self.release.replicas
 
-    def is_reverted(self, stack):
+    def _is_reverted(self, stack):
         """Return True if a stack's newest build has failed, and a working one has replaced it without a person's rollback."""
         build = self.release.build_of(stack)
         has_started = any((process.stack, process.build) == (stack, build) for process in self.world.processes())
@@ -229,13 +230,29 @@ class Run:
         if self.commits:
             stacks = tuple(stack for stack in stacks if release.part(stack) != self.release.part(stack))
         late = (STACK,) if self._needs_build(release.build) else ()
+        retried = () if stacks else self._retried_stacks()
         self.commits[commit] = release
-        is_group = self.shape.reverts_together
-        self.pushes[commit] = Push(self.world.now(), stacks, self.has_drift, self.is_stopped, late=late, is_group=is_group)
+        self._pushed_files = dict(self.other_files)
+        self.pushes[commit] = Push(
+            self.world.now(),
+            stacks,
+            self.has_drift,
+            self.is_stopped,
+            late=late,
+            retried=retried,
+            is_group=self.shape.reverts_together,
+        )
         for stack in stacks:
             self.rejected.pop(stack, None)
         if STACK in stacks:
             self.has_drift = False
+
+    def _retried_stacks(self):
+        """Return the reverted stacks of the last commit, if the next one is empty."""
+        if self.other_files != self._pushed_files:
+            return ()
+        last = self.pushes[self.newest_commit]
+        return tuple(filter(self._is_reverted, (*last.stacks, *last.retried)))
 
     def _needs_build(self, build):
         """Return True if the source has no image of a build yet. After staging, the image comes with the commit."""

@@ -41,7 +41,7 @@ from stackd.manager.views.releases.ending import ending_of
 from stackd.manager.views.releases.leftovers import remains_of
 from stackd.manager.views.releases.notices import kill_warnings
 from stackd.manager.views.releases.rejected_values import rejected_value_warnings
-from stackd.manager.views.releases.results import changed_stacks
+from stackd.manager.views.releases.results import changed_stacks, stacks_changed_elsewhere
 from stackd.manager.views.services.closed_ports import released_port_warnings
 from stackd.manager.views.sources.commits import (
     UNSUCCESSFUL,
@@ -185,6 +185,8 @@ class CommitHandlers:
         if current != current_commits(self._writer.view, source) or not (known or search.descendants):
             return self._not_polled(source, own)
         changed = search.changed | changed_stacks(self._writer.view, source, own.commit)
+        if not changed:
+            changed = frozenset(stacks_changed_elsewhere(self._writer.view, source, own.commit))
         focus = focus_on(changed) if asked.stacks else Focus(changed, is_inherited=True)
         carried = self._result(source, own.commit, focus)  # the source may have forgotten which stacks the commit changed
         if carried.included_in and carried.state is not CommitState.SUPERSEDED:
