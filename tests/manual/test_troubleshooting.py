@@ -23,7 +23,7 @@ def test_the_commands_show_the_cause_of_each_symptom(tmp_path):
 
     with operator_of(tmp_path) as user:
         deploy_shop(user)
-        apply(web_stack(deploy={"placement": {"constraints": ["node.labels.gpu == yes"]}}))
+        apply(web_stack(deploy={"placement": {"constraints": ["node.labels.gpu == yes"]}, **PAUSES}))
         type_until(user, PAGE["Troubleshooting"].command(1), "schedule.constraints")
         assert "schedule.constraints" in user.follow(PAGE["Troubleshooting"], 1).splitlines()[0]
         user.type(re.search(r"`(stackd node update.*?)`", user.follow(PAGE["Troubleshooting"]))[1])
