@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -15,7 +16,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.git.mirror import Commit
 from stackd.gitops.settings.file import NO_SETTINGS
-from stackd.gitops.snapshot import SourceSnapshot
+from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
 from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.watching.watcher import SourceWatcher
 from stackd.spec.diagnostics.source_map import SourceMap
@@ -52,6 +53,12 @@ class Repository:
         """Push a commit with an invalid stack file to the fake git source."""
         self.commit = self._made(label, problems=(problem,))
         with pytest.raises(SpecErrors):
+            await self.poll()
+
+    async def skip(self, label: str, stack: str, problem: Problem) -> None:
+        """Push a commit whose only stack has an error."""
+        self.commit = self._made(label, broken=(BrokenStack(f"{stack}.yaml", stack, problem),))
+        with suppress(StackdError):
             await self.poll()
 
     def _made(self, label: str, **content: Any) -> SourceSnapshot:

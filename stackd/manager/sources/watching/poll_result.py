@@ -162,6 +162,8 @@ class PollResult:
             yield replace(newest, error=format_error(error, ""))
         elif self.decision is None:
             return
+        elif error is not None and self.decision.selection.is_empty:  # all its stacks are skipped, so it gets no revision
+            yield replace(newest, error=format_error(error, ""))
         elif self.decision.is_carried_out and before is not None:
             yield from (known for known in before.passed if known.commit == snapshot.label)
         elif isinstance(self.reply, Rejected) and self.decision.verdict.waits:

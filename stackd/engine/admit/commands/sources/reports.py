@@ -121,7 +121,7 @@ def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: Report
         if one.error or one.commit not in deployed:  # an unreported poll may have deployed the commit
             before = found.get(one.commit) or SkippedCommit(commit=one.commit, at=view.now)
             found[one.commit] = msgspec.structs.replace(one, at=before.at, failed_builds=before.failed_builds)
-    if not given.error and all(one.commit != given.seen for one in given.passed):
+    if (given.revision or not given.error) and all(one.commit != given.seen for one in given.passed):
         found.pop(given.seen, None)  # the commit has been deployed since
     return tuple(
         msgspec.structs.replace(one, newer=given.seen)

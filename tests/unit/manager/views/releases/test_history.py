@@ -172,3 +172,17 @@ def test_phases_of_a_commit_begin_with_its_fetch() -> None:
         assert others
 
     play(story)
+
+
+def test_history_includes_a_commit_whose_only_stack_is_skipped() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.push("aaaa1111", shop="v1")
+        await repository.skip("bbbb2222", "shop", Problem("spec.key.unknown", 'unknown key "imaeg"'))
+        await repository.push("cccc3333", shop="v2")
+        rows = await history_of(manager)
+        assert [row.result for row in rows] == ["converged", "refused", "converged"]
+        assert 'skipped stack shop: unknown key "imaeg"' in rows[1].message
+
+    play(story, FaultyNode())
