@@ -39,11 +39,11 @@ def test_the_commands_show_the_cause_of_each_symptom(tmp_path):
         apply(web_stack(image="localhost:5000/typo:1", deploy=PAUSES))
         type_until(user, PAGE["A task has a node but doesn't start"].command(), "refused")
 
-        for volume in ("data", "renamed"):
+        for volume, options in (("data", ""), ("renamed", "--abandon-volume shop_data")):
             stack = web_stack() | {"volumes": {volume: {}}}
             writer = {"volumes": [f"{volume}:/data"], "command": ["sh", "-c", f"touch /data/rows; {IDLE}"]}
             stack["services"]["db"] = stack["services"]["web"] | writer
-            apply(stack, "")
+            apply(stack, options)
         assert re.search("shop_data .*orphaned", user.follow(PAGE["A service has lost its data"]))
 
         assert re.search(r"db\s+Address: 10\.", user.follow(PAGE["Services can't reach each other"]))
