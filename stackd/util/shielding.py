@@ -22,7 +22,7 @@ async def shielded(work: Awaitable[T]) -> T:
 
 async def in_thread(function: Callable[[], T]) -> T:
     """Run a blocking call in a thread. On cancellation, wait for the call, so that it cannot take effect later."""
-    work = asyncio.get_running_loop().run_in_executor(None, function)
+    work = asyncio.ensure_future(asyncio.to_thread(function))
     try:
         return await shielded(work)
     except asyncio.CancelledError:
