@@ -135,13 +135,18 @@ def _may_be_down(view: View, service: Service) -> bool:
     """Return True if a service has work left to do, but no ready task, or only one between two crashes."""
     if service.removing or service.stop is not None or not desired_task_count(view, service):
         return False
+    finished = set()
     for task in view.each_task_of_service(service.id):
-        if not is_live(task) or is_lost(view, task):
+        state = view.status_of(task.id).state
+        if state is TaskState.COMPLETE and not may_restart(view, task):
+            finished.add(task.id)
+        if state is not TaskState.RUNNING or not is_live(task) or is_lost(view, task):
             continue
         if is_running_and_healthy(view, task) and (not task.short_runs or was_stable(view, service, task)):
             return False
-    latest = (slot.latest for slot in slots_of(view, service).values())
-    return not any(view.status_of(task.id).state is TaskState.COMPLETE and not may_restart(view, task) for task in latest)
+    if not finished:
+        return True
+    return finished.isdisjoint(slot.latest.id for slot in slots_of(view, service).values())
 
 
 def _name_versions(is_new_by_task: Sequence[bool]) -> str:
