@@ -12,6 +12,7 @@ from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.hazards.definitions import DefinedService, Definition
 from stackd.manager.views.hazards.dropped_files import find_dropped_files
+from stackd.spec.builds.recipe import unbuilt_name
 from stackd.spec.stack import Mount, MountType, ServiceSettings, UpdateConfig, UpdateOrder
 from stackd.spec.stack.image_pin import ImagePin, with_pin
 from tests.support.builders.engine import a_spec
@@ -99,6 +100,7 @@ def with_volume(spec, target):
         (UPLOADS, a_spec("v2"), (), True),
         (UPLOADS, replace(a_spec("v1"), force=1), (), False),
         (UPLOADS, with_pin(a_spec("v1"), ImagePin(digest="sha256:" + "1" * 64)), (), False),
+        (UPLOADS, a_spec(unbuilt_name("shop", "1" * 64)), (), False),
         (UPLOADS, a_spec("v2"), ("/app/uploads",), False),
         (UPLOADS, with_volume(a_spec("v2"), "/app/uploads"), (), False),
         (UPLOADS, with_volume(a_spec("v2"), "/other"), (), True),
