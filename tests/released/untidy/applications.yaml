@@ -72,7 +72,8 @@ without-defaults:
     volumes: *volumes
   url: http://shop.test:8080
   commits:
-    [readme, code-over-copies, variable, new-service, added-mount, database-tag, crash, revert, inactive-base, mount-moved-with-program]
+    [readme, code-over-copies, disposable-copies, variable, new-service, added-mount, database-tag, crash, revert, inactive-base,
+    mount-moved-with-program]
 
 # Visitors arrive at node1, so their requests cross the overlay network.
 three-nodes:

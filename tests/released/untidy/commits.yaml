@@ -20,6 +20,11 @@ code-over-copies:
   shows: code two
   drops: [/home/www-data/media]
 
+# The choice that lets `code-over-copies` go on.
+disposable-copies:
+  compose: {services: {web: {x-stackd: {volumes: {disposable: [/home/www-data/media]}}}}}
+  shows: code two
+
 variable:
   compose: {services: {web: {environment: {GREETING: hello}}}}
   shows: greeting hello

@@ -109,6 +109,12 @@ WRONG_RESULTS = (
         ("fails", "stays down", "rolled-back of shop"),
         harm="It took a task for ready that never opened its `expose` port, so its clients failed, with exit code 0.",
     ),
+    WrongResult(
+        "without-defaults",
+        ("code-over-copies",),
+        ("fails",),
+        harm="It deployed new code without the uploads that the old container kept outside its volumes.",
+    ),
 )
 """What the previous release did wrong with plain files. With the `defaults` line, it fails these steps as the checkout does."""
 
@@ -167,7 +173,9 @@ def find_harm(step, new):
     if step.drops is None:
         return found
     dropped = set(step.drops)
-    folders = {"doesn't warn": dropped - new.warned, "warns falsely": new.warned - dropped, "deletes": dropped - new.rescuable}
+    folders = {"doesn't warn": dropped - new.warned, "warns falsely": new.warned - dropped}
+    if not new.is_stuck:  # a commit that is held leaves the files in the running task
+        folders["deletes"] = dropped - new.rescuable
     return found | {harm: _join(paths) for harm, paths in folders.items() if paths}
 
 
