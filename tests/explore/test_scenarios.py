@@ -119,6 +119,7 @@ SCENARIOS = {
     "pair-alone both-crash partner-good empty": "an empty commit retries only the commit before it",
     "database-by-hand scale-by-hand update-crash readme": "a replica that was added by hand counts between its crashes",
     "restored kill-task restore-cluster kill-task": "a crash that a restored cluster notices late ends as any other",
+    "needs both-crash only-partner-crash git-revert": "a commit that returns a stack to its rejected version fails",
     "pair both-crash good": "stacks that were reverted together return together",
     "pair both-crash +partner-rollback": "a rollback succeeds while the other stack of its commit is reverted",
     "pair-staged both-crash good": "the repair of one stack frees the promotion of both",
