@@ -17,6 +17,7 @@ from tests.support.hosts.node import RunningNode
 
 STACK = """\
 name: shop
+x-stackd: {executor: process}
 services:
   web:
     image: python:3-alpine
@@ -59,6 +60,7 @@ secrets:
 
 FAILING = """\
 name: trial
+x-stackd: {executor: process}
 services:
   once:
     image: python:3-alpine
