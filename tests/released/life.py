@@ -17,7 +17,6 @@ from tests.support.hosts.node import RunningNode
 
 STACK = """\
 name: shop
-x-stackd: {executor: process}
 services:
   web:
     image: python:3-alpine
@@ -60,13 +59,15 @@ secrets:
 
 FAILING = """\
 name: trial
-x-stackd: {executor: process}
 services:
   once:
     image: python:3-alpine
     command: ["sh", "-c", "exit 3"]
     deploy: {restart_policy: {condition: none}}
 """
+
+ON_HOST = "x-stackd: {executor: process}\n"
+"""The session has no images. The pages get the files without this line, as they did when earlier releases were recorded."""
 
 PAGES: Mapping[str, Sequence[str]] = {
     "status": ("status",),
@@ -123,7 +124,8 @@ def run_session(node: ClusterNode) -> None:
     run(node, "config", "create", "-l", "by=hand", "motd", node.write("motd", "welcome\n"))
     run(node, "secret", "create", "key", node.write("key", "nobody's key\n"))
     for greeting in ("hello", "welcome"):
-        files = (node.write("shop.yaml", STACK.replace("${TAG}", greeting)), node.write("trial.yaml", FAILING))
+        shop = STACK.replace("${TAG}", greeting)
+        files = (node.write("shop.yaml", shop + ON_HOST), node.write("trial.yaml", FAILING + ON_HOST))
         run(node, "apply", "--detach", "--yes", "-f", files[0], "-f", files[1])
         node.eventually(lambda: _is_stable(node), "all tasks have reached their final state")
     run(node, "cluster", "ca", "user", "ann", "--role", "deployer", "--expiry", "80000h", "--out", node.home / "ann.json")
