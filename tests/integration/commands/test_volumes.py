@@ -72,4 +72,4 @@ def test_a_volume_outlasts_its_stack_until_it_is_removed(stackd, node):
     stackd("volume abandon wiki_data")
     stackd("volume rm wiki_data")
     node.eventually(lambda: not page.exists(), "the data is deleted")
-    assert "wiki_data" not in stackd.names("volume ls")
+    node.eventually(lambda: "wiki_data" not in stackd.names("volume ls"), "the node has reported the deletion")
