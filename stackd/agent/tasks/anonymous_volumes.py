@@ -19,6 +19,7 @@ from stackd.agent.executor.base import Controller
 from stackd.agent.layers import rules
 from stackd.agent.layers.watcher import SETTLING_TIME, is_checked
 from stackd.agent.tasks.progress import TaskProgress
+from stackd.base.errors import TaskFault
 from stackd.base.time import Instant, after
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.data_identity import DataMount
@@ -38,6 +39,9 @@ LOOK_LIMIT_SECONDS = 10.0
 
 LISTEN_POLL_SECONDS = 0.2
 
+MAX_PREPARATIONS = 10
+"""A task is prepared again only for a volume that was kept meanwhile. If that goes on, the executor never mounts the volume."""
+
 _TEMPORARY_FOLDERS = frozenset({".cache", "__pycache__", "cache", "sessions", "temp", "tmp"})
 _TEMPORARY_SUFFIXES = (".lock", ".pid", ".pyc", ".tmp")
 
@@ -53,12 +57,19 @@ class AnonymousVolumes:
         self._folders: dict[str, Path] | None = None
         self._started_at = Instant(0)
         self._listening_at = Instant(0)
+        self._preparations = 1
 
     async def before_start(self) -> bool:
         """Return True if the task must be prepared again, because its predecessor has left data since. Raises TaskFault."""
         self._started_at = Instant(time.time_ns())
         self._folders = None
-        return self._task.assignment.is_single and await self._controller.lacks_kept_volume()
+        if not (self._task.assignment.is_single and await self._controller.lacks_kept_volume()):
+            return False
+        if self._preparations == MAX_PREPARATIONS:
+            message = f"internal error: the task lacks a volume of its replica after {MAX_PREPARATIONS} preparations"
+            raise TaskFault("agent.executor.broken", message)
+        self._preparations += 1
+        return True
 
     async def watch(self) -> None:
         """Look at the volumes of a running task until all are kept. Raises TaskFault."""
