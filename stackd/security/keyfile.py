@@ -55,6 +55,10 @@ class KeyFileContents(Record):
     existing files.
     """
 
+    @property
+    def has_autolock(self) -> bool:
+        return not self.kek
+
 
 _decode_contents = decoder(KeyFileContents).decode
 

@@ -107,7 +107,7 @@ class NodeKeys:
     @property
     def autolock(self) -> bool:
         """Return True if the unlock key is required to start the node."""
-        return not self._contents.kek
+        return self._contents.has_autolock
 
     def copy(self) -> bytes:
         """Return the key file's bytes for inclusion in a backup. Unless autolock is on, they expose every key."""
@@ -200,7 +200,7 @@ def _unwrap(path: Path, wrapper: AesGcmSealer, wrapped: WrappedKey, role: bytes)
 
 def _resolve_kek(path: Path, contents: KeyFileContents, unlock_key: str) -> RootKey:
     """Return the key-encryption key from the key file or, with autolock, from `unlock_key`."""
-    if contents.kek:
+    if not contents.has_autolock:
         if len(contents.kek) != KEY_BYTES:
             raise StackdError("security.key.damaged", f"{path} is not a valid stackd key file")
         return RootKey(contents.kek)

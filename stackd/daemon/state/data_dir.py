@@ -116,7 +116,7 @@ class DataDir:
             contents = keyfile.read(self.key)
         except StackdError:  # a worker has no key file, and no unlock key opens a damaged one
             return False
-        return isinstance(contents, keyfile.KeyFileContents) and not contents.kek
+        return isinstance(contents, keyfile.KeyFileContents) and contents.has_autolock
 
     def open_log(self, keys: NodeKeys) -> RaftDirectory:
         """Open the Raft log, creating an empty one if necessary. Raises the errors of `open_directory`."""
