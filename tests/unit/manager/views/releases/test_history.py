@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
+from contextlib import suppress
 
 import msgspec
 
 from stackd.api.control.revisions import RevisionChangeView, RevisionView
 from stackd.api.control.service import APPLY, HISTORY, STATUS, ApplyRequest, HistoryRequest
 from stackd.api.rpc.method import Empty
-from stackd.base.errors import Position, Problem
+from stackd.base.errors import Position, Problem, StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, RaiseLevel
@@ -17,7 +18,9 @@ from stackd.engine.state.values import SYSTEM
 from stackd.gitops.git.mirror import Commit
 from stackd.gitops.settings.file import NO_SETTINGS, DeployRules, SourceSettings
 from stackd.manager.views import history
+from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.diff.key_positions import KeyPosition
+from stackd.spec.load import LoadedStack
 from stackd.spec.stack import ServiceSpec
 from tests.support.builders.commits import FaultyNode, Repository
 from tests.support.builders.dependencies import deploy_with_migration
@@ -186,3 +189,20 @@ def test_history_includes_a_commit_whose_only_stack_is_skipped() -> None:
         assert 'skipped stack shop: unknown key "imaeg"' in rows[1].message
 
     play(story, FaultyNode())
+
+
+def test_skipped_commit_is_listed_once_after_a_part_of_it_is_deployed() -> None:
+    async def story(manager: LiveManager) -> None:
+        repository = Repository(manager)
+        await repository.follow()
+        await repository.skip("aaaa1111", "shop", Problem("spec.key.unknown", 'unknown key "imaeg"'))
+        assert [row.result for row in await history_of(manager)] == ["refused"]
+
+        blog = LoadedStack(a_stack("blog", a_service()), SourceMap(), (), "blog.yaml", ())
+        repository.commit = dataclasses.replace(repository.commit, stacks=(blog,))
+        with suppress(StackdError):
+            await repository.poll()
+        await manager.until(repository.converged)
+        assert [bool(row.id) for row in await history_of(manager)] == [True]
+
+    play(story)
