@@ -96,9 +96,12 @@ def add_canary_output(draft: Draft) -> None:
     for task in filter(None, map(draft.tasks.get, draft.changed(TaskStatus))):
         if not task.is_canary or not draft.status_of(task.id).last_lines:
             continue
-        revision = draft.revisions.get(task.revision)
-        if revision is not None and revision.cause is not None and not revision.evidence:
-            draft.put(replace(revision, evidence=evidence_of(draft, revision, ())))
+        revision, service = draft.revisions.get(task.revision), draft.services.get(task.service_id)
+        if revision is None or revision.cause is None or service is None:
+            continue
+        if not any(one.task.rpartition(".")[0] == service.name for one in revision.evidence):
+            evidence = (*_evidence(draft, [(service, revision.id)]), *revision.evidence)
+            draft.put(replace(revision, evidence=evidence[:SERVICES_MAX]))
 
 
 def _evidence(view: View, sources: Iterable[tuple[Service, RevisionId]]) -> Iterator[FailureEvidence]:

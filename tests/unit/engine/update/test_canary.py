@@ -19,7 +19,7 @@ from stackd.engine.forecast import forecast
 from stackd.engine.slots.health import service_health
 from stackd.engine.state.model import Source, SpecRow
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import RolloutState, SourceKind
+from stackd.engine.state.values import FailureEvidence, RolloutState, SourceKind
 from stackd.engine.state.values.canary import CanaryPhase, CanaryVerdict
 from stackd.spec.stack import Dependency, DependencyCondition, FailureAction, Placement, ServiceMode, UpdateConfig
 from stackd.spec.stack.canary import CanarySettings
@@ -342,3 +342,20 @@ def test_failed_commit_gets_the_output_that_its_canary_reports_after_the_revert_
     cluster.report(canary, TaskState.SHUTDOWN, last_lines=("KeyError",))
     cluster.settle()
     assert [one.last_lines for one in cluster.view.revisions.get(canary.revision).evidence] == [("KeyError",)]
+
+
+def test_service_that_is_still_starting_does_not_hide_the_output_of_a_failed_canary():
+    cluster = ToyCluster(3)
+    cluster.put(Source(name="ops", kind=SourceKind.GIT, location="/repo"))
+    cluster.deploy(("web", a_spec("v1"), wanted()), source="ops", label="v1", reverts=True)
+    cluster.settle()
+    cluster.deploy(("web", a_spec("v2"), wanted()), source="ops", label="v2", reverts=True)
+    until(cluster, CanaryPhase.OBSERVING)
+    (canary,) = canaries(cluster)
+    judge(cluster, FAILED)
+    slow = FailureEvidence(task="shop_api.1", node=canary.node_id, at=cluster.view.now, message="starting")
+    cluster.put(msgspec.structs.replace(cluster.view.revisions.get(canary.revision), evidence=(slow,)))
+    cluster.report(canary, TaskState.SHUTDOWN, last_lines=("KeyError",))
+    cluster.settle()
+    own, other = cluster.view.revisions.get(canary.revision).evidence
+    assert (own.last_lines, other) == (("KeyError",), slow)
