@@ -10,12 +10,12 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from tests.released.releases import PREVIOUS_RELEASE
 from tests.support.hosts.debian_tree import DebianTree, package_relations
 
 CHECKOUT = Path(__file__).parents[2]
-OLD_RELEASE = "e7d1e62"
-OLD_INSTALLATION = "/srv/old-installation"
-"""Where the image keeps /opt/stackd as the old release's install guide makes it."""
+OLD_INSTALLATION = f"/srv/installation-{PREVIOUS_RELEASE}"
+"""Where the image keeps /opt/stackd as the previous release's install guide makes it."""
 
 SUBNET = "10.88.0"
 GATEWAY = f"{SUBNET}.254"
@@ -84,7 +84,7 @@ class Image:
         root = self.tree.root
         if (root / OLD_INSTALLATION[1:]).exists():
             return
-        archive = subprocess.run(["git", "archive", OLD_RELEASE], cwd=CHECKOUT, check=True, capture_output=True).stdout
+        archive = subprocess.run(["git", "archive", PREVIOUS_RELEASE], cwd=CHECKOUT, check=True, capture_output=True).stdout
         (root / "tmp/old.tar").write_bytes(archive)
         shutil.copy(os.environ.get("PIP_CERT", "/etc/ssl/certs/ca-certificates.crt"), root / "tmp/pip.pem")
         index = {name: os.environ[name] for name in ("PIP_INDEX_URL",) if name in os.environ}
