@@ -153,6 +153,8 @@ def measure_stackd(samples: Samples, network: Network, home: Path, *, on_docker:
         if "application" in samples.parts and knows_ready:
             _remove_stack(node)
             application = ExampleApplication(home, node.load_image)
+            if stackd.defaults:
+                application.edit("x-app: ", f'x-stackd: {{defaults: "{stackd.defaults}"}}\nx-app: ')
             application.measure(samples, site, partial(_stackd, node, "apply", "-f", application.folder, "--yes"))
 
 
