@@ -14,6 +14,7 @@ from tests.released.untidy.compare import (
     STACKS,
     WRONG_RESULTS,
     Result,
+    align_held_releases,
     compare_experiences,
     find_differences,
     find_faults,
@@ -108,7 +109,8 @@ def _compare_applications(names, commits, release):
 
     replay = replay_all(names, commits, (release.program, STACKD), report)
     print(f"The commands, the failed and slow requests, and the daemons' logs are in {LOGS}")
-    return [*sorted(find_faults(replay.old, replay.new, WRONG_RESULTS, compare_experiences)), *replay.errors]
+    old = align_held_releases(replay.old, replay.new)
+    return [*sorted(find_faults(old, replay.new, WRONG_RESULTS, compare_experiences)), *replay.errors]
 
 
 if __name__ == "__main__":

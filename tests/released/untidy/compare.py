@@ -1,5 +1,7 @@
 """Decides whether a stack or an application fares worse than on the previous release. Pure, apart from reading the stacks."""
 
+from collections import Counter
+from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
@@ -142,6 +144,22 @@ def find_differences(with_line, new):
     """Return the ways in which the result `new` differs, for better or worse, from that with the `defaults` line."""
     worse = {f"{name}, but not with the line": text for name, text in find_regressions(with_line, new).items()}
     return worse | {f"{name}, but only with the line": text for name, text in find_regressions(new, with_line).items()}
+
+
+def align_held_releases(old, new):
+    """Return the old version's experiences, with the requests that a release disturbed at the step where the checkout makes it.
+
+    If only the checkout holds a commit, its next step deploys that one too.
+    """
+    aligned = dict(old)
+    for name in {name for name, _step in old}:
+        for held, following in pairwise(key for key in old if key[0] == name):
+            if new[held].is_stuck and not old[held].is_stuck:
+                early, late = aligned[held], aligned[following]
+                aligned[held] = early._replace(failures={}, slow=0)
+                failures = Counter(early.failures) + Counter(late.failures)
+                aligned[following] = late._replace(failures=failures, slow=early.slow + late.slow)
+    return aligned
 
 
 def compare_experiences(old, new):

@@ -2,7 +2,15 @@
 
 import pytest
 
-from tests.released.untidy.compare import Experience, WrongResult, compare_experiences, find_faults, find_harm, find_obstacle
+from tests.released.untidy.compare import (
+    Experience,
+    WrongResult,
+    align_held_releases,
+    compare_experiences,
+    find_faults,
+    find_harm,
+    find_obstacle,
+)
 from tests.released.untidy.histories import Step
 
 GOOD = Experience(
@@ -40,6 +48,18 @@ def with_requests(failed=0, slow=0):
 def test_only_a_change_for_the_worse_is_a_regression(new, regression):
     assert list(compare_experiences(GOOD, new)) == [regression]
     assert compare_experiences(new, new) == compare_experiences(new, GOOD) == {}
+
+
+@pytest.mark.parametrize(
+    ("while_held", "afterwards", "faults"),
+    [(0, 17, []), (0, 40, ["shop, choice: slows requests"]), (17, 17, ["shop, code: slows requests"])],
+)
+def test_held_release_may_disturb_as_many_requests_but_only_once_it_is_deployed(while_held, afterwards, faults):
+    old = {("shop", "code"): with_requests(slow=17), ("blog", "code"): GOOD, ("shop", "choice"): GOOD}
+    new = old | {("shop", "code"): STUCK._replace(slow=while_held), ("shop", "choice"): with_requests(slow=afterwards)}
+    held = WrongResult("shop", ("code",), ("fails",), harm="It dropped files.")
+    found = find_faults(align_held_releases(old, new), new, [held], compare_experiences)
+    assert [fault.rpartition(": ")[0] for fault in found] == faults
 
 
 def test_ports_must_neither_open_nor_close():
