@@ -137,6 +137,8 @@ def _may_be_down(view: View, service: Service) -> bool:
         return False
     finished = set()
     for task in view.each_task_of_service(service.id):
+        if not task.node_id:
+            continue
         state = view.status_of(task.id).state
         if state is TaskState.COMPLETE and not may_restart(view, task):
             finished.add(task.id)
