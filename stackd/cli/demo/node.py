@@ -48,7 +48,8 @@ class DemoNode:
         return f"unix://{socket_path(self.data_dir)}"
 
     def check_running(self) -> None:
-        if self.process.poll() is not None:
+        # An interrupt inside `Popen.poll` can leave its lock held, and `remove` would then wait forever.
+        if os.waitid(os.P_PID, self.process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None:
             raise StackdError("demo.node.ended", f"the node has exited{self._quote_log()}")
 
     def run(self, *arguments: str, expect: int = 0) -> Generator[str]:
