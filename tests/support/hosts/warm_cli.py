@@ -156,7 +156,9 @@ class WarmCli:
             try:
                 return fork.wait(seconds), _text_of(out), _text_of(err)
             except subprocess.TimeoutExpired:
-                raise subprocess.TimeoutExpired(command, seconds, _text_of(out).encode(), _text_of(err).encode()) from None
+                error = subprocess.TimeoutExpired(command, seconds, _text_of(out).encode(), _text_of(err).encode())
+                error.add_note(f"It had printed:\n{error.stdout.decode()}{error.stderr.decode()}")
+                raise error from None
             finally:
                 fork.kill()
                 fork.wait()
