@@ -1,5 +1,6 @@
 """The demo can wait for its node's keeper, wherever a signal has interrupted it."""
 
+import os
 import subprocess
 import sys
 from contextlib import suppress
@@ -38,7 +39,7 @@ def test_keeper_can_be_awaited_after_an_interrupt_at_any_line_of_the_check(tmp_p
 def test_check_reports_a_keeper_that_has_exited_and_leaves_its_exit_code(tmp_path):
     with subprocess.Popen(["false"]) as keeper, (tmp_path / "log").open("w+b") as log:
         node = DemoNode(tmp_path, None, keeper, log)
+        os.waitid(os.P_PID, keeper.pid, os.WEXITED | os.WNOWAIT)
         with pytest.raises(StackdError, match="the node has exited"):
-            while True:
-                node.check_running()
+            node.check_running()
     assert keeper.returncode == 1
