@@ -99,7 +99,10 @@ class _TaskHandler:
 
     async def open(self) -> None:
         asyncio.get_running_loop().add_reader(self._sockets.datagrams, self._read)
-        self._accepting = await asyncio.start_server(self._serve_tcp, sock=self._sockets.stream)
+        # In two steps, so that `close` has the server after a cancellation. A socket that is closed while the event loop
+        # watches it leaves its number registered, and the next socket with that number is never read.
+        self._accepting = await asyncio.start_server(self._serve_tcp, sock=self._sockets.stream, start_serving=False)
+        await self._accepting.start_serving()
 
     def close(self) -> None:
         asyncio.get_running_loop().remove_reader(self._sockets.datagrams)
