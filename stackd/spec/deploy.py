@@ -79,6 +79,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         endpoint_mode=enum_or_default(EndpointMode, deploy.endpoint_mode.lower(), EndpointMode.VIP),
         depends_on=tuple(_dependency(name, document) for name, document in sorted(service.depends_on.items())),
         unlimited_pids=_pids(service) < 0,
+        has_compose_restart=bool(service.restart) and deploy.restart_policy is None,
         **extension_fields(service, ServiceSettings),
     )
 

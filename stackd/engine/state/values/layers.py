@@ -14,7 +14,7 @@ KEEP_TIME = Duration(7 * DAY)
 
 
 class DataFolder(Record):
-    """A folder of a container that seems to hold data. The names of its files never leave the node."""
+    """A folder of a container that seems to hold data. Of its files' names, only a database's leaves the node."""
 
     path: str
     has_database: bool = False
@@ -23,6 +23,8 @@ class DataFolder(Record):
     is_copied: bool = False
     """A user or the next task has copied it out of the ended container, when it had a place to go."""
     has_uploads: Annotated[bool, since(13)] = False
+    database: Annotated[str, since(14)] = ""
+    """The path of its database's file or directory, or "" if the node hasn't named one."""
 
 
 class LayerReport(Record):

@@ -7,9 +7,13 @@ has one for them, and otherwise only if it runs the same image. So that task mus
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
+from typing import NamedTuple
 
-from stackd.base.ids import NodeId
-from stackd.engine.state.model import Task
+from msgspec.structs import replace
+
+from stackd.base.ids import NodeId, SpecDigest, TaskId
+from stackd.engine.state.model import Service, Task
+from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.layers import DataFolder, is_in_any
 from stackd.engine.state.view import View
 from stackd.spec.stack import Mount, TaskSpec
@@ -20,6 +24,16 @@ NEW_FOLDER = "/srv/data"
 """The place that hints propose for data that lies among the program's files."""
 
 _STORAGE = LASTING_VOLUMES | {MountKind.DATA_FOLDER}
+
+
+class ContainerData(NamedTuple):
+    """The databases and uploads in a replica's container. `task_id` is the last task that has run in it."""
+
+    task_id: TaskId
+    slot: int
+    node_id: NodeId
+    spec: SpecDigest
+    folders: tuple[DataFolder, ...]
 
 
 def mount_for(folder: DataFolder, spec: TaskSpec, earlier_targets: Container[str]) -> Mount | None:
@@ -45,6 +59,21 @@ def ways_to_keep(folder: DataFolder) -> tuple[str, str]:
     if folder.has_program and not folder.has_uploads:
         keep = f"mount a named volume at {NEW_FOLDER} and keep the database there, and stackd copies it into the volume"
     return keep, f"if the files may be lost, set `x-stackd: {{volumes: {{disposable: [{folder.path}]}}}}`"
+
+
+def containers_with_data(view: View, service: Service) -> list[ContainerData]:
+    """Return the containers whose databases or uploads the replicas of a service use now, or will when they start again."""
+    found = []
+    for task in view.each_task_of_service(service.id):
+        folders = view.status_of(task.id).outside_data
+        if folders and task.desired <= TaskState.RUNNING:
+            found.append(ContainerData(task.id, task.slot, task.node_id, task.spec, folders))
+    return found
+
+
+def is_same_container(old: TaskSpec, new: TaskSpec) -> bool:
+    """Return True if a task of `new` can run in a container that was created for `old`. Both have their tags resolved."""
+    return replace(old, force=0) == replace(new, force=0)
 
 
 def node_with_outside_data(view: View, tasks: Iterable[Task]) -> NodeId | None:
