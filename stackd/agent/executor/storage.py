@@ -27,7 +27,10 @@ class Overlay(Record):
 
 
 class Layer(Record):
-    """A task's writable layer. `place` is its container's ID, or the directory that has all of it."""
+    """A task's writable layer. `place` is its container's ID, or the directory that has all of it.
+
+    `overlays` is empty if this daemon can't read the files. The container can still be set aside and started again.
+    """
 
     place: str
     overlays: tuple[Overlay, ...]
@@ -35,6 +38,8 @@ class Layer(Record):
     """The start of a container that stackd has taken over."""
     volumes: tuple[str, ...] = ()
     """The volumes that can't be deleted while it is set aside."""
+    temporary: tuple[str, ...] = ()
+    """The host's directories outside `overlays` that the task sees as its /tmp or /run."""
 
 
 class StorageBackend(Protocol):
@@ -42,16 +47,21 @@ class StorageBackend(Protocol):
 
     async def remove_layer(self, task_id: TaskId, keep_log: Callable[[], Awaitable[None]]) -> None:
         """Delete what an ended task wrote outside its volumes, and let go of its image. Even anonymous volumes stay. If the log
-        must go too, call `keep_log` first.
+        must go too, call `keep_log` first. A layer that was set aside stays, even if the task has taken it over.
         """
         ...
 
     async def find_layer(self, spec: TaskSpec, status: TaskStatus) -> Layer | None:
-        """Locate a running task's writable layer. Return None if it has none that this daemon can read."""
+        """Locate the writable layer of a task that runs or has ended. Return None if it has none, or no longer has one."""
         ...
 
     async def set_aside(self, layer: Layer, name: str) -> Layer:
-        """Detach a layer from its ended task without copying it, so that the task can be removed or run again."""
+        """Detach a layer from its ended task without copying it, and return where it is from now on.
+
+        It keeps all that a restart needs: also its temporary files, its image and its unkept anonymous volumes. Only
+        `remove_kept` deletes it, however many tasks take it over (`Controller.take_over`). The result outlasts a power cut. If
+        the daemon is killed meanwhile, the next one calls this again with the same arguments, before it removes the task.
+        """
         ...
 
     def restore_kept(self, layers: Sequence[Layer]) -> None:
@@ -59,7 +69,7 @@ class StorageBackend(Protocol):
         ...
 
     async def remove_kept(self, layer: Layer) -> None:
-        """Delete a layer that was set aside."""
+        """Delete a layer that was set aside, and that no task has any more."""
         ...
 
     async def finish_removals(self, tasks: Container[TaskId]) -> None:

@@ -158,6 +158,8 @@ class TaskProgress:
             new_volumes=before.new_volumes,
             file_conflicts=before.file_conflicts,
             outside_data=before.outside_data,
+            has_other_files=before.has_other_files,
+            container_from=before.container_from,
             oom_kills=before.oom_kills,
             listeners=before.listeners,
             answer=before.answer,
