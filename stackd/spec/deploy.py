@@ -80,6 +80,7 @@ def settings_of(service: ServiceDocument) -> ServiceSettings:
         depends_on=tuple(_dependency(name, document) for name, document in sorted(service.depends_on.items())),
         unlimited_pids=_pids(service) < 0,
         has_compose_restart=bool(service.restart) and deploy.restart_policy is None,
+        restarts_at_once=mode not in JOB_MODES and not has_restart_delay(service),
         **extension_fields(service, ServiceSettings),
     )
 
@@ -129,6 +130,12 @@ def restart_of(service: ServiceDocument) -> RestartPolicy:
         return _restart(service.deploy.restart_policy)
     default = RestartPolicy() if service.extension.trigger is None else RestartPolicy(condition=RestartCondition.NONE)
     return shorthand.parse_or_default(shorthand.restart, service.restart, None) or default
+
+
+def has_restart_delay(service: ServiceDocument) -> bool:
+    """Return True if the file sets `restart_policy.delay`, even to its default."""
+    policy = service.deploy.restart_policy
+    return policy is not None and policy.delay is not None
 
 
 def _restart(document: RestartDocument) -> RestartPolicy:

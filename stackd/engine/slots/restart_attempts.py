@@ -7,7 +7,7 @@ from stackd.engine.slots.ordering.recovery_order import is_failure_excused
 from stackd.engine.slots.restart_policy import restart_policy_of
 from stackd.engine.slots.slots import Slot
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.services.restart_rules import count_short_runs, counted_restarts, restart_delay
+from stackd.engine.state.services.restart_rules import count_short_runs, counted_restarts, has_run_steadily, restart_delay
 from stackd.engine.state.task_state import SELF_TERMINATED, TaskState
 from stackd.engine.state.view import View
 
@@ -30,11 +30,16 @@ def short_runs_after(view: View, service: Service, task: Task) -> int:
 
 def delay_after(view: View, service: Service, task: Task) -> Duration:
     """Return how long the replacement of `task` waits before it starts."""
+    status = view.status_of(task.id)
+    may_lack_network = status.is_interrupted and bool(task.network_task)  # that task's end may not be reported yet
+    is_steady = has_run_steadily(status, follows_crash=task.failures > 0 or task.short_runs > 0)
+    if service.settings.restarts_at_once and is_steady and not may_lack_network:
+        return Duration(0)
     limit = service.settings.max_restart_delay_ns
     if is_failure_excused(view, service, task):
         limit = min(limit, DEPENDENCY_RETRY_TIME)
     delay = restart_delay(restart_policy_of(view, task), limit, short_runs_after(view, service, task))
-    if view.status_of(task.id).was_found_interrupted and not task.network_task:  # that one's end may not be reported yet
+    if status.was_found_interrupted and not may_lack_network:
         return Duration(max(0, delay - BOOT_TIME))
     return delay
 

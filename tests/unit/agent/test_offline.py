@@ -134,3 +134,11 @@ def test_restarts_back_off_without_a_leader_too(offline) -> None:
     starts, _ = offline(spec=replace(CRASHING, restart=RestartPolicy()), max_restart_delay_ns=40 * SECOND)
     pauses = [later - earlier - 2 for earlier, later in pairwise(starts[1:6])]
     assert pauses == pytest.approx([10, 20, 40, 40], abs=2)
+
+
+@pytest.mark.parametrize(("restarts_at_once", "expected"), [(True, [0, 10, 20]), (False, [5, 10, 20])])
+def test_first_restart_without_a_leader_is_immediate_unless_a_delay_is_written(offline, restarts_at_once, expected) -> None:
+    spec = TaskSpec(container=ContainerSpec(image="img:exits-3-after-30s"))
+    starts, _ = offline(spec=spec, max_restart_delay_ns=40 * SECOND, restarts_at_once=restarts_at_once)
+    pauses = [later - earlier - 30 for earlier, later in pairwise(starts[:4])]
+    assert pauses == pytest.approx(expected, abs=2)

@@ -44,6 +44,20 @@ def test_usual_service_gets_exactly_the_keys_of_the_table():
     }
 
 
+@pytest.mark.parametrize(
+    ("keys", "expected"),
+    [
+        ("restart: always", True),
+        ("deploy: {restart_policy: {max_attempts: 3}}", True),
+        ("deploy: {restart_policy: {delay: 5s}}", False),
+        ("deploy: {mode: replicated-job}", False),
+    ],
+)
+def test_lasting_service_restarts_at_once_unless_it_has_a_delay(keys, expected):
+    (service,) = load(service_file(keys)).spec.services
+    assert (service.settings.restarts_at_once, service.task.restart.delay_ns) == (expected, 5 * SECOND)
+
+
 @pytest.mark.parametrize("mounts", ["[]", "[/srv/data:/data]"])
 def test_explicit_keys_win(mounts):
     explicit = f"""

@@ -20,6 +20,9 @@ from stackd.spec.volumes.mount_kinds import VOLUMES, MountKind, has_remote_drive
 SHORT_RUN = Duration(60 * SECOND)
 """A task that has run for this long ends a crash loop."""
 
+STEADY_RUN = Duration(5 * SECOND)
+"""A task that has been ready for this long, the default monitor period, didn't fail because of its start."""
+
 _MAX_DOUBLINGS = 32
 
 
@@ -47,6 +50,17 @@ def count_short_runs(before: int, ended: TaskStatus) -> int:
     """Return the length of a replica's crash loop, including the task that has ended, or 0 if that task is no part of one."""
     has_lasted = ended.running_at and ended.at - ended.running_at >= SHORT_RUN
     return 0 if has_lasted or ended.is_interrupted or ended.state not in SELF_TERMINATED else before + 1
+
+
+def has_run_steadily(ended: TaskStatus, *, follows_crash: bool) -> bool:
+    """Return True if a task ended by itself, and neither during its start nor in a crash loop. Waiting would gain nothing.
+
+    A task that `follows_crash` must have ended the loop, so only a loop's first restart can be immediate.
+    """
+    if ended.state not in SELF_TERMINATED or not ended.running_at:
+        return False
+    needed = SHORT_RUN if follows_crash else STEADY_RUN
+    return ended.at - ended.running_at >= needed
 
 
 def restart_delay(policy: RestartPolicy, limit: Duration, short_runs: int) -> Duration:

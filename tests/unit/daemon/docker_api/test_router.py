@@ -174,6 +174,22 @@ def test_docker_api_rejects_unsupported_versions(version: str, status: int) -> N
     with_docker(scenario, FakeDockerEngine(api="1.41"))
 
 
+def test_service_update_that_sets_a_restart_delay_ends_immediate_restarts() -> None:
+    task = TaskSpec(container=ContainerSpec(image="a:1"))
+    web = ServiceSpec(name="web", task=task, settings=ServiceSettings(restarts_at_once=True))
+
+    async def scenario(host: DockerHost) -> None:
+        await host.manager.writer.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await host.manager.apply(StackSpec(name="shop", services=(web,)))
+        for change, expected in (({"MaxAttempts": 3}, True), ({"Delay": 10**10}, False)):
+            shown = json.loads((await host.request("GET /v1.41/services/shop_web HTTP/1.1"))[1])
+            shown["Spec"]["TaskTemplate"].setdefault("RestartPolicy", {}).update(change)
+            assert (await host.post(f"/services/shop_web/update?version={shown['Version']['Index']}", shown["Spec"]))[0] == 200
+            assert host.manager.view.service_named("shop_web").submitted.settings.restarts_at_once is expected
+
+    with_docker(scenario)
+
+
 def test_service_update_keeps_ports_that_differ_in_their_host_ip_and_refuses_memory_above_the_swap_limit() -> None:
     ports = tuple(Port(target=80, published=80, host_ip=address) for address in ("127.0.0.1", "::1"))
     task = TaskSpec(

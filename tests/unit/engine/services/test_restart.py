@@ -80,6 +80,48 @@ def test_restart_delay_doubles_up_to_its_limit_until_a_task_lasts(delay: int, li
     assert delay_after_failure(cluster) == delay
 
 
+def without_written_delay() -> ToyCluster:
+    cluster = ToyCluster(nodes=1)
+    cluster.run(a_spec("v1", restart=RestartPolicy()), settings(1, max_restart_delay_ns=MINUTE, restarts_at_once=True))
+    cluster.until(lambda: bool(cluster.running()))
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("run_seconds", "expected"),
+    [
+        ([6, 6, 6, 6], [0, 10, 20, 40]),
+        ([1, 6, 6], [5, 10, 20]),
+        ([3600, 6, 6, 6], [0, 5, 10, 20]),
+        ([6, 6, 60, 60], [0, 10, 0, 0]),
+    ],
+    ids=["a loop", "a crash at the start", "a loop after a long run", "the end of a loop"],
+)
+def test_only_a_task_that_has_run_steadily_restarts_at_once(run_seconds: list[int], expected: list[int]) -> None:
+    cluster = without_written_delay()
+    delays = []
+    for seconds in run_seconds:
+        cluster.now += seconds * SECOND
+        delays.append(delay_after_failure(cluster))
+    assert delays == expected
+
+
+def test_written_delay_of_five_seconds_holds_after_a_steady_run() -> None:
+    cluster = a_cluster(RestartPolicy())
+    cluster.now += 10 * MINUTE
+    assert delay_after_failure(cluster) == 5
+
+
+@pytest.mark.parametrize(("seconds", "was_found", "waits"), [(1, True, False), (6, False, False), (1, False, True)])
+def test_interrupted_task_waits_only_if_docker_has_just_stopped_it_soon_after_its_start(
+    seconds: int, was_found: bool, waits: bool
+) -> None:
+    cluster = without_written_delay()
+    cluster.now += seconds * SECOND
+    cluster.report(cluster.running()[0], TaskState.FAILED, is_interrupted=True, was_found_interrupted=was_found)
+    assert (cluster.tasks()[-1].desired is TaskState.READY) is waits
+
+
 def test_restart_delay_survives_a_leader_change() -> None:
     cluster = a_cluster(policy(delay_ns=FIVE_SECONDS))
     fail(cluster)

@@ -56,6 +56,7 @@ FILLED = ServiceSettings(
     pin_image=True,
     max_restart_delay_ns=MINUTE,
     holds_connections=True,
+    restarts_at_once=True,
 )
 """The settings of a service that has no data and no ports."""
 
@@ -142,7 +143,7 @@ def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
             networks=(NetworkAttachment(network="shop_default", aliases=("agent",)),),
             executor="container",
         ),
-        settings=structs.replace(FILLED, mode=ServiceMode.GLOBAL, replicas=0),
+        settings=structs.replace(FILLED, mode=ServiceMode.GLOBAL, replicas=0, has_compose_restart=True),
     )
     loaded = load(EVERY_KEY)
     services = tuple(map(as_written_out, loaded.spec.services))

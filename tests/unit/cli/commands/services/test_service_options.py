@@ -134,6 +134,7 @@ def test_service_create_obeys_the_options_that_ask_for_swarms_defaults(stackd: C
     settings = service.settings
     assert (settings.update.order, settings.update.failure_action, settings.on_failure) == ("stop-first", "pause", "keep")
     assert (settings.max_restart_delay_ns, service.task.container.healthcheck.start_period_ns) == (0, 0)
+    assert not settings.restarts_at_once
 
 
 def test_service_create_obeys_the_order_of_rollbacks(stackd: CliRunner) -> None:
