@@ -15,6 +15,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
+import uuid
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
@@ -153,6 +154,21 @@ class ClusterNode(RunningNode):
             self.engine.power_off()
         self.eventually(self._is_killed, "no process is left")
         self._end_proxy()
+
+    def reboot(self) -> None:
+        """Cut the power, and start Docker and the daemon again. That daemon sees another boot ID."""
+        self.power_off()
+        boot_id = self.home / "boot_id"
+        boot_id.write_text(f"{uuid.uuid4()}\n")
+        if self.engine is not None:
+            self.engine.start()
+        script = 'mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"'
+        program = self.program
+        self.program = ("unshare", "--mount", "--propagation", "slave", "sh", "-c", script, str(boot_id), *program)
+        try:
+            self.start()
+        finally:
+            self.program = program
 
     def clear(self) -> None:
         """Kill the daemon, then every task, and remove their resources. A running daemon would start new tasks."""
