@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 from collections.abc import Callable, Iterable
 from pathlib import PurePosixPath
@@ -14,6 +15,9 @@ from stackd.spec.volumes.mount_targets import UPLOAD_FOLDERS
 
 MAX_FOLDERS = 8
 """Number of folders that are reported for one container."""
+
+MAX_DATABASES = 8
+"""Number of databases that are named in one folder. More of them are named by the directory that has them all."""
 
 MAX_PATH_LENGTH = 200
 HEADER_BYTES = 16
@@ -29,7 +33,7 @@ _NOISE_PATH = re.compile(
     r"|/var/(lock|lib/(apt|dpkg|rpm|dnf|nginx|logrotate))|.*/storage/framework"
 )
 _NOISE_FILE = re.compile(
-    r"\.(pyc|log(\.[\w.-]+)?|pid|lock|sock|tmp|swp|cache)$|-(wal|shm|journal)$|_history$"
+    r"\.(pyc|log(\.[\w.-]+)?|pid|lock|sock|tmp|swp|cache|wal)$|-(wal|shm|journal)$|_history$"
     r"|^(core(\.\d+)?|nohup\.out|celerybeat-schedule.*|\.(viminfo|lesshst|wget-hsts))$"
 )
 _DATA_NAMES = frozenset({"attachments", "data", "files", "media", "storage", "upload", "uploads"})
@@ -38,7 +42,12 @@ _SYSTEM_FOLDER = re.compile(r"/(etc|home(/[^/]+)?|mnt|opt|root|srv|usr(/local|/s
 _PROGRAM_FILE = re.compile(r"\.(py|[cm]?js|ts|rb|php|jar|dll|exs?|prisma|sh)$|^package\.json$")
 
 _DATABASE_HEADER = re.compile(rb"SQLite format 3\0|(REDIS|VALKEY)\d{3}|\*2\r\n\$6\r\nSELECT|.{8}DUCK", re.DOTALL)
-_DATABASE_FILES = frozenset({"PG_VERSION", "ibdata1", "WiredTiger"})
+
+DIRECTORY_MARKERS = frozenset({"PG_VERSION", "ibdata1", "WiredTiger", "appendonly.aof.manifest"})
+"""The files that make their whole directory one database."""
+
+LOG_SUFFIXES = ("-wal", ".wal")
+"""The write-ahead logs of SQLite and DuckDB, which take the writes while the database's own file stays as it is."""
 
 
 class ImageFolder(NamedTuple):
@@ -62,7 +71,7 @@ def is_program_file(name: str) -> bool:
 
 
 def is_database(name: str, header: bytes) -> bool:
-    return name in _DATABASE_FILES or bool(_DATABASE_HEADER.match(header))
+    return name in DIRECTORY_MARKERS or bool(_DATABASE_HEADER.match(header))
 
 
 def is_named_for_data(folder: PurePosixPath) -> bool:
@@ -89,8 +98,8 @@ def folder_to_mount(folder: PurePosixPath, in_image: Callable[[PurePosixPath], I
     """
     chosen = DataFolder(path="/", has_program=True)
     for path in [*reversed(folder.parents), folder][1:]:
-        if not path.name.isprintable() or "`" in path.name or len(str(path)) > MAX_PATH_LENGTH:
-            break  # it has to fit into a message and a command
+        if not _fits_message(path):
+            break
         image = in_image(path)
         chosen = DataFolder(path=str(path), has_program=image is not None and image.has_program)
         if chosen.has_program or _SYSTEM_FOLDER.fullmatch(str(path)):
@@ -98,6 +107,16 @@ def folder_to_mount(folder: PurePosixPath, in_image: Callable[[PurePosixPath], I
         if image is None or image.is_empty or path.name in _DATA_NAMES:
             break
     return chosen
+
+
+def name_database(path: PurePosixPath) -> str:
+    """Return the path of a database, or that of the nearest directory above it that a message can show."""
+    return next(str(shown) for shown in (path, *path.parents) if _fits_message(shown))
+
+
+def _fits_message(path: PurePosixPath) -> bool:
+    text = str(path)
+    return text.isprintable() and "`" not in text and len(text) <= MAX_PATH_LENGTH
 
 
 def merge_folders(folders: Iterable[DataFolder]) -> tuple[DataFolder, ...]:
@@ -108,10 +127,16 @@ def merge_folders(folders: Iterable[DataFolder]) -> tuple[DataFolder, ...]:
             merged.append(folder)
             continue
         if folder.has_database:
-            merged[-1] = replace(merged[-1], has_database=True)
+            databases = _outermost({*merged[-1].databases, *folder.databases})
+            merged[-1] = replace(merged[-1].with_databases(databases), has_database=True)
         if folder.has_uploads:
             merged[-1] = replace(merged[-1], has_uploads=True)
     return tuple(sorted(merged, key=lambda folder: (not folder.has_database, not folder.has_uploads))[:MAX_FOLDERS])
+
+
+def _outermost(databases: set[str]) -> list[str]:
+    paths = sorted(path for path in databases if not is_in_any(path, databases - {path}))
+    return paths if len(paths) <= MAX_DATABASES else [posixpath.commonpath(paths)]
 
 
 def _covers(outer: DataFolder, inner: DataFolder) -> bool:

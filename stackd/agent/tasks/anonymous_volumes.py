@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from stackd.agent.executor.base import Controller
 from stackd.agent.layers import rules
-from stackd.agent.layers.watcher import SETTLING_TIME, is_checked
+from stackd.agent.layers.looks import SETTLING_TIME, is_checked
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.base.errors import TaskFault
 from stackd.base.time import Instant, after

@@ -49,14 +49,25 @@ class TaskFiles:
             for watch in running:
                 watch.cancel()
 
-    async def before_end(self, *, has_exited: bool) -> None:
+    def note_serving(self) -> None:
+        """Note that the task gets requests from now on, although it isn't RUNNING yet."""
+        if self._outside is not None:
+            self._outside.note_serving()
+
+    async def look_now(self) -> None:
+        """Report the data that the task has now. Raises TaskFault."""
+        await self._volumes.keep_written()
+        if self._outside is not None:
+            await self._outside.look()
+
+    async def before_end(self) -> None:
         """Look for the last time, so that the report of the task's end has its data. Raises TaskFault.
 
-        A stop doesn't wait for a look at the layer, because the successor has its node by then.
+        That goes for a stop too: Redis may write its first file then.
         """
         await self._volumes.keep_written()
         if self._outside is not None:
-            await (self._outside.look() if has_exited else self._outside.settle())
+            await self._outside.look_before_end()
 
     async def _retry(self, watch: Callable[[], Awaitable[None]]) -> None:
         while True:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stackd.agent.layers.watcher import SETTLING_TIME
+from stackd.agent.layers.looks import SETTLING_TIME
 from stackd.base.time import SECOND
 from tests.support.builders.spec import as_yaml
 from tests.support.clients.steady_requests import Requests

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Annotated
+
+from msgspec.structs import replace
 
 from stackd.base.levels import since
 from stackd.base.records import Record
@@ -25,6 +27,16 @@ class DataFolder(Record):
     has_uploads: Annotated[bool, since(13)] = False
     database: Annotated[str, since(14)] = ""
     """The path of its database's file or directory, or "" if the node hasn't named one."""
+    other_databases: Annotated[tuple[str, ...], since(14)] = ()
+
+    @property
+    def databases(self) -> tuple[str, ...]:
+        """Return the paths of all databases that the node has named."""
+        return (self.database, *self.other_databases) if self.database else ()
+
+    def with_databases(self, paths: Sequence[str]) -> DataFolder:
+        """Return the folder with just these databases."""
+        return replace(self, has_database=bool(paths), database=paths[0] if paths else "", other_databases=tuple(paths[1:]))
 
 
 class LayerReport(Record):
@@ -48,3 +60,17 @@ class LayerReport(Record):
 def is_in_any(path: str, folders: Iterable[str]) -> bool:
     """Return True if `path` is one of the folders, or below one."""
     return any(f"{path}/".startswith(f"{folder.rstrip('/')}/") for folder in folders)
+
+
+def without_disposable(folders: Iterable[DataFolder], disposable: Sequence[str]) -> tuple[DataFolder, ...]:
+    """Return what is left of a finding if some paths may be lost. A database's path excuses nothing else in its folder."""
+    left = []
+    for folder in folders:
+        if is_in_any(folder.path, disposable):
+            continue
+        databases = [path for path in folder.databases if not is_in_any(path, disposable)]
+        if not folder.databases:
+            left.append(folder)
+        elif databases or folder.has_uploads:
+            left.append(folder.with_databases(databases))
+    return tuple(left)

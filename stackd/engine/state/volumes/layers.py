@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from stackd.base.time import Instant
 from stackd.engine.state.model import Service
-from stackd.engine.state.values.layers import DataFolder, LayerReport, is_in_any
+from stackd.engine.state.values.layers import DataFolder, LayerReport, is_in_any, without_disposable
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import writable_mounts
 from stackd.engine.state.volumes.stack_data import is_rehearsal_copy
@@ -56,7 +56,7 @@ def wanted_folders(view: View, layer: LayerReport) -> list[DataFolder]:
     service = view.service_named(layer.service)
     if service is None:  # the service may only have been renamed, so its files still matter
         return list(layer.folders)
-    return [folder for folder in layer.folders if not is_in_any(folder.path, service.settings.disposable_paths)]
+    return list(without_disposable(layer.folders, service.settings.disposable_paths))
 
 
 def mounted_paths(view: View, service_name: str) -> list[str]:

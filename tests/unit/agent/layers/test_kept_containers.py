@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from stackd.agent import disk_keeper
 from stackd.agent.executor.process.storage import ProcessStorage
 from stackd.agent.executor.storage import Layer, Overlay
-from stackd.agent.layers import watcher
+from stackd.agent.layers import looks, watcher
 from stackd.agent.layers.keeper import LayerKeeper
 from stackd.agent.layers.records import LayerRecords
 from stackd.agent.layers.retention import MAX_PER_SERVICE
@@ -91,7 +91,7 @@ class Node:
         assignment = self._assigned[task] = replace(an_assignment(task, desired=desired), layer_owner=1)
         spec = SpecContent(digest=assignment.spec_digest, spec=a_spec())
         self.tasks.apply(Assignments(sequence=1, complete=True, tasks=tuple(self._assigned.values()), specs=(spec,)))
-        await until(lambda: self.tasks.runner(task).status.state is min(desired, TaskState.SHUTDOWN))
+        await until(lambda: self.tasks.runner(task).status.state is min(desired, TaskState.SHUTDOWN), seconds=30)
         await asyncio.sleep(1)
 
     def write(self, task: str, name: str, kilobytes: int = 1) -> None:
@@ -123,7 +123,7 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         future.set_result(call())
         return future
 
-    monkeypatch.setattr(watcher, "run_detached", run_now)
+    monkeypatch.setattr(looks, "run_detached", run_now)
     monkeypatch.setattr(disk_keeper, "run_detached", run_now)
     return made
 
@@ -154,13 +154,13 @@ def test_task_is_looked_at_when_its_successor_arrives(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_hanging_look_holds_no_stop_or_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watcher, "run_detached", lambda call, name: Future())
+def test_hanging_look_holds_a_stop_only_briefly(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(looks, "run_detached", lambda call, name: Future())
 
     async def scenario() -> None:
         async with a_node(tmp_path) as node:
             await node.assign("t1")
-            async with asyncio.timeout(watcher.TIMEOUT_SECONDS / 2):
+            async with asyncio.timeout(4 * looks.TIMEOUT_SECONDS):
                 await node.assign("t1", TaskState.REMOVE)
                 await node.assign("t2")
             await until(lambda: node.tasks.runner("t1").is_removed)

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
+import sqlite3
+from contextlib import closing
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -11,16 +15,18 @@ import pytest
 from stackd.agent.executor.docker.storage import root_overlay
 from stackd.agent.executor.overlays import parse_overlays
 from stackd.agent.executor.storage import Overlay
-from stackd.agent.layers.rules import MAX_FOLDERS
+from stackd.agent.layers import scan
+from stackd.agent.layers.rules import MAX_DATABASES, MAX_FOLDERS
 from stackd.agent.layers.scan import MAX_FOLDER_ENTRIES, Budget, Criteria, find_data
 from stackd.base.time import Instant
-from stackd.engine.state.values.layers import DataFolder
+from stackd.engine.state.values.layers import DataFolder, without_disposable
 
 SQLITE = b"SQLite format 3\0"
 PAST = Instant(0)
 FUTURE = Instant(2**62)
-SERVING = Criteria(PAST, PAST)
-STARTING = Criteria(FUTURE, FUTURE)
+SERVING = Criteria(PAST, PAST, PAST)
+STARTING = Criteria(FUTURE, FUTURE, FUTURE)
+UPLOADS = DataFolder(path="/app/uploads", has_uploads=True)
 
 
 class Container:
@@ -31,12 +37,34 @@ class Container:
             write(self.image / name)
 
     def look(self, criteria: Criteria = SERVING, budget: Budget | None = None) -> tuple[DataFolder, ...]:
-        return find_data([Overlay(target="/", upper=str(self.upper), lowers=(str(self.image),))], criteria, budget or Budget())
+        overlay = Overlay(target="/", upper=str(self.upper), lowers=(str(self.image),))
+        return find_data([overlay], criteria, budget or Budget()).folders
 
 
 def write(path: Path, content: bytes = b"content") -> None:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(content)
+
+
+def databases(folder: str, *paths: str) -> DataFolder:
+    return DataFolder(path=folder, has_program=folder == "/app").with_databases(paths)
+
+
+def become_ready(container: Container) -> Criteria:
+    """Return the criteria of a task that is ready from now on. The clock of files moves in steps of milliseconds."""
+    clock = container.image.with_name("clock")
+    clock.touch()
+    moment = Instant(clock.stat().st_ctime_ns)
+    while clock.stat().st_ctime_ns == moment:
+        clock.touch()
+    return Criteria(moment, FUTURE, moment)
+
+
+def connect(path: Path, script: str) -> closing[sqlite3.Connection]:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    connection = sqlite3.connect(path, isolation_level=None)
+    connection.executescript(script)
+    return closing(connection)
 
 
 @pytest.fixture
@@ -89,13 +117,31 @@ def test_file_counts_only_after_the_start_and_for_the_folder_to_mount(
 def test_uploads_count_before_the_task_has_settled(container: Container) -> None:
     write(container.upper / "app/uploads/1")
     write(container.upper / "app/static/1")
-    assert container.look(Criteria(PAST, FUTURE)) == (DataFolder(path="/app/uploads", has_uploads=True),)
+    assert container.look(Criteria(PAST, FUTURE, FUTURE)) == (UPLOADS,)
 
 
-def test_uploads_from_the_previous_task_count_at_any_age(container: Container) -> None:
-    write(container.upper / "app/uploads/1")
+@pytest.mark.parametrize(
+    ("name", "known"),
+    [
+        ("app/uploads/1", UPLOADS),
+        ("app/blog/1.md", DataFolder(path="/app/blog")),
+        ("state/main.db", databases("/state", "/state/main.db")),
+        ("state/PG_VERSION", databases("/state", "/state")),
+    ],
+)
+def test_finding_of_an_earlier_start_lasts_while_its_file_exists(container: Container, name: str, known: DataFolder) -> None:
+    write(container.upper / name, SQLITE if known.has_database else b"content")
+    write(container.upper / "app/scratch.db", SQLITE)
     assert container.look(STARTING) == ()
-    assert container.look(STARTING._replace(received=("/app/uploads",))) == (DataFolder(path="/app/uploads", has_uploads=True),)
+    assert container.look(STARTING._replace(known=(known,))) == (known,)
+    (container.upper / name).unlink()
+    assert container.look(STARTING._replace(known=(known,))) == ()
+
+
+def test_database_that_the_previous_release_has_found_gets_its_name(container: Container) -> None:
+    write(container.upper / "state/main.db", SQLITE)
+    known = (DataFolder(path="/state", has_database=True),)
+    assert container.look(STARTING._replace(known=known)) == (databases("/state", "/state/main.db"),)
 
 
 @pytest.mark.parametrize(("name", "is_upload"), [("srv/static/uploads/1", True), ("srv/static/media/logo.svg", False)])
@@ -105,20 +151,101 @@ def test_output_of_a_bundler_is_no_upload(container: Container, name: str, is_up
 
 
 @pytest.mark.parametrize("header", [SQLITE, b"REDIS0010"])
-def test_database_counts_from_the_start_and_before_other_folders(container: Container, header: bytes) -> None:
+def test_database_counts_once_it_is_written_and_before_other_folders(container: Container, header: bytes) -> None:
     write(container.upper / "state/main", header)
     for number in range(MAX_FOLDERS):
         write(container.upper / f"{number}/file")
-    assert container.look(STARTING) == container.look()[:1] == (DataFolder(path="/state", has_database=True),)
+    assert container.look(STARTING) == ()
+    assert container.look()[0] == databases("/state", "/state/main")
     assert len(container.look()) == MAX_FOLDERS
 
 
-def test_database_of_the_image_counts_only_once_it_is_written(container: Container) -> None:
-    write(container.image / "state/main.db", SQLITE)
+@pytest.mark.parametrize("mode", ["delete", "wal"])
+def test_scratch_database_is_no_data_until_it_is_written_after_the_start(container: Container, mode: str) -> None:
+    with connect(container.upper / "app/index.db", f"pragma journal_mode={mode}; create table words (word)") as connection:
+        ready = become_ready(container)
+        connection.execute("select * from words").fetchall()
+        assert container.look(ready) == ()
+        connection.execute("insert into words values ('tea')")
+        assert container.look(ready) == (databases("/app", "/app/index.db"),)
+
+
+@pytest.mark.parametrize("mode", ["delete", "wal"])
+def test_database_of_the_image_is_no_data_while_it_is_only_opened(container: Container, mode: str) -> None:
+    with connect(container.image / "state/main.db", "create table prices (price); insert into prices values (10)"):
+        os.utime(container.image / "state/main.db", (0, 0))
     shutil.copytree(container.image, container.upper)
-    assert container.look() == ()
-    write(container.upper / "state/main.db-wal")
-    assert container.look() == (DataFolder(path="/state", has_database=True),)
+    with connect(container.upper / "state/main.db", f"pragma journal_mode={mode}; select * from prices") as connection:
+        assert container.look() == ()
+        connection.execute("update prices set price = 12")
+        assert container.look() == (databases("/state", "/state/main.db"),)
+    assert container.look() == (databases("/state", "/state/main.db"),)
+
+
+def test_directory_of_a_server_is_one_database_that_any_write_makes_data(container: Container) -> None:
+    for name in ("PG_VERSION", "base/1/PG_VERSION", "base/1/1259", "pg_wal/0001"):
+        write(container.upper / "var/lib/pg/data" / name)
+    ready = become_ready(container)
+    assert container.look(ready) == ()
+    write(container.upper / "var/lib/pg/data/pg_wal/0001")
+    assert container.look(ready) == (databases("/var/lib/pg", "/var/lib/pg/data"),)
+    assert container.look(ready._replace(disposable=("/var/lib/pg/data",))) == ()
+
+
+def test_each_database_of_a_folder_needs_its_own_answer(container: Container) -> None:
+    for name in ("cache.db", "cache.db-wal", "shop.db"):
+        write(container.upper / "app" / name, SQLITE)
+    found = container.look()
+    assert found == (databases("/app", "/app/cache.db", "/app/shop.db"),)
+    for disposable, left in (
+        (("/app/cache.db",), (databases("/app", "/app/shop.db"),)),
+        (("/app/cache.db", "/app/shop.db"), ()),
+    ):
+        assert container.look(SERVING._replace(disposable=disposable, known=found)) == left
+        assert without_disposable(found, disposable) == left
+
+
+def test_disposable_database_leaves_the_uploads_beside_it(container: Container) -> None:
+    write(container.upper / "app/uploads/index.db", SQLITE)
+    write(container.upper / "app/uploads/photo")
+    disposable = ("/app/uploads/index.db",)
+    assert container.look(SERVING._replace(disposable=disposable)) == (UPLOADS,)
+    assert without_disposable(container.look(), disposable) == (UPLOADS,)
+
+
+def test_many_or_unprintable_databases_are_named_by_their_directory(container: Container) -> None:
+    for number in range(MAX_DATABASES + 3):
+        write(container.upper / f"state/tenants/{number}.db", SQLITE)
+    write(container.upper / "other/new\nline.db", SQLITE)
+    assert container.look() == (databases("/other", "/other"), databases("/state", "/state/tenants"))
+
+
+@pytest.mark.parametrize("top", ["uploads", "blobs"])
+def test_files_in_hashed_folders_are_found_before_all_folders_are_read(container: Container, top: str) -> None:
+    for first, second in product(range(20), repeat=2):
+        write(container.upper / f"app/{top}/{first}/{second}/photo")
+    budget = Budget(100)
+    assert [folder.path for folder in container.look(budget=budget)] == [f"/app/{top}"]
+    assert budget.is_spent == (top != "uploads")
+
+
+@pytest.mark.parametrize("gap", ["budget", "large folder", "error", "no layer"])
+def test_incomplete_look_removes_no_finding(container: Container, monkeypatch: pytest.MonkeyPatch, gap: str) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.EIO, "Input/output error")
+
+    write(container.upper / "state/main.db", SQLITE)
+    criteria = SERVING._replace(known=(UPLOADS,))
+    assert UPLOADS not in container.look(criteria)
+    if gap == "large folder":
+        monkeypatch.setattr(scan, "MAX_FOLDER_ENTRIES", 1)
+    elif gap == "error":
+        monkeypatch.setattr(os, "read", fail)
+    elif gap == "no layer":
+        shutil.rmtree(container.upper)
+    entries = 1 if gap == "budget" else 100
+    assert UPLOADS in container.look(criteria, Budget(entries))
+    assert UPLOADS not in container.look(criteria._replace(disposable=("/app/uploads",)), Budget(entries))
 
 
 def test_disposable_paths_hide_nothing_else(container: Container) -> None:
@@ -156,7 +283,7 @@ def test_names_that_are_swapped_during_the_look_are_not_opened(container: Contai
     }
     for name in ("folder/main.db", "file", "pipe"):
         write(container.upper / name, SQLITE)
-    assert container.look(STARTING, Swapping()) == ()
+    assert container.look(SERVING._replace(settled_at=FUTURE), Swapping()) == ()
     assert not swaps
 
 
