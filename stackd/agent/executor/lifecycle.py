@@ -50,7 +50,8 @@ def kept_volume(context: TaskContext, target: str, directory: Path | None) -> st
     if task.is_canary or (not spec.lifecycle and is_in_any(target, task.disposable_paths)):
         return ""
     name = kept_volume_name(task.service_id, task.service, task.slot, target)
-    keeping = keeping_of(spec, posixpath.normpath(target), is_single=task.is_single)
+    path = posixpath.normpath(target)
+    keeping = keeping_of(spec, path, is_single=task.is_single, has_compose_restart=task.has_compose_restart)
     if keeping is Keeping.ALWAYS:
         return name
     if directory is None:

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import os
 import time
+from collections.abc import Callable, Container
 from functools import partial
 from pathlib import Path, PurePosixPath
 
@@ -25,7 +26,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.data_identity import DataMount
 from stackd.engine.state.values.layers import is_in_any
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
-from stackd.spec.volumes.anonymous_volumes import Keeping, keeping_of
+from stackd.spec.volumes.anonymous_volumes import Keeping, is_generated_folder, keeping_of
 from stackd.util.threads import run_detached
 
 log = logging.getLogger(__name__)
@@ -58,6 +59,7 @@ class AnonymousVolumes:
         self._started_at = Instant(0)
         self._listening_at = Instant(0)
         self._preparations = 1
+        self._looking = asyncio.Lock()
 
     async def before_start(self) -> bool:
         """Return True if the task must be prepared again, because its predecessor has left data since. Raises TaskFault."""
@@ -83,18 +85,32 @@ class AnonymousVolumes:
             await asyncio.sleep(max(LOOK_SECONDS, REST_FACTOR * (time.monotonic() - began)))
 
     async def keep_written(self) -> None:
-        """Keep and report the volumes that the task has written to. Raises TaskFault."""
+        """Keep and report the volumes that the task has written to. It may be called at any moment. Raises TaskFault."""
         assignment = self._task.assignment
         if not (self._was_single and assignment.is_single) or self._task.status.state < TaskState.STARTING:
             return
-        for target, folder in list((await self._unkept()).items()):
-            since = self._counts_since(target)
-            if since is None:
-                continue
-            ignored = {str(folder / os.path.relpath(path, target)) for path in assignment.disposable_paths}
-            looking = run_detached(partial(is_written, folder, since, ignored), "look at volume")
-            if await asyncio.wrap_future(looking):
+        async with self._looking:
+            folders = await self._unkept()
+            written = [target for target, folder in folders.items() if await self._has_data(target, folder)]
+            for target in written:
                 await self._keep(target)
+
+    async def _has_data(self, target: str, folder: Path) -> bool:
+        assignment = self._task.assignment
+        keeping = keeping_of(self._task.spec, target, is_single=True, has_compose_restart=assignment.has_compose_restart)
+        if keeping is Keeping.NEVER or is_in_any(target, assignment.disposable_paths):
+            return False
+        if keeping is Keeping.ALWAYS:
+            return True  # the container is older than the settings, and its successor expects the volume by its name
+        ignored = {str(folder / os.path.relpath(path, target)) for path in assignment.disposable_paths}
+        since = self._counts_since(target) if keeping is Keeping.ONCE_WRITTEN else Instant(0)
+        if since is not None and await _look(partial(is_written, folder, since, ignored)):
+            return True
+        if self._task.spec.lifecycle:
+            return await _look(partial(differs_from_image, folder, ignored, with_generated=True))
+        if not assignment.has_compose_restart or any(map(is_generated_folder, PurePosixPath(target).parts)):
+            return False
+        return await _look(partial(differs_from_image, folder, ignored, with_generated=False))
 
     async def _keep(self, target: str) -> None:
         assignment = self._task.assignment
@@ -115,13 +131,8 @@ class AnonymousVolumes:
         return self._folders
 
     def _counts_since(self, target: str) -> Instant | None:
-        """Return the time after which a write to a volume is data, or None if none is."""
+        """Return the time after which every change in a volume is data, or None if that time hasn't come."""
         status = self._task.status
-        keeping = keeping_of(self._task.spec, target, is_single=True)
-        if keeping is Keeping.NEVER or is_in_any(target, self._task.assignment.disposable_paths):
-            return None
-        if keeping is not Keeping.ONCE_WRITTEN:
-            return Instant(0)
         if self._task.spec.lifecycle:
             return self._started_at or status.at  # a program for Compose may make its keys at the first start only
         if status.state < TaskState.RUNNING:
@@ -145,8 +156,34 @@ class AnonymousVolumes:
             moment = Instant(time.time_ns())
 
 
-def is_written(folder: Path, since: Instant, ignored: set[str]) -> bool:
+async def _look(look: Callable[[], bool]) -> bool:
+    return await asyncio.wrap_future(run_detached(look, "look at volume"))
+
+
+def is_written(folder: Path, since: Instant, ignored: Container[str]) -> bool:
     """Return True if a file below `folder` has changed after `since`, apart from temporary and `ignored` ones. It blocks."""
+    # An upload may bring its own modification time.
+    return _has_file(folder, lambda file: file.st_ctime_ns > since, ignored, with_generated=True)
+
+
+def differs_from_image(folder: Path, ignored: Container[str], *, with_generated: bool) -> bool:
+    """Return True if any run of a container has written a file in its volume `folder`. It blocks.
+
+    The files from the image keep their modification times, also under `chown -R`. So they are older than the directory around
+    the volume, which was made just before them, or else they are dated in the future.
+    """
+    try:
+        made_at = folder.parent.stat().st_mtime_ns
+    except FileNotFoundError:
+        return False  # the container has been removed
+
+    def is_new(file: os.stat_result) -> bool:
+        return made_at < file.st_mtime_ns <= file.st_ctime_ns
+
+    return _has_file(folder, is_new, ignored, with_generated=with_generated)
+
+
+def _has_file(folder: Path, counts: Callable[[os.stat_result], bool], ignored: Container[str], *, with_generated: bool) -> bool:
     deadline = time.monotonic() + LOOK_LIMIT_SECONDS
     folders = [str(folder)]
     for path in folders:
@@ -158,9 +195,9 @@ def is_written(folder: Path, since: Instant, ignored: set[str]) -> bool:
                     if entry.path in ignored:
                         continue
                     if entry.is_dir(follow_symlinks=False):
-                        if entry.name not in _TEMPORARY_FOLDERS:
+                        if entry.name not in _TEMPORARY_FOLDERS and (with_generated or not is_generated_folder(entry.name)):
                             folders.append(entry.path)
-                    elif _is_newer_file(entry, since):
+                    elif _is_counted_file(entry, counts):
                         return True
         except (FileNotFoundError, NotADirectoryError):
             continue  # the task has removed the folder meanwhile
@@ -169,10 +206,10 @@ def is_written(folder: Path, since: Instant, ignored: set[str]) -> bool:
     return False
 
 
-def _is_newer_file(entry: os.DirEntry[str], since: Instant) -> bool:
+def _is_counted_file(entry: os.DirEntry[str], counts: Callable[[os.stat_result], bool]) -> bool:
     if entry.name.endswith(_TEMPORARY_SUFFIXES) or not entry.is_file(follow_symlinks=False):
         return False
     try:
-        return entry.stat(follow_symlinks=False).st_ctime_ns > since  # an upload may bring its own modification time
+        return counts(entry.stat(follow_symlinks=False))
     except FileNotFoundError:
         return False

@@ -6,7 +6,8 @@ import enum
 import re
 from pathlib import PurePosixPath
 
-from stackd.spec.stack import ContainerSpec, TaskSpec
+from stackd.spec.stack import ContainerSpec, ServiceSettings, TaskSpec
+from stackd.spec.stack.service import LogsAndCaches, UnlessData
 from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, TEMPORARY_TARGETS, is_database_directory
 
 _CACHE_SERVER = re.compile(r"(?:.*/)?(?:redis|valkey)(?:[:@][^/]*)?")
@@ -23,11 +24,13 @@ class Keeping(enum.Enum):
     ALWAYS = enum.auto()
 
 
-def keeping_of(spec: TaskSpec, target: str, *, is_single: bool) -> Keeping:
+def keeping_of(spec: TaskSpec, target: str, *, is_single: bool, has_compose_restart: bool) -> Keeping:
     """Return when the anonymous volume at `target` is kept. `is_single` means that the service has one replica."""
     as_dialect_says = Keeping.ALWAYS if spec.lifecycle else Keeping.NEVER
-    if not is_single or is_cache_server(spec.container):
+    if not is_single:
         return as_dialect_says
+    if is_cache_server(spec.container):
+        return Keeping.ALWAYS if has_compose_restart else as_dialect_says
     if is_database_directory(spec.container, target):
         # A Redis may write its first file only when it stops, which is too late to place its successor.
         return Keeping.ALWAYS if _is_told_to_save(spec.container) else Keeping.ONCE_FILLED
@@ -36,6 +39,25 @@ def keeping_of(spec: TaskSpec, target: str, *, is_single: bool) -> Keeping:
     if target in LOG_AND_CACHE_TARGETS or target == "/var/log":
         return as_dialect_says
     return Keeping.ONCE_WRITTEN
+
+
+def keeps_cache(spec: TaskSpec, settings: ServiceSettings) -> bool:
+    """Return True for a cache server whose volume is kept only because its file has `restart`, and so is no data."""
+    if spec.lifecycle or not settings.has_compose_restart or settings.logs_and_caches is LogsAndCaches.DATA:
+        return False
+    return is_cache_server(spec.container)
+
+
+def gives_way_to_data(settings: ServiceSettings, spec: TaskSpec, key: UnlessData) -> bool:
+    """Return True if a setting gives way to a kept anonymous volume, because no user has written it."""
+    if key in settings.unless_data:
+        return True
+    return not spec.lifecycle and key not in settings.despite_data
+
+
+def is_generated_folder(name: str) -> bool:
+    """Return True for the name of a folder that an entry point usually fills again at each start."""
+    return name == "node_modules" or name.startswith("static")
 
 
 def is_cache_server(container: ContainerSpec) -> bool:

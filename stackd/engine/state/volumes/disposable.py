@@ -1,7 +1,7 @@
 """Decides which of a task's mounts are disposable: logs and caches, without which the task may start (design/volumes).
 
 Only the exact paths in `LOG_AND_CACHE_TARGETS` qualify. Matching "log" or "cache" in a path would be unsafe, because Kafka,
-BIND and MySQL keep data under such names.
+BIND and MySQL keep data under such names. The volume that a cache server keeps for the sake of `restart` qualifies too.
 
 A disposable copy is never deleted. It is recorded like other data, so that a user can list, remove or pin the copy without
 a restart. But `task_data.pinning_data` leaves the copy out, so its node is only a preference for the scheduler.
@@ -19,6 +19,7 @@ from stackd.engine.state.volumes.persistent_volumes import normalize_name, persi
 from stackd.engine.state.volumes.slot_volumes import kept_copies, with_slot
 from stackd.spec.stack import Mount, MountType, ServiceSettings, TaskSpec, WhenLost
 from stackd.spec.stack.service import HostFolders, LogsAndCaches
+from stackd.spec.volumes.anonymous_volumes import keeps_cache
 from stackd.spec.volumes.mount_kinds import HOST_PATHS, MountKind, mount_kind
 from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, holds_database
 
@@ -26,6 +27,8 @@ from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, holds_datab
 def disposable_targets(view: View, service: Service, spec: TaskSpec, slot: int | None = None) -> set[str]:
     """Return the paths in the container at which a replica has only logs or a cache. Without `slot`, cover all replicas."""
     mounts = _with_image_volumes(view, service, spec, slot)
+    if mounts and keeps_cache(spec, service.settings):
+        return {mount.target for mount in mounts if _may_lose(service.settings, mount)}
     candidates = [mount for mount in mounts if mount.target in LOG_AND_CACHE_TARGETS]
     if not candidates:
         return set()
@@ -127,5 +130,5 @@ def _may_lose(settings: ServiceSettings, mount: Mount) -> bool:
         return settings.host_folders is not HostFolders.LOCAL
     if mount.source:  # a named volume
         return settings.when_lost is WhenLost.EMPTY and settings.backup is None
-    # An anonymous volume is backed up only for `when_lost: restore`.
+    # `when_lost: restore` brings back every anonymous volume.
     return settings.when_lost is not WhenLost.RESTORE

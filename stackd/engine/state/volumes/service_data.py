@@ -5,7 +5,7 @@ from starting on newer files. All that a task writes and keeps is exclusive, exc
 
 - the paths in a list such as `x-stackd.volumes.shared: [/app/uploads]`. `shared: true` exempts nothing: it says that replicas
   of one version can share their files, but not that old code can use what a newer version has written;
-- logs and caches, with `logs_and_caches: shared`.
+- logs and caches, with `logs_and_caches: shared`, and the volume that a cache server keeps for the sake of `restart`.
 
 A mount that two versions can share still counts for placement and backups (`task_data`).
 """
@@ -24,7 +24,9 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import is_folder, kept_volume_name, names_overlap, normalize_name
 from stackd.engine.state.volumes.slot_volumes import has_slot_template, kept_copies, with_slot
 from stackd.spec.stack import Mount, MountType, TaskSpec
+from stackd.spec.volumes.anonymous_volumes import keeps_cache
 from stackd.spec.volumes.mount_kinds import HOST_PATHS, LASTING_VOLUMES, VOLUMES, MountKind, is_socket_name, mount_kind
+from stackd.spec.volumes.mount_targets import is_database_directory
 from stackd.spec.volumes.shared_mounts import is_shareable
 
 _NO_MOUNT = Mount(type=MountType.VOLUME, target="")
@@ -142,6 +144,9 @@ class ServiceData(tuple[Data, ...]):
     def anonymous(self) -> ServiceData:
         return self.where(lambda data: data.kind is MountKind.ANONYMOUS_VOLUME)
 
+    def has_database_directory(self, spec: TaskSpec) -> bool:
+        return any(is_database_directory(spec.container, target) for target in self.targets)
+
     @property
     def unshared_volumes(self) -> ServiceData:
         """Return the local named volumes, even read-only ones, that make an update stop-first."""
@@ -191,7 +196,7 @@ def _find_data(view: View, service: Service, spec: TaskSpec, slot: int | None, a
     for name, target in anonymous.items():
         if target not in defined:
             mount = Mount(type=MountType.VOLUME, target=target)
-            shareable = is_shareable(service.settings, spec.container, target)
+            shareable = is_shareable(service.settings, spec.container, target) or keeps_cache(spec, service.settings)
             yield Data(volume=name, name_on_node=name, mount=mount, is_shareable=shareable)
 
 

@@ -1,5 +1,7 @@
 """When an anonymous volume becomes data, as far as the spec tells."""
 
+from functools import partial
+
 import pytest
 
 from stackd.spec.stack import ContainerSpec, Lifecycle, Mount, MountType, TaskSpec
@@ -21,8 +23,15 @@ from stackd.spec.volumes.anonymous_volumes import Keeping, is_cache_server, keep
 )
 def test_only_a_single_replica_departs_from_its_dialect(image, target, is_single, under_swarm, under_compose):
     container = ContainerSpec(image=image)
-    assert keeping_of(TaskSpec(container=container), target, is_single=is_single) is under_swarm
-    assert keeping_of(TaskSpec(container=container, lifecycle=Lifecycle.COMPOSE), target, is_single=is_single) is under_compose
+    keeping = partial(keeping_of, target=target, is_single=is_single, has_compose_restart=False)
+    assert keeping(TaskSpec(container=container)) is under_swarm
+    assert keeping(TaskSpec(container=container, lifecycle=Lifecycle.COMPOSE)) is under_compose
+
+
+@pytest.mark.parametrize(("is_single", "keeping"), [(True, Keeping.ALWAYS), (False, Keeping.NEVER)])
+def test_restart_keeps_the_volume_of_a_single_cache_server(is_single, keeping):
+    spec = TaskSpec(container=ContainerSpec(image="redis:7"))
+    assert keeping_of(spec, "/data", is_single=is_single, has_compose_restart=True) is keeping
 
 
 @pytest.mark.parametrize(
