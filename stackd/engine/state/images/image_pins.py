@@ -52,7 +52,10 @@ def _is_data(settings: ServiceSettings, container: ContainerSpec, target: str) -
         return True
     if target in LOG_AND_CACHE_TARGETS and settings.logs_and_caches is not LogsAndCaches.DATA:
         return False
-    return target not in settings.shared_mounts and posixpath.basename(target) not in UPLOAD_FOLDERS
+    name = posixpath.basename(target)
+    if name == "assets" or name.startswith("static"):  # each build brings its own
+        return False
+    return target not in settings.shared_mounts and name not in UPLOAD_FOLDERS
 
 
 def _is_database(container: ContainerSpec) -> bool:
