@@ -4,7 +4,7 @@ policies, resources and placement.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from enum import StrEnum
 from functools import cache
 from typing import TypeVar
@@ -37,6 +37,7 @@ from stackd.spec.stack import (
     UpdateConfig,
     UpdateOrder,
 )
+from stackd.spec.stack.service import UnlessData
 from stackd.spec.syntax import constraints, shorthand
 
 E = TypeVar("E", bound=StrEnum)
@@ -101,6 +102,30 @@ def _update(document: UpdateDocument | None, service: ServiceDocument) -> Update
         order=enum_or_default(UpdateOrder, document.order, default.order),
         progress_deadline_ns=default.progress_deadline_ns if deadline is None else deadline,
     )
+
+
+def with_written_keys(settings: ServiceSettings, filled_fields: Container[str] = ()) -> ServiceSettings:
+    """Note in `despite_data` which of a new definition's settings a user has written, and no default has filled in."""
+    keys = (key for key, field in _keys_that_risk_data(settings).items() if field not in filled_fields)
+    return replace(settings, despite_data=tuple(keys))
+
+
+def with_edited_keys(before: ServiceSettings, after: ServiceSettings) -> ServiceSettings:
+    """Note in `despite_data` the settings that a command has changed."""
+    defaults = _keys_that_risk_data(before).keys() - set(before.despite_data)
+    return replace(after, despite_data=tuple(key for key in _keys_that_risk_data(after) if key not in defaults))
+
+
+def _keys_that_risk_data(settings: ServiceSettings) -> dict[UnlessData, str]:
+    """Return the keys that let one version use another's volume, each with the path of its field."""
+    keys = {}
+    if settings.update.order is UpdateOrder.START_FIRST:
+        keys[UnlessData.UPDATE_ORDER] = "update.order"
+    if settings.update.failure_action is FailureAction.ROLLBACK:
+        keys[UnlessData.FAILURE_ACTION] = "update.failure_action"
+    if settings.rollback.order is UpdateOrder.START_FIRST:
+        keys[UnlessData.ROLLBACK_ORDER] = "rollback.order"
+    return keys
 
 
 def rollback_defaults_of(service: ServiceDocument) -> tuple[str, ...]:

@@ -19,6 +19,7 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.spec.stack import TaskSpec, UpdateOrder
 from stackd.spec.stack.service import UnlessData
+from stackd.spec.volumes.anonymous_volumes import gives_way_to_data
 
 
 class OrderReason(enum.Enum):
@@ -27,7 +28,7 @@ class OrderReason(enum.Enum):
     NAMED_VOLUME = enum.auto()
     """Both tasks would mount a named volume on the node that two versions can't share."""
     KEPT_VOLUME = enum.auto()
-    """The node keeps such an anonymous volume, and `unless_data` lists the order or the service follows Swarm's rules."""
+    """The node keeps such an anonymous volume, and the order isn't written, or the volume is a database's directory."""
     OUTSIDE_DATA = enum.auto()
     """The old task has a database or uploads outside its volumes, which are copied once it has stopped."""
     SILENT = enum.auto()
@@ -69,9 +70,8 @@ def replacement_order(
         return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.NAMED_VOLUME)
     if outgoing is not None:
         key = _order_key(service, rollout)
-        # A file for Swarm that asks for start-first counts on a new anonymous volume for each task.
-        yields_to_data = key in settings.unless_data or not spec.lifecycle
-        if yields_to_data and ServiceData.of(view, service, spec, outgoing.slot).exclusive.anonymous:
+        kept = ServiceData.of(view, service, spec, outgoing.slot).exclusive.anonymous
+        if kept and (gives_way_to_data(settings, spec, key) or kept.has_database_directory(spec)):
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.KEPT_VOLUME)
         running = [task for task in outgoing.tasks if is_running(view, task)]
         if any(view.status_of(task.id).outside_data for task in running):

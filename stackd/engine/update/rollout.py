@@ -41,6 +41,7 @@ from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.engine.update.versions import present_version, with_history
 from stackd.spec.stack import FailureAction, Port, PublishMode, ServiceSettings
 from stackd.spec.stack.service import UnlessData
+from stackd.spec.volumes.anonymous_volumes import gives_way_to_data
 
 
 def put_rollout(draft: Draft, rollout: Rollout, **fields: Any) -> Rollout:
@@ -189,14 +190,16 @@ def after_failed_update(rollback: Rollout | None, cause: str) -> str:
 def failure_action_yields(view: View, service: Service) -> bool:
     """Return True if a failed update pauses for the sake of data, whatever its failure action is.
 
-    A service without data rolls back by default. But its image may have a volume (`unless_data`), and the version that it
+    A service without data rolls back by default. But its image may have a volume, and the version that it
     would return to may have one.
     """
     spec = spec_of(view, service.spec)
     data = ServiceData.of(view, service, spec).exclusive
-    # A file for Swarm that asks for a rollback counts on a new anonymous volume for each task.
-    asks_as_swarm = not spec.lifecycle and service.settings.update.failure_action is FailureAction.ROLLBACK
-    yields_to_data = asks_as_swarm or UnlessData.FAILURE_ACTION in service.settings.unless_data
+    rolls_back = service.settings.update.failure_action is FailureAction.ROLLBACK
+    is_default = rolls_back and gives_way_to_data(service.settings, spec, UnlessData.FAILURE_ACTION)
+    # A file for Swarm counts on a new volume for each task, but its old database server would get converted files.
+    risks_database = rolls_back and not spec.lifecycle and data.anonymous.has_database_directory(spec)
+    yields_to_data = is_default or risks_database or UnlessData.FAILURE_ACTION in service.settings.unless_data
     if yields_to_data and data.anonymous:
         return True
     if service.previous is None or service.settings.update.failure_action is not FailureAction.ROLLBACK:

@@ -6,6 +6,7 @@ import msgspec
 
 from stackd.api.control.service import UpdateRequest
 from stackd.base.errors import Refused
+from stackd.spec.deploy import with_edited_keys
 from stackd.spec.stack import ServiceSettings, TaskSpec, UpdateOrder
 from stackd.spec.stack.image_pin import NO_PIN, with_pin
 
@@ -39,4 +40,4 @@ def changed_settings(settings: ServiceSettings, request: UpdateRequest) -> Servi
         except ValueError:
             words = ", ".join(order.value for order in UpdateOrder)
             raise Refused("service.order.bad", f'invalid update order "{request.order}"', hint=f"use one of: {words}") from None
-    return msgspec.structs.replace(settings, update=update)
+    return with_edited_keys(settings, msgspec.structs.replace(settings, update=update))
