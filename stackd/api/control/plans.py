@@ -127,6 +127,15 @@ class LossReportView(View, frozen=True, kw_only=True):
     nodes: tuple[NodeCostsView, ...]
 
 
+class DrainStopView(View, frozen=True, kw_only=True):
+    """The undeclared `data` that keeps a replica from leaving a drained node. `volume` is its name if it is a volume."""
+
+    task: str
+    data: str
+    choices: tuple[str, ...]
+    volume: str = ""
+
+
 class NodeLossView(View, frozen=True, kw_only=True):
     """The predicted result of losing `node`. `quorum` and `ingress` describe the effect on the managers' Raft quorum and on
     HTTP ingress, and are "" if there is none. `left_behind` describes the data that moving tasks would not take along.
@@ -142,6 +151,8 @@ class NodeLossView(View, frozen=True, kw_only=True):
     """For a drain, the missing members that it would wait for, or whose quorum it would risk."""
     sources: tuple[LossCostView, ...] = ()
     """The sources that would lose their builder or their watched directory."""
+    stops: tuple[DrainStopView, ...] = ()
+    """For a drain, the anonymous volumes and the data in containers whose tasks would stop until the node returns."""
 
 
 def _plan_targets(request: PlanSourceRequest) -> Targets:

@@ -36,6 +36,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.views.loss_costs import NO_OTHER_ENTRY, loss_costs, quorum_loss
 from stackd.manager.views.nodes.members import drain_warnings
 from stackd.manager.views.replica_counts import desired_task_count
+from stackd.manager.views.volumes.drain_stops import drain_stops
 from stackd.manager.views.volumes.host_groups import data_left_behind
 from stackd.spec.stack import FailureAction, ServiceMode, TaskSpec, UpdateOrder, WhenLost
 
@@ -116,6 +117,7 @@ def node_loss(state: Store, node: NodeId, abandoned: Abandoned = lambda: False, 
             services=_shortfalls_in(view, after, node, drain=True),
             left_behind=left_behind,
             members=tuple(drain_warnings(view, node)),
+            stops=drain_stops(view, node),
         )
     quorum = quorum_loss(view, node)
     return NodeLossView(

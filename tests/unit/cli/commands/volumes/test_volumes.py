@@ -6,7 +6,9 @@ import json
 
 import pytest
 
+from stackd.api.cluster import UpdateNodeRequest
 from stackd.api.control.backups import MOVE_VOLUME, MovedView, MoveProgress
+from stackd.api.control.plans import PLAN_NODE_LOSS, DrainStopView, NodeLossView
 from stackd.api.control.service import SERVICES, Services
 from stackd.api.control.volumes import ReleaseVolumeRequest, RemoveVolumeRequest
 from stackd.api.views import BackupView, VolumeView
@@ -97,3 +99,17 @@ def test_volume_move_ends_early_only_if_a_failing_service_fails_again(stackd: Cl
     ended = stackd("volume", "move", "shop_data", "--to", "west")
     assert (ended.code, next(states, None)) == (code, None)
     assert ("the volume is ready, but shop_db still fails" in ended.err) == bool(code)
+
+
+@pytest.mark.parametrize(("options", "code"), [((), 3), (("--yes",), 0)])
+def test_script_needs_yes_to_drain_a_node_with_undeclared_data(stackd: CliRunner, options, code) -> None:
+    stop = DrainStopView(
+        task="shop_web.1", data="the anonymous volume at /www", choices=("move", "lose"), volume="shop_web.1.ab"
+    )
+    stackd.control.node_list = (a_node(id="east" * 5, hostname="east"),)
+    stackd.control.volume_list = (a_copy(name=stop.volume, used_by=(stop.task,)),)
+    stackd.control.handlers[PLAN_NODE_LOSS] = lambda _: NodeLossView(node="east", services=(), stops=(stop,))
+    ended = stackd("node", "update", "--availability", "drain", "east", "--detach", *options)
+    assert ended.code == code
+    assert ended.err.splitlines()[1] == "  shop_web.1 has the anonymous volume at /www: move; or lose"
+    assert any(isinstance(request, UpdateNodeRequest) for request in stackd.control.requests) is (code == 0)
