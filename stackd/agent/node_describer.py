@@ -16,7 +16,7 @@ from stackd.agent.node_health import NodeHealth
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.api.agent.images import COLLECTS_IMAGES_FEATURE
-from stackd.api.agent.layers import KEEPS_LAYERS_FEATURE
+from stackd.api.agent.layers import KEEPS_LAYERS_FEATURE, LOOKS_ON_REQUEST_FEATURE
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.backup.restic import is_installed
 from stackd.base import previous_release
@@ -105,7 +105,7 @@ class NodeDescriber:
         if self._has_backup_cache and is_installed():
             features.append(BACKUP_FEATURE)
         if self._executor.storage is not None:
-            features.append(KEEPS_LAYERS_FEATURE)
+            features += (KEEPS_LAYERS_FEATURE, LOOKS_ON_REQUEST_FEATURE)
         if self._executor.images.collector is not None:
             features.append(COLLECTS_IMAGES_FEATURE)
         description = msgspec.structs.replace(

@@ -39,6 +39,7 @@ def service_wording(view: View, name: str, spec: TaskSpec | None = None) -> Word
         "service.rollback.none": failed_precondition(
             f"service {present.id if present else name} does not have a previous spec"
         ),
+        "volume.files_dropped": failed_precondition("the update would lose data"),
         "deploy.port.dnsrr": invalid_argument("EndpointSpec: port published with ingress mode can't be used with dnsrr mode"),
         **(_port_conflict(view, name, spec) if spec is not None else {}),
     }

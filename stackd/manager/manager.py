@@ -131,6 +131,7 @@ class Manager:
             unlock_keys=self.autolock,
             cluster_key=lambda: key.material,
             backups=states,
+            look=self.paths.look,
         )
         backups = VolumeBackups(self._view, writer.execute, key, self._session)
         acme_orders = AcmeOrders(self._view, writer.submit, key, clock, self._settled, lambda: writer.applied.index)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from stackd.agent.builds.requests import NO_DOCKER, BuildRequests
 from stackd.agent.executor.base import Executor
 from stackd.agent.routing_mesh import RoutingMeshNode
+from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.usage.host import measure_host
 from stackd.agent.usage.sampler import UsageSampler
@@ -25,7 +27,7 @@ from stackd.api.agent.data_paths import (
     ImageSettingsRequest,
 )
 from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest, PrefetchRequest, PrefetchResponse
-from stackd.api.agent.layers import LayersReleased, ReleaseLayersRequest
+from stackd.api.agent.layers import LOOK_SECONDS, LayersReleased, LookReport, LookRequest, ReleaseLayersRequest, TaskFinding
 from stackd.api.agent.messages import (
     BUILD_ATTEMPTS,
     BUILD_LINES,
@@ -35,6 +37,7 @@ from stackd.api.agent.messages import (
     HOST_USAGE,
     IMAGE_SETTINGS,
     LOCAL_IMAGES,
+    LOOK_AT_TASKS,
     NETWORK_STATUS,
     PREFETCH,
     RELEASE_LAYERS,
@@ -52,6 +55,9 @@ from stackd.net.probes.new_host import send_probe
 from stackd.spec.stack import ContainerSpec
 
 log = logging.getLogger(__name__)
+
+MAX_PARALLEL_LOOKS = 4
+"""Each look at a task's files has a thread."""
 
 
 class QueryHandlers:
@@ -100,6 +106,27 @@ class QueryHandlers:
         if self._tasks.layers is not None:
             await self._tasks.layers.keeper.release(request.names)
         return LayersReleased()
+
+    @LOOK_AT_TASKS.handler
+    async def look_at_tasks(self, request: LookRequest) -> LookReport:
+        runners = list(filter(None, map(self._tasks.runner, request.tasks)))
+        turns = asyncio.Semaphore(MAX_PARALLEL_LOOKS)
+
+        async def look(runner: TaskRunner) -> None:
+            if runner.written_files is not None:
+                async with turns:
+                    await runner.written_files.requested_looks.request()
+
+        with suppress(TimeoutError):  # an unfinished look keeps the last finding
+            async with asyncio.timeout(LOOK_SECONDS):
+                await asyncio.gather(*map(look, runners))
+        findings = (
+            TaskFinding(
+                task=status.id, data=status.data, outside_data=status.outside_data, has_other_files=status.has_other_files
+            )
+            for status in (runner.status for runner in runners)
+        )
+        return LookReport(findings=tuple(findings))
 
     @LOCAL_IMAGES.handler
     async def local_images(self, request: LocalImagesRequest) -> LocalImagesReport:

@@ -68,6 +68,7 @@ class TaskRunner:
         self._operations = TaskOperations(task, controller, context, hooks)
         self._orders = LocalOrders()
         self._archive_log = hooks.archive_log
+        self.written_files = hooks.files
         self._removing = asyncio.Lock()
         """Keeps `remove_layer` away from a new container that gets this task's ID."""
         self._released = False

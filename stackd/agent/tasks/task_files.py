@@ -12,6 +12,7 @@ from stackd.agent.layers.watcher import LayerWatcher
 from stackd.agent.tasks.anonymous_volumes import AnonymousVolumes
 from stackd.agent.tasks.outside_data import OutsideData
 from stackd.agent.tasks.progress import TaskProgress
+from stackd.agent.tasks.requested_looks import RequestedLooks
 from stackd.base.errors import TaskFault
 
 log = logging.getLogger(__name__)
@@ -26,6 +27,7 @@ class TaskFiles:
         self._task = task
         self._volumes = AnonymousVolumes(task, controller)
         self._outside = None if layers is None else OutsideData(task, controller, layers)
+        self.requested_looks = RequestedLooks(self.look_now)
 
     async def lacks_volume(self) -> bool:
         """Return True if the task must be prepared again, because its predecessor has left data since. Raises TaskFault."""
@@ -39,7 +41,7 @@ class TaskFiles:
     @contextmanager
     def watching(self) -> Iterator[None]:
         """Report the data that the running task writes during a block."""
-        watches = [] if self._task.is_job else [self._volumes.watch]
+        watches = [] if self._task.is_job else [self._volumes.watch, self.requested_looks.serve]
         if self._outside is not None and self._task.assignment.layer_owner:
             watches.append(self._outside.watch)
         running = [asyncio.create_task(self._retry(watch), name=f"files of {self._task.status.id}") for watch in watches]

@@ -32,6 +32,9 @@ class DockerRequest(Message, frozen=True, kw_only=True):
     """Duration for which to follow events, or None to follow until the client disconnects."""
     resolves_again: bool = False
     """If True, the image tag of an updated service is resolved even if it is unchanged."""
+    disposable_add: tuple[str, ...] = ()
+    disposable_remove: tuple[str, ...] = ()
+    """Changes to an updated service's `x-stackd.volumes.disposable`, which Docker's format can't express."""
 
     def __repr__(self) -> str:
         return f"DockerRequest(method={self.method!r}, path={self.path!r})"

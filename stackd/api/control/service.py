@@ -278,6 +278,8 @@ class UpdateRequest(Message, frozen=True, kw_only=True):
     force: bool = False
     override: bool = False
     as_written: bool = False
+    disposable_add: tuple[str, ...] = ()
+    disposable_remove: tuple[str, ...] = ()
 
 
 class DownRequest(Message, frozen=True, kw_only=True):

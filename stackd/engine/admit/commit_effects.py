@@ -49,6 +49,13 @@ def changed_stacks(
         }
 
 
+def written_stacks(state: Tables, given: DeployCommit, entropy: Entropy) -> set[str]:
+    """Return the stacks whose definitions admission would write. The others are unchanged, held, or keep manual changes."""
+    with drafting(state, state.now, entropy) as draft:
+        given = effective_deployment(draft, given)
+        return {stack.name for stack in given.stacks if not given.leaves(stack.name)}
+
+
 def _affected_stack(change: RowChange) -> str:
     """Return the stack to which a changed record belongs, or "" if the change is only bookkeeping."""
     match change:

@@ -14,6 +14,7 @@ from stackd.engine.outcome.causes import current_rollback
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.slots.volumes.data_guard import find_new_owners, later_images, returning_service
+from stackd.engine.slots.volumes.undone_changes import gives_up_data
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
@@ -122,6 +123,8 @@ def _risk(view: View, stack: str, difference: Difference) -> str:
         return ""
     spec = spec_of(view, wanted.spec)
     if present is not None:
+        if gives_up_data(view, present, spec, wanted.settings):
+            return f"{name} would lose the data in its container"
         now, then = (ServiceData.of(view, present, version).stored for version in (spec_of(view, present.spec), spec))
         if {data.mount for data in now} != {data.mount for data in then}:
             return f"a data mount of {name} would change"

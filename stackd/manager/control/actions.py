@@ -46,6 +46,7 @@ from stackd.manager.core.lookup import find_node, find_service
 from stackd.manager.core.planned_writes import ConditionalWriter, Write, write_as_planned
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.command_plans import effect_digest, plan_commands
+from stackd.manager.deploy.data_gate import DataGate
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.releases import ReleaseHandlers, plan_stack_rollback
 from stackd.manager.deploy.retries import retry_source
@@ -76,7 +77,9 @@ class ActionHandlers:
         sources: SourceControl,
         revisions: RevisionHandlers,
         tags: TagResolver,
+        gate: DataGate,
     ) -> None:
+        self._gate = gate
         self._writer = writer
         self._plans = plans
         self._tags = tags
@@ -109,12 +112,13 @@ class ActionHandlers:
                 return await self._plan_resumption(request.source, caller)
             case Action.ROLLBACK_REVISION:
                 whole = RollbackRevisionRequest(revision=request.revision, source=request.source)
-                preview = self._revisions.preview(whole)
+                preview = await self._revisions.freshly(partial(self._revisions.preview, whole))
                 rollback_to = plan_rollback(view, replace(whole, revision=preview.target.id))
                 return self._plan_rollback(preview, rollback_command(view, rollback_to), caller)
             case Action.ROLLBACK_STACK:
                 rollback = plan_stack_rollback(view, RollbackStackRequest(stack=request.stack, to=request.revision))
-                return self._plan_rollback(self._releases.preview(rollback), rollback.command, caller)
+                preview = await self._revisions.freshly(partial(self._releases.preview, rollback))
+                return self._plan_rollback(preview, rollback.command, caller)
             case Action.DRAIN | Action.ACTIVATE:
                 if caller.role is not UserRole.ADMIN:
                     raise Refused("api.access.denied", f"only an admin may {request.action} a node")
@@ -135,6 +139,7 @@ class ActionHandlers:
 
     async def _plan_commands(self, subject: Subject, commands: Sequence[Input]) -> _Planned:
         commands = await with_local_builds(self._writer.view, self._tags, commands)
+        await self._gate.check(*commands)
         writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, subject))
         plan = await self._plans.predict(lambda copy, abandoned: plan_commands(copy, commands, abandoned))
         plan = replace(plan, lines=(*plan.lines, *build_warnings(self._writer.view, commands)))

@@ -38,6 +38,7 @@ from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.apply import AcceptUploads, DeployHandlers, refuse_uploads
+from stackd.manager.deploy.data_gate import DataGate
 from stackd.manager.deploy.data_paths.inspector import PathInspector
 from stackd.manager.deploy.data_rollback import DataRollbackHandlers
 from stackd.manager.deploy.image_tags import TagResolver
@@ -108,18 +109,19 @@ class Control(DaemonHandlers):
         builds = builds or BuildProgress()
         view, execute = (lambda: writer.view), writer.execute
         show = partial(ContainedViews.of, writer)
-        objects = ObjectHandlers(show, execute, sealer)
+        gate = DataGate(writer, paths.look)
+        objects = ObjectHandlers(show, gate.execute, sealer)
         backups = VolumeBackups(view, execute, sealer, session_of)
         surveyor = TargetSurveyor(writer, backups)
-        status = StatusHandlers(identity, writer, sealer, sources, tags, backups, builds)
+        status = StatusHandlers(identity, writer, sealer, sources, tags, backups, builds, gate)
         execs = ExecHandlers(view, execute, session_of)
-        revisions = RevisionHandlers(writer, have_contents)
-        plans = PlanHandlers(writer, planner, off_loop)
+        revisions = RevisionHandlers(writer, have_contents, gate)
+        plans = PlanHandlers(writer, planner, off_loop, paths.look)
         self.handlers = handlers_of(
             self,
             status,
             objects,
-            ServiceHandlers(writer, tags),
+            ServiceHandlers(writer, tags, gate),
             StackHandlers(writer),
             LogHandlers(writer, session_of),
             StatsHandlers(writer, usage or UsageMonitor(writer, session_of)),
@@ -136,7 +138,7 @@ class Control(DaemonHandlers):
             HotfixHandlers(writer, planner, SourceDeployer(writer, sealer, replicate, tags, off_loop, paths)),
             RereadHandlers(writer, sources),
             plans,
-            ActionHandlers(writer, plans, planner, sources, revisions, tags),
+            ActionHandlers(writer, plans, planner, sources, revisions, tags, gate),
             DriftHandlers(writer, sealer, planner, off_loop),
             RebuildHandlers(writer, sealer, planner, off_loop, backups),
             CommitHandlers(writer, planner),
@@ -145,7 +147,7 @@ class Control(DaemonHandlers):
             BuilderHandlers(view, session_of, builds, sources.sources_in_grace),
             RegistryHandlers(view, execute, sealer),
             NotificationHandlers(view, execute, sealer, off_loop),
-            DockerApiHandlers(writer, identity.node_id, execute, objects, tags),
+            DockerApiHandlers(writer, identity.node_id, gate.execute, objects, tags),
             NetworkHandlers(view, session_of),
             NewHostHandlers(view, session_of),
             execs,

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import posixpath
+
 import msgspec
 
+from stackd.api.control.docker_api import DockerRequest
 from stackd.api.control.service import UpdateRequest
 from stackd.base.errors import Refused
 from stackd.spec.deploy import with_edited_keys
@@ -28,9 +31,7 @@ def changed_spec(spec: TaskSpec, request: UpdateRequest) -> TaskSpec:
 
 
 def changed_settings(settings: ServiceSettings, request: UpdateRequest) -> ServiceSettings:
-    """Return `settings` with the rolling update parallelism and order of a `service update` request. Raises Refused for an
-    invalid order.
-    """
+    """Return `settings` with the changes of a `service update` request. Raises Refused for an invalid order or path."""
     update = settings.update
     if request.parallelism is not None:
         update = msgspec.structs.replace(update, parallelism=request.parallelism)
@@ -40,4 +41,20 @@ def changed_settings(settings: ServiceSettings, request: UpdateRequest) -> Servi
         except ValueError:
             words = ", ".join(order.value for order in UpdateOrder)
             raise Refused("service.order.bad", f'invalid update order "{request.order}"', hint=f"use one of: {words}") from None
-    return with_edited_keys(settings, msgspec.structs.replace(settings, update=update))
+    settings = with_edited_keys(settings, msgspec.structs.replace(settings, update=update))
+    return with_disposable_paths(settings, request)
+
+
+def with_disposable_paths(settings: ServiceSettings, request: UpdateRequest | DockerRequest) -> ServiceSettings:
+    """Return `settings` with the paths of `--disposable-add`, and without those of `--disposable-rm`. Raises Refused."""
+    removed = set(map(_container_path, request.disposable_remove))
+    added = set(map(_container_path, request.disposable_add))
+    paths = added.union(path for path in settings.disposable_paths if path not in removed)
+    return msgspec.structs.replace(settings, disposable_paths=tuple(sorted(paths)))
+
+
+def _container_path(text: str) -> str:
+    if not text.startswith("/"):
+        hint = "write the path as the warning names it, such as /app/thumbnails"
+        raise Refused("spec.value.form", f'"{text}" is no absolute path in the container', hint=hint)
+    return posixpath.normpath(f"/{text.lstrip('/')}")

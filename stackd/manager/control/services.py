@@ -39,6 +39,7 @@ from stackd.manager.control.service_update import changed_settings, changed_spec
 from stackd.manager.core.lookup import find_node, find_service, known_service
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.data_gate import DataGate
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.later_data import service_rollback_warning
 from stackd.manager.views.releases.ending import deployments_of_commit, ending_of_deployments
@@ -72,7 +73,8 @@ def watch_pause_seconds(listing_seconds: float) -> float:
 class ServiceHandlers:
     """RPC handlers for services and tasks."""
 
-    def __init__(self, writer: Writer, tags: TagResolver) -> None:
+    def __init__(self, writer: Writer, tags: TagResolver, gate: DataGate) -> None:
+        self._gate = gate
         self._writer = writer
         self._tags = tags
 
@@ -262,7 +264,7 @@ class ServiceHandlers:
         """Submit a command that changes a service, preceded by any new spec that it refers to, and return the updated
         service.
         """
-        await self._writer.execute(*inputs)
+        await self._gate.execute(*inputs)
         return self._show.service(find_service(self._view, name))
 
     @handles(control.REMOVE_SERVICE)

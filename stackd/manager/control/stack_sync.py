@@ -9,11 +9,14 @@ from stackd.base.errors import StackdError, Unavailable
 from stackd.engine.state.model import Source
 from stackd.manager.control.handlers import SourceControl
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.data_gate import DataGate
 from stackd.manager.sources.deciding.drift_correction import repair_command
 from stackd.manager.views.sources.commits import Focus, commit_result, is_refusal, source_chain
 
 
-async def sync_stacks(writer: Writer, sources: SourceControl, source: Source, focus: Focus, *, repairs: bool) -> None:
+async def sync_stacks(
+    writer: Writer, gate: DataGate, sources: SourceControl, source: Source, focus: Focus, *, repairs: bool
+) -> None:
     """Poll a source, after those that it follows, and undo manual changes to the stacks of `focus` if `repairs`.
 
     Raises StackdError if the source can't be read. A refusal of the commit is left to its result, as it may be a neighbour's.
@@ -27,7 +30,7 @@ async def sync_stacks(writer: Writer, sources: SourceControl, source: Source, fo
         if isinstance(error, Unavailable) or not is_refusal(error.code):
             raise
     if repairs and (command := repair_command(writer.view, source.name, focus.stacks)) is not None:
-        await writer.execute(command)
+        await gate.execute(command)
 
 
 def check_not_refused(writer: Writer, source: Source, focus: Focus) -> None:

@@ -29,6 +29,7 @@ from stackd.manager.control.stack_sync import check_not_refused, sync_stacks
 from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.data_gate import DataGate
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.retries import retry_source
 from stackd.manager.ingress.dns_records import check_dns_provider
@@ -60,10 +61,12 @@ class StatusHandlers:
         tags: TagResolver,
         backups: VolumeBackups,
         builds: BuildProgress,
+        gate: DataGate,
     ) -> None:
         self._builds = builds
         self._identity = identity
         self._writer = writer
+        self._gate = gate
         self._sealer = sealer
         self._sources = sources
         self._tags = tags
@@ -136,7 +139,7 @@ class StatusHandlers:
             await self._writer.execute(*actions)
         source = self._view.sources.get(request.source)
         if source is not None and (focus := focus_of(self._view, source, (), caller.limit)).hides_others:
-            await sync_stacks(self._writer, self._sources, source, focus, repairs=not request.only_news)
+            await sync_stacks(self._writer, self._gate, self._sources, source, focus, repairs=not request.only_news)
             if not request.only_news:
                 await retry_source(self._writer, source.name, caller)
             check_not_refused(self._writer, source, focus)
@@ -161,7 +164,7 @@ class StatusHandlers:
         if actions := sync_actions(self._view, service.SyncRequest(source=source.name), caller.principal):
             await self._writer.execute(*actions)
         focus = focus_of(self._view, source, request.stacks, caller.limit)
-        await sync_stacks(self._writer, self._sources, source, focus, repairs=True)
+        await sync_stacks(self._writer, self._gate, self._sources, source, focus, repairs=True)
         await retry_source(self._writer, source.name, caller, only=focus.stacks)
         return Empty()
 

@@ -22,6 +22,7 @@ from stackd.engine.state.values.ready_checks import ReadyAnswer
 from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.ingress.traffic import TrafficReport
 from stackd.manager.cluster.handlers import ClusterHandlers
+from stackd.manager.dispatcher.fresh_look import FreshLook
 from stackd.manager.notify.sender import NotificationSender
 from stackd.manager.rehearsal.runner import RehearsalRunner
 from stackd.manager.volumes.auto_restore import AutoRestorer
@@ -79,7 +80,8 @@ class Server(AgeingWorld):
     def _wire_manager(self, writer, clock):
         others = super()._wire_manager(writer, clock)
         unused = dict.fromkeys(("consensus", "issuer", "unlock_keys", "cluster_key", "backups"))
-        cluster = ClusterHandlers(writer=writer, managers=SimpleNamespace(leader=self.cluster.nodes[0].id), **unused)
+        look = FreshLook(lambda: writer.view, self._manager.session)
+        cluster = ClusterHandlers(writer=writer, managers=SimpleNamespace(leader=self.cluster.nodes[0].id), look=look, **unused)
         self._handlers = {**self._handlers, UPDATE_NODE: cluster.update_node}
         backups = VolumeBackups(lambda: writer.view, writer.execute, self.cluster.key, self._manager.session)
         restorer = AutoRestorer(writer, backups)

@@ -27,6 +27,7 @@ from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.deploy.image_tags import TagResolver
+from stackd.manager.dispatcher.fresh_look import FreshLook
 from tests.explore import virtual_cli
 from tests.support.simulator.cluster import SimulatedCluster
 from tests.support.simulator.host import Container, FakeHost
@@ -111,7 +112,10 @@ class ProgramCluster:
             tags=tags,
         ).handlers
         unused = dict.fromkeys(("consensus", "issuer", "unlock_keys", "cluster_key", "backups"))
-        self._handlers |= handlers_of(ClusterHandlers(writer=writer, managers=SimpleNamespace(leader=node), **unused))
+        look = FreshLook(lambda: writer.view, self._manager.session)
+        self._handlers |= handlers_of(
+            ClusterHandlers(writer=writer, managers=SimpleNamespace(leader=node), look=look, **unused)
+        )
         return ()
 
     async def call(self, method, request):

@@ -40,6 +40,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.staging import deploy, prepare
 from stackd.manager.dispatcher.exec_streams import ExecStreams
+from stackd.manager.dispatcher.fresh_look import FreshLook
 from stackd.manager.dispatcher.local_images import LocalCopies, copies_of
 from stackd.manager.dispatcher.volume_streams import VolumeOperations
 from stackd.security.keys import KEY_BYTES, RootKey
@@ -246,6 +247,7 @@ class LiveManager:
         self.writer = Writer(store, self.consensus, self.clock, random.Random(7))
         self.writer.listen(self._work)
         self.tags = TagResolver(lambda: self.view, self._ask, self.writer.submit, self._find_copies)
+        self.look = FreshLook(lambda: self.view, self.logs.session)
         control = Control(
             identity=ManagerIdentity(node_id=NODE, version=__version__, data_dir="/var/lib/stackd", pid=42),
             writer=self.writer,

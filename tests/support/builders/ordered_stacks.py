@@ -55,7 +55,7 @@ class OrderedTeam(Team):
         self.polling = asyncio.create_task(controller.run())
         manager.sources.sync_now = controller.sync_now
         handlers = handlers_of(CommitHandlers(manager.writer, self.source.planner))
-        handlers |= handlers_of(PlanHandlers(manager.writer, self.source.planner, at_once))
+        handlers |= handlers_of(PlanHandlers(manager.writer, self.source.planner, at_once, manager.look))
         self.calls = RpcRouter({**manager.handlers, **handlers}, access=Authorizer(lambda: manager.view))
         await asyncio.sleep(90)
         return self

@@ -138,7 +138,7 @@ class DashboardServer:
 
     @handles(DIFF)
     async def diff(self, request, caller):
-        return await RevisionHandlers(self, None).diff(request, caller)
+        return await RevisionHandlers(self, None, None).diff(request, caller)
 
     @handles(BUILD_LOGS)
     async def find_build_logs(self, request, caller):
@@ -156,7 +156,7 @@ class DashboardServer:
 
     @handles(URLS)
     async def urls(self, request, caller):
-        return await ServiceHandlers(self, None).urls(request, caller)
+        return await ServiceHandlers(self, None, None).urls(request, caller)
 
     @handles(STATS_HISTORY)
     async def stats_history(self, request, caller):

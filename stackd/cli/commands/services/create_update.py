@@ -163,6 +163,10 @@ def _fill_from_environment(entries: Sequence[str], invocation: Invocation) -> li
 )
 @click.option("--env-add", multiple=True, metavar="KEY=VALUE", help="Set an environment variable (repeatable).")
 @click.option("--env-rm", multiple=True, metavar="KEY", help="Remove an environment variable (repeatable).")
+@click.option(
+    "--disposable-add", multiple=True, metavar="PATH", help="Let the files at a path in the container be lost (repeatable)."
+)
+@click.option("--disposable-rm", multiple=True, metavar="PATH", help="Remove a disposable path (repeatable).")
 @click.option("--update-parallelism", type=click.IntRange(min=0), help="Maximum number of tasks to update at once (0 for all).")
 @click.option(
     "--update-order",
@@ -197,6 +201,8 @@ def update(
     max_concurrent: int | None,
     env_add: tuple[str, ...],
     env_rm: tuple[str, ...],
+    disposable_add: tuple[str, ...],
+    disposable_rm: tuple[str, ...],
     update_parallelism: int | None,
     update_order: str | None,
     force: bool,
@@ -221,6 +227,8 @@ def update(
         force=force,
         override=override,
         as_written=no_resolve_image,
+        disposable_add=disposable_add,
+        disposable_remove=disposable_rm,
     )
     resolves = image is not None and not no_resolve_image
     if has_options(said) or any(value is not None for value in (args, replicas, max_concurrent)):
@@ -234,9 +242,7 @@ def update(
             return changed
 
         def change(daemon: Daemon) -> list[ServiceView]:
-            return [
-                _update_via_docker_api(daemon, name, edit, override=override, as_written=no_resolve_image, resolves=resolves)
-            ]
+            return [_update_via_docker_api(daemon, request, edit, resolves=resolves)]
 
         change_services(
             invocation, (name,), change, detach=detach, timeout=timeout, quiet=quiet, resolves_image=resolves, takes_builds=True
@@ -294,18 +300,14 @@ def _apply_extra_options(
 
 
 def _update_via_docker_api(
-    daemon: Daemon,
-    name: str,
-    edit: Callable[[dict[str, Any]], dict[str, Any]],
-    *,
-    override: bool,
-    as_written: bool,
-    resolves: bool,
+    daemon: Daemon, update: UpdateRequest, edit: Callable[[dict[str, Any]], dict[str, Any]], *, resolves: bool
 ) -> ServiceView:
     """Update a service as Docker clients do: read its spec in Docker's JSON format, pass it through `edit` and send it back.
     stackd-specific settings, which that format can't express, are preserved.
     """
-    current = _call_docker_api(daemon, DockerRequest(method="GET", path=("services", name), query={"insertDefaults": "true"}))
+    current = _call_docker_api(
+        daemon, DockerRequest(method="GET", path=("services", update.name), query={"insertDefaults": "true"})
+    )
     networks = {one["Id"]: one["Name"] for one in _call_docker_api(daemon, DockerRequest(method="GET", path=("networks",)))}
     for one in current["Spec"]["TaskTemplate"].get("Networks", ()):
         one["Target"] = networks.get(one["Target"], one["Target"])
@@ -313,7 +315,15 @@ def _update_via_docker_api(
     version = {"version": str(current["Version"]["Index"])}
     path = ("services", current["ID"], "update")
     request = DockerRequest(
-        method="POST", path=path, query=version, body=body, override=override, as_written=as_written, resolves_again=resolves
+        method="POST",
+        path=path,
+        query=version,
+        body=body,
+        override=update.override,
+        as_written=update.as_written,
+        resolves_again=resolves,
+        disposable_add=update.disposable_add,
+        disposable_remove=update.disposable_remove,
     )
     _call_docker_api(daemon, request)
     return daemon.call(SERVICES, ListRequest(service=current["ID"])).items[0]

@@ -14,6 +14,9 @@ from stackd.base.time import DAY, Duration, Instant
 KEEP_TIME = Duration(7 * DAY)
 """Time for which a node keeps an ended container that has such files."""
 
+NAMES_DATABASES_LEVEL = 14
+"""The feature level from which the cluster stores the names of databases, and whether a container has other files."""
+
 
 class DataFolder(Record):
     """A folder of a container that seems to hold data. Of its files' names, only a database's leaves the node."""

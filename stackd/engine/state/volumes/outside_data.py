@@ -6,6 +6,7 @@ has one for them, and otherwise only if it runs the same image. So that task mus
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Container, Iterable
 from typing import NamedTuple
 
@@ -22,6 +23,8 @@ from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, holds_datab
 
 NEW_FOLDER = "/srv/data"
 """The place that hints propose for data that lies among the program's files."""
+
+_DATABASE_FOLDERS = frozenset({"data", "database", "db", "sqlite"})
 
 _STORAGE = LASTING_VOLUMES | {MountKind.DATA_FOLDER}
 
@@ -40,6 +43,7 @@ def mount_for(folder: DataFolder, spec: TaskSpec, earlier_targets: Container[str
     """Return the mount of `spec` that keeps a folder's data. `earlier_targets` are the mounts of the task that wrote the data.
 
     A volume over the program's own folder would hide later releases, so a database there goes to a volume that is new.
+    It must be meant for the database: the program wouldn't look for it in one that was added for exports.
     """
     mounts = [mount for mount in spec.container.mounts if writes_to(mount, _STORAGE)]
     if covering := [mount for mount in mounts if is_in_any(folder.path, [mount.target])]:
@@ -50,15 +54,8 @@ def mount_for(folder: DataFolder, spec: TaskSpec, earlier_targets: Container[str
     for mount in added:
         if mount.target == NEW_FOLDER or holds_database(spec.container, mount.target):
             return mount
-    return added[0] if len(added) == 1 else None
-
-
-def ways_to_keep(folder: DataFolder) -> tuple[str, str]:
-    """Return the choices for a running task's database or uploads."""
-    keep = f"mount a named volume at {folder.path}, and stackd copies the files into it"
-    if folder.has_program and not folder.has_uploads:
-        keep = f"mount a named volume at {NEW_FOLDER} and keep the database there, and stackd copies it into the volume"
-    return keep, f"if the files may be lost, set `x-stackd: {{volumes: {{disposable: [{folder.path}]}}}}`"
+    named_for_data = [mount for mount in added if posixpath.basename(mount.target) in _DATABASE_FOLDERS]
+    return named_for_data[0] if len(named_for_data) == 1 else None
 
 
 def containers_with_data(view: View, service: Service) -> list[ContainerData]:

@@ -38,6 +38,7 @@ from stackd.manager.deploy.data_paths.redirects import DataRisk, Redirect, assum
 from stackd.manager.deploy.data_paths.replicas import ReplicaChange, image_of
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.manager.dispatcher.fresh_look import FreshLook
 from stackd.manager.dispatcher.queries import QUERY_TIMEOUT_SECONDS
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.spec.builds.recipe import is_built_name
@@ -73,6 +74,8 @@ class PathInspector:
     def __init__(self, view: Callable[[], View], session_of: SessionLookup) -> None:
         self._view = view
         self._session_of = session_of
+        self.look = FreshLook(view, session_of)
+        """It precedes `find_losses`, which knows only the anonymous volumes that are kept already."""
 
     async def find_losses(self, changes: Iterable[ReplicaChange], inspection: Inspection) -> tuple[OrphanedVolume, ...]:
         by_node: defaultdict[NodeId, list[ReplicaChange]] = defaultdict(list)

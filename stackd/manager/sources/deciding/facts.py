@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from stackd.base.errors import Problem
 from stackd.engine.admit.inputs import DeployCommit, Rejected
+from stackd.engine.state.model import Task
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import SecretSealer
@@ -64,6 +65,7 @@ class Facts:
     cluster_losses: tuple[str, ...] | None = None
     is_admitted: bool | None = None
     data_hold: DataHold = NO_DATA_HOLD
+    has_looked: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +102,13 @@ class DraftStacks:
 
 
 @dataclass(frozen=True, slots=True)
+class LookAtTasks:
+    """Asks for `has_looked`. What the nodes find in the tasks' containers is then in the cluster's state."""
+
+    tasks: tuple[Task, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class FindPathLosses:
     """Asks for `path_losses`: the data that these replicas would no longer find at its path."""
 
@@ -112,6 +121,13 @@ class StartOver:
     """Asks to store `data_hold`, and to forget the answers that have counted on its stacks."""
 
     data_hold: DataHold
+
+
+@dataclass(frozen=True, slots=True)
+class Skip:
+    """Asks to add stacks to `refused`, and to forget the answers that have counted on them."""
+
+    problems: Mapping[str, Problem]
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,8 +159,10 @@ Question = (
     | FindProvenance
     | FindRefused
     | DraftStacks
+    | LookAtTasks
     | FindPathLosses
     | StartOver
+    | Skip
     | FindConcerned
     | FindClusterLosses
     | TryAdmission

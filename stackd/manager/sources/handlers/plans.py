@@ -29,6 +29,7 @@ from stackd.manager.core.interfaces import OffLoop
 from stackd.manager.core.lookup import find_node
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.plan_failures import loss_report, node_loss
+from stackd.manager.dispatcher.fresh_look import FreshLook
 from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.sources.plans.text import outline
 
@@ -38,7 +39,8 @@ T = TypeVar("T")
 class PlanHandlers:
     """RPC handlers that predict the effect of a commit or a lost node."""
 
-    def __init__(self, writer: Writer, planner: SourcePlanner, off_loop: OffLoop) -> None:
+    def __init__(self, writer: Writer, planner: SourcePlanner, off_loop: OffLoop, look: FreshLook) -> None:
+        self._look = look
         self._writer = writer
         self._planner = planner
         self._off_loop = off_loop
@@ -74,6 +76,8 @@ class PlanHandlers:
     @handles(PLAN_NODE_LOSS)
     async def plan_node_loss(self, request: PlanNodeLossRequest, caller: Caller) -> NodeLossView:
         node = find_node(self._writer.view, request.node)
+        if request.drain:
+            await self._look.at(self._writer.view.tasks_of_node(node.id))
         return await self.predict(lambda copy, abandoned: node_loss(copy, node.id, abandoned, drain=request.drain))
 
     @handles(PLAN_ANY_LOSS)

@@ -12,7 +12,6 @@ from stackd.engine.state.view import View
 from stackd.manager.views.hazards.backup_folders import find_unnamed_folders
 from stackd.manager.views.hazards.databases import find_second_servers
 from stackd.manager.views.hazards.definitions import Definition, running_definition
-from stackd.manager.views.hazards.dropped_files import find_dropped_files
 from stackd.manager.views.hazards.folders import folder_hazards
 from stackd.manager.views.hazards.later_images import find_outdated_images
 from stackd.manager.views.hazards.open_ports import open_port_hazards
@@ -23,7 +22,6 @@ Finder = Callable[[View, Definition], Iterable[Hazard]]
 """A pure function of the present state and one version of a stack."""
 
 FINDERS: tuple[Finder, ...] = (
-    find_dropped_files,
     open_port_hazards,
     find_second_servers,
     folder_hazards,

@@ -17,7 +17,8 @@ from stackd.engine.slots.slots import is_live
 from stackd.engine.state.values.layers import KEEP_TIME, DataFolder, LayerReport, is_in_any
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.layers import mounted_paths, wanted_folders
-from stackd.engine.state.volumes.outside_data import NEW_FOLDER, ways_to_keep
+from stackd.engine.state.volumes.outside_data import NEW_FOLDER
+from stackd.manager.views.hazards.data_choices import ways_to_keep
 
 MAX_NAMES_SHOWN = 10
 
@@ -70,11 +71,12 @@ def _problem(view: View, copies: Sequence[_Copy], *, is_mounted: bool) -> Proble
     else:
         what = f"{layer.service} keeps {content} in {folder.path}, outside its volumes"
         why = f"a release or restart starts without that data, and keeps the old container for {KEEP_TIME // DAY} days"
-    if view.service_named(layer.service) is None:
+    service = view.service_named(layer.service)
+    if service is None:
         downloads = [f"stackd cp {_source(copy)} {copy.layer.name}" for copy in copies[:MAX_NAMES_SHOWN]]
         hint = f"the service is gone; to download the data, an admin runs `{' && '.join(downloads)}`"
     elif is_passed_on:
-        hint = "; or ".join(ways_to_keep(folder))
+        hint = "; or ".join(ways_to_keep(service, folder, service.settings.disposable_paths))
     else:
         hint = _rescue_steps(copies, is_mounted=is_mounted)
     return ProblemView(

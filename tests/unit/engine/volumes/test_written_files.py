@@ -10,17 +10,12 @@ from stackd.engine.state.values.data_identity import DataMount
 from stackd.engine.state.values.layers import DataFolder
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.manager.deploy.plan_failures import node_loss
-from stackd.manager.views.hazards.definitions import DefinedService, Definition
-from stackd.manager.views.hazards.dropped_files import find_dropped_files
-from stackd.spec.builds.recipe import unbuilt_name
-from stackd.spec.stack import Mount, MountType, ServiceSettings, UpdateConfig, UpdateOrder
-from stackd.spec.stack.image_pin import ImagePin, with_pin
+from stackd.spec.stack import ServiceSettings, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import a_spec
 from tests.unit.engine.volumes.task_data_support import DataCluster
 
 START_FIRST = ServiceSettings(replicas=1, update=UpdateConfig(order=UpdateOrder.START_FIRST))
 UPLOADS = DataFolder(path="/app/uploads", has_uploads=True)
-BESIDE_CODE = DataFolder(path="/app", has_database=True, has_program=True)
 
 
 def a_cluster(settings=START_FIRST):
@@ -87,35 +82,6 @@ def test_only_a_written_volume_waits_for_its_node(write, disposable, waits):
     write(cluster, *cluster.live("shop_web"))
     cluster.lose_home()
     assert bool(cluster.nodes_in_use()) is not waits
-
-
-def with_volume(spec, target):
-    mounts = (Mount(type=MountType.VOLUME, source="shop_data", target=target),)
-    return replace(spec, container=replace(spec.container, mounts=mounts))
-
-
-@pytest.mark.parametrize(
-    ("folder", "spec", "disposable", "is_held"),
-    [
-        (UPLOADS, a_spec("v2"), (), True),
-        (UPLOADS, replace(a_spec("v1"), force=1), (), False),
-        (UPLOADS, with_pin(a_spec("v1"), ImagePin(digest="sha256:" + "1" * 64)), (), False),
-        (UPLOADS, a_spec(unbuilt_name("shop", "1" * 64)), (), False),
-        (UPLOADS, a_spec("v2"), ("/app/uploads",), False),
-        (UPLOADS, with_volume(a_spec("v2"), "/app/uploads"), (), False),
-        (UPLOADS, with_volume(a_spec("v2"), "/other"), (), True),
-        (BESIDE_CODE, a_spec("v2"), (), True),
-        (BESIDE_CODE, a_spec("v2"), ("/app/shop.db",), False),
-        (BESIDE_CODE, with_volume(a_spec("v2"), "/srv/data"), (), False),
-        (BESIDE_CODE, with_volume(a_spec("v2"), "/app/logs"), (), True),
-    ],
-)
-def test_release_is_a_hazard_only_if_the_files_have_no_place(folder, spec, disposable, is_held):
-    cluster = a_cluster()
-    report(cluster, *cluster.live("shop_web"), outside_data=(folder,))
-    wanted = DefinedService("web", spec, replace(START_FIRST, disposable_paths=disposable))
-    hazards = list(find_dropped_files(cluster.view, Definition("shop", "", (wanted,))))
-    assert [hazard.code for hazard in hazards] == ["volume.files_dropped"] * is_held
 
 
 def test_drain_names_the_files_that_it_leaves_in_the_container():

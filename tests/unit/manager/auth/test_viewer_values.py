@@ -132,7 +132,7 @@ def test_a_limited_user_sees_what_a_commit_does_to_their_own_stacks() -> None:
     async def story(manager) -> None:
         source = await PlannedSource(manager).add()
         await source.push({"shop.yaml": SHOP, "blog.yaml": app(), ".env": "AUTH=Wm39xk1"})
-        handlers = PlanHandlers(manager.writer, source.planner, at_once)
+        handlers = PlanHandlers(manager.writer, source.planner, at_once, manager.look)
         viewer = replace(ANN, role=UserRole.VIEWER, limit=StackLimit(stacks=("shop",)))
 
         async def plan(files):

@@ -123,7 +123,7 @@ def test_rollback_changes_nothing_if_the_git_files_that_the_old_version_mounts_a
         await repository.push("aaaa1111", shop="v1")
         await repository.push("bbbb2222", shop="v2")
         with pytest.raises(Unavailable):
-            await RevisionHandlers(manager.writer, gone).roll_back(RollbackRevisionRequest(), ANN)
+            await RevisionHandlers(manager.writer, gone, None).roll_back(RollbackRevisionRequest(), ANN)
         assert repository.images() == {"shop_web": "v2"}
 
     play(story)

@@ -18,7 +18,7 @@ from stackd.engine.admit.references import find_object
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.dirty import JOB_MODES, Dirty
 from stackd.engine.state.draft import Draft
-from stackd.engine.state.model import Network, SpecRow
+from stackd.engine.state.model import Network, Service, SpecRow
 from stackd.engine.state.values import Principal
 from stackd.spec.stack import ExternalKind, FileRef, TaskSpec
 from stackd.spec.stack.digest import spec_digest
@@ -56,14 +56,10 @@ def update_content_users(
     principal: Principal,
     but: Container[str] = (),
 ) -> None:
-    """Update all services that use the `renewed` configs and secrets to the current content, except in the stacks in `but`.
-
-    A job that a new spec would run again is skipped until its next deployment.
-    """
+    """Update all services that use the `renewed` configs and secrets to the current content, except in the stacks in `but`."""
     contents = {(kind, name): _digest_of(draft, kind, name) for kind, name in renewed}
     for service in list(draft.services.values()) if contents else ():
-        would_run = service.settings.mode in JOB_MODES and not service.is_triggered
-        if service.removing or would_run or service.one_off is not None or service.stack in but:
+        if not follows_contents(service) or service.stack in but:
             continue
         if (version := service.next) is not None:
             later = msgspec.structs.replace(version, spec=_renewed_spec(draft, version.spec, contents))
@@ -75,12 +71,18 @@ def update_content_users(
             change_service(draft, dirty, service, digest, service.settings, principal=principal)
 
 
+def follows_contents(service: Service) -> bool:
+    """Return True if new content updates a service. A job that a new spec would run again waits for its next deployment."""
+    would_run = service.settings.mode in JOB_MODES and not service.is_triggered
+    return not (service.removing or would_run or service.one_off is not None)
+
+
 def _renewed_spec(draft: Draft, digest: SpecDigest, contents: Mapping[tuple[ExternalKind, str], BlobDigest]) -> SpecDigest:
     """Return the digest of a copy of a task spec that uses the given config and secret contents, and store the copy if it is
     new.
     """
     spec = existing_spec(draft, digest)
-    changed = _with_contents(spec, contents)
+    changed = with_new_contents(spec, contents)
     if changed is spec:
         return digest
     digest = spec_digest(changed)
@@ -96,7 +98,7 @@ def _digest_of(draft: Draft, kind: ExternalKind, name: str) -> BlobDigest:
     return found.digest
 
 
-def _with_contents(spec: TaskSpec, contents: Mapping[tuple[ExternalKind, str], BlobDigest]) -> TaskSpec:
+def with_new_contents(spec: TaskSpec, contents: Mapping[tuple[ExternalKind, str], BlobDigest]) -> TaskSpec:
     """Return the spec with the given config and secret contents, or the same object if nothing changes."""
     container = spec.container
     configs = _renewed(container.configs, ExternalKind.CONFIG, contents)

@@ -40,7 +40,7 @@ def with_hotfix(story, builder="host1"):
         project.progress = BuildProgress()
         own = handlers_of(
             HotfixHandlers(manager.writer, source.planner, source.deployer()),
-            PlanHandlers(manager.writer, source.planner, at_once),
+            PlanHandlers(manager.writer, source.planner, at_once, manager.look),
             BuilderHandlers(lambda: project.view, None, project.progress),
         )
         project.calls = RpcRouter({**project.handlers, **own}, access=Authorizer(lambda: project.view))

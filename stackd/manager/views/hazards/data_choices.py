@@ -1,0 +1,94 @@
+"""The two answers to the question about data in a container: a volume, or `disposable`. Each can be pasted. Pure."""
+
+from __future__ import annotations
+
+import json
+import posixpath
+import re
+import shlex
+from collections.abc import Iterable
+
+from stackd.engine.state.model import Service
+from stackd.engine.state.values.layers import DataFolder
+from stackd.engine.state.volumes.outside_data import NEW_FOLDER
+
+
+def ways_to_keep(
+    service: Service, folder: DataFolder, disposable: Iterable[str] = (), *, is_separate: bool = False
+) -> tuple[str, str]:
+    """Return the answers as lines of a stack file. `disposable` are the paths that the file lists already.
+
+    With `is_separate`, the volume must be deployed before the change that has raised the question.
+    """
+    key = service.name.removeprefix(f"{service.stack}_")
+    target = _volume_target(folder)
+    volume = _volume_name(key, target)
+    mount = f"`volumes: [{_in_yaml(f'{volume}:{target}')}]` to {key} and `volumes: {{{volume}: {{}}}}` to the file"
+    keep = f"to keep the data, add {mount}{_program_change(folder)}, and stackd copies it into the volume"
+    if is_separate:
+        keep += "; deploy that first, and this change once it runs"
+    paths = ", ".join(map(_in_yaml, (*disposable, *_disposable_paths(folder))))
+    return keep, f"if it may be lost, set `x-stackd: {{volumes: {{disposable: [{paths}]}}}}`"
+
+
+def commands_to_keep(service: Service, folder: DataFolder, *, is_from_source: bool) -> tuple[str, str]:
+    """Return the answers as commands, which precede the one that has raised the question."""
+    update = f"stackd service update {service.name}"
+    if is_from_source:
+        update += " --override"
+    target = _volume_target(folder)
+    field = f"target={target}"
+    if "," in field or '"' in field:  # the option is a line of CSV
+        field = '"' + field.replace('"', '""') + '"'
+    mount = shlex.quote(f"type=volume,source={_volume_name(service.name, target)},{field}")
+    keep = f"to keep the data, first run `{update} --mount-add {mount}`"
+    if change := _program_change(folder):
+        keep += f"{change} in the same command"
+    options = " ".join(f"--disposable-add {shlex.quote(path)}" for path in _disposable_paths(folder))
+    return f"{keep}, and stackd copies it into the volume", f"if it may be lost, first run `{update} {options}`"
+
+
+def describe_data(folder: DataFolder) -> str:
+    """Name a folder's data, as the object of "keeps"."""
+    if not folder.has_database:
+        return f"uploads in {folder.path}"
+    database = f"a database in {folder.database or folder.path}"
+    if folder.other_databases:
+        database = f"databases in {', '.join(folder.databases)}"
+    if folder.has_uploads:
+        return f"{database} and uploads in {folder.path}"
+    return database
+
+
+def _disposable_paths(folder: DataFolder) -> tuple[str, ...]:
+    """Return the narrowest paths that cover a folder's data. A wider one would also give up what is written there later."""
+    if folder.database and not folder.has_uploads:
+        return folder.databases
+    return (folder.path,)
+
+
+def _is_beside_code(folder: DataFolder) -> bool:
+    return folder.has_program and not folder.has_uploads
+
+
+def _volume_target(folder: DataFolder) -> str:
+    return NEW_FOLDER if _is_beside_code(folder) else folder.path
+
+
+def _volume_name(service: str, target: str) -> str:
+    return "-".join((service, *re.findall("[A-Za-z0-9]+", target)))
+
+
+def _program_change(folder: DataFolder) -> str:
+    if not _is_beside_code(folder):
+        return ""
+    if folder.other_databases or folder.database in ("", folder.path):
+        return f", make the program keep its data in {NEW_FOLDER}"
+    return f", make the program open {NEW_FOLDER}/{posixpath.basename(folder.database)}"
+
+
+def _in_yaml(text: str) -> str:
+    """Return a string as an item of a flow sequence in a stack file."""
+    if re.fullmatch(r"[\w./:-]+", text):
+        return text
+    return json.dumps(text.replace("$", "$$"), ensure_ascii=False)
