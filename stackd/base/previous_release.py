@@ -5,25 +5,8 @@ No current code may decide anything by these flags and fields, which `tests/unit
 
 from __future__ import annotations
 
-NODE_FEATURES = (
-    "specs-level-6",
-    "specs-level-7",
-    "specs-level-8",
-    "specs-level-9",
-    "specs-level-10",
-    "specs-level-11",
-    "runs-commands",
-    "opens-tasks",
-    "names-on-mixed-networks",
-    "data-paths",
-    "probes-hosts",
-    "side-files",
-    "removes-volumes",
-    "route-rules",
-    "backup:exempt",
-    "backup:held-stacks",
-)
-"""The flags that every node reports. A 1.6 leader would take a node without them for an older one."""
+NODE_FEATURES = ("specs-level-13",)
+"""The flags that every node reports. A 2.0 leader would take a node without them for an older one."""
 
 SENT_FIELDS = {
     "stackd.api.agent.logs:LogChunk": ("end",),

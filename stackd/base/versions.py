@@ -15,7 +15,7 @@ import re
 
 from stackd import __version__
 
-PREVIOUS_RELEASE = "1.6"
+PREVIOUS_RELEASE = "2.0"
 """The oldest release that this one works with. Its feature level is `OLDEST_LEVEL`."""
 
 _RELEASE = re.compile(r"(\d{1,9})\.(\d{1,9})")

@@ -49,7 +49,7 @@ def record(commit: str, parent: Path) -> Path:
         )
     with cluster_of(1, started=False) as cluster:
         node = cluster[0]
-        node.program = (str(release.python), "-c", SMALL_LOG)
+        node.program = (str(release.python), "-I", "-c", SMALL_LOG)  # without -I, it would import the checkout
         node.start_soon()
         node.wait_started()
         node.program = release.program

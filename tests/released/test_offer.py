@@ -23,38 +23,7 @@ from tests.released.releases import PREVIOUS_RELEASE, RECORDED
 
 pytestmark = pytest.mark.quick
 
-BREAKS = {
-    "The hidden `release` aliases are gone.": ("*stackd release*", "*stackd volume release*"),
-    "`defaults` takes any version, and does nothing.": ("key x-stackd.defaults may say *",),
-    "Files have one reading, so the stack's `.env` always wins.": ("error code spec.variable.shadowed",),
-    "The list of a line's corrections now names all filled fields.": (
-        "spec.ServiceSpec.corrections*",
-        "spec.ServiceSpec, field 6",
-    ),
-    "Every file gets the safe defaults, most of which depend on the service.": (
-        "key *.deploy.*_config.order, by default",
-        "key *.deploy.update_config.failure_action, by default",
-        *(
-            f"key *x-stackd.{key}, by default"
-            for key in ("executor", "fence", "max_restart_delay", "on_failure", "stops_before")
-        ),
-        *(f"key *x-stackd.update.{key}, by default" for key in ("finish_time", "max_crashes", "switch_at_once", "unless_*")),
-    ),
-    "One version check replaces the refusals for single features of older nodes.": (
-        "error code exec.node",
-        "error code schedule.executor_outdated",
-        "error code schedule.files",
-    ),
-    "The conversion suspends dormant sources.": ("error code source.elsewhere",),
-    "Only clients before 1.6 asked for log lines singly.": (
-        "call /stackd.v1.Control/Logs",
-        "call /stackd.v1.Control/SearchLogs",
-    ),
-    "Unless a user chooses, only services with data keep their image when its tag moves.": (
-        "key *x-stackd.pin_image, by default",
-        "stackd * --resolve-image, by default",
-    ),
-}
+BREAKS: dict[str, tuple[str, ...]] = {}
 """Each deliberate break, with patterns for the names of the facts that it changes. Empty this when a release is recorded."""
 
 

@@ -1,4 +1,4 @@
-"""A real 1.5 daemon and command line meet this version: the node keeps its tasks, and is told nothing until it is upgraded."""
+"""A real 1.6 daemon and command line meet this version: the node keeps its tasks, and is told nothing until it is upgraded."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from tests.support.hosts.node import STACKD
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(450), pytest.mark.needs("root", "net", "git", "haproxy")]
 
-RELEASE_1_5 = "af5cf01"
-RULE = f"but stackd {__version__} works only with 1.6 or later"
+RELEASE_1_6 = "5c74b7c"
+RULE = f"but stackd {__version__} works only with 2.0 or later"
 
 LEASE_AND_GRACE_SECONDS = 25
 """Longer than a fenced task's lease, and than the silence after which a node is down."""
@@ -96,7 +96,7 @@ def assert_commands_are_checked(manager, worker, older, previous, directory):
     other = write_stack(directory, "other", {"app": a_service(directory / "other", "app")})
     refused = run_as(older.program, manager, "apply", "-f", other)
     assert refused.code != 0
-    assert f"this command runs a stackd before 1.6, {RULE}" in " ".join(refused.err.split())
+    assert f"this command runs a stackd before 2.0, {RULE}" in " ".join(refused.err.split())
     assert "other_app" not in manager.services()
     accepted = run_as(previous.program, manager, "apply", "-f", other)
     assert accepted.code == 0, accepted.err
@@ -104,26 +104,26 @@ def assert_commands_are_checked(manager, worker, older, previous, directory):
 
     refused = run_as(STACKD, worker, "cluster", "leave")
     assert refused.code != 0
-    assert f"runs stackd 1.5.0, {RULE}" in " ".join(refused.err.split())
-    assert "1.5.0" in run_as(STACKD, worker, "version", "--daemon").out
+    assert f"runs stackd 1.6.0, {RULE}" in " ".join(refused.err.split())
+    assert "1.6.0" in run_as(STACKD, worker, "version", "--daemon").out
 
 
 def assert_node_is_explained(manager, worker, directory):
     (problem,) = (problem for problem in manager.status().problems if problem.subject == worker.name)
-    assert problem.why == f"it runs stackd 1.5.0, {RULE}"
-    assert f"upgrade {worker.name} to stackd 1.6 first" in problem.next
-    assert "1.5.0" in run(manager, "node", "ls", "-o", "wide")
+    assert problem.why == f"it runs stackd 1.6.0, {RULE}"
+    assert f"upgrade {worker.name} to stackd 2.0 first" in problem.next
+    assert "1.6.0" in run(manager, "node", "ls", "-o", "wide")
 
     tied = a_service(directory / "tied", "app")
     tied["deploy"]["placement"] = {"constraints": [f"node.hostname == {worker.name}"]}
     run(manager, "apply", "--detach", "-f", write_stack(directory, "tied", {"app": tied}))
     manager.eventually(
-        lambda: "runs stackd 1.5.0" in " ".join(manager.cli("why", "tied_app").out.split()), "why names the version"
+        lambda: "runs stackd 1.6.0" in " ".join(manager.cli("why", "tied_app").out.split()), "why names the version"
     )
 
 
 def test_a_node_before_the_previous_release_keeps_its_tasks_and_gets_nothing_until_it_is_upgraded(release, tmp_path):
-    older = Release(RELEASE_1_5)
+    older = Release(RELEASE_1_6)
     with cluster_of(2, started=False) as cluster:
         manager, worker = cluster.nodes
         manager.program = release.program

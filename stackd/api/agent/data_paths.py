@@ -5,13 +5,9 @@ from __future__ import annotations
 from stackd.api.agent.query import QueryRequest, QueryResponse
 from stackd.base.ids import NodeId
 from stackd.base.records import Record
-from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.values import PushedImage
 from stackd.images.model import ImageSettings
 from stackd.spec.stack import ContainerSpec, Mount
-
-MERGES_FILES_FEATURE = SPEC_FEATURES[13]
-"""Feature flag of the nodes that bring each commit's files into a writable directory from git. 1.6 fills it only once."""
 
 IMAGE_SECONDS = 20.0
 """Time that a node may take to get an image. The whole call of `stackd sync` or `stackd apply` has a minute."""

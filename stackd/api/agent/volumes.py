@@ -7,15 +7,11 @@ from stackd.backup.snapshots import Snapshot
 from stackd.base.ids import ServiceId
 from stackd.base.records import Record
 from stackd.base.time import Duration
-from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.values.data_identity import DataIdentity
 from stackd.spec.stack import Keep, Mount
 
 BACKUP_FEATURE = "backup:restic"
 """Feature flag by which a node tells managers that restic is installed, and that its agent can back up and restore volumes."""
-
-BACKS_UP_TOGETHER_FEATURE = SPEC_FEATURES[13]
-"""Feature flag of the nodes that know `BackUpTogether`."""
 
 
 class OpenRepository(Record, tag="open-repository"):

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from stackd.base.levels import OLDEST_LEVEL
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.routes.clear_routes import routes_in_clear
 from stackd.engine.state.sources.cluster_file_entries import managing_source
 from stackd.engine.state.values import PrincipalKind
 from stackd.engine.state.view import View
@@ -15,6 +16,7 @@ from stackd.engine.state.volumes.restore_history import update_data_history
 from stackd.engine.upgrade.conversion import Conversion, is_below, storing
 
 _TAGGED_BACKUPS_LEVEL = 7
+_HTTPS_ONLY_LEVEL = 13
 
 
 def store_declared_commit(view: View) -> Iterator[Conversion]:
@@ -64,4 +66,7 @@ def _raise_level(draft: Draft) -> None:
     if is_below(draft, _TAGGED_BACKUPS_LEVEL):
         update_data_history(draft, tagged_since=draft.now)
     assert draft.cluster is not None
-    draft.put(replace(draft.cluster, feature_level=OLDEST_LEVEL))
+    raised = replace(draft.cluster, feature_level=OLDEST_LEVEL)
+    if is_below(draft, _HTTPS_ONLY_LEVEL):
+        raised = replace(raised, clear_routes=routes_in_clear(draft))
+    draft.put(raised)

@@ -8,7 +8,6 @@ from functools import partial
 from msgspec.structs import replace
 
 from stackd.base.ids import SpecDigest
-from stackd.base.levels import OLDEST_LEVEL
 from stackd.base.time import Instant
 from stackd.engine.admit.commands.services.updates import keep_force
 from stackd.engine.slots.slots import node_matches
@@ -25,6 +24,8 @@ from stackd.engine.upgrade.conversion import Conversion, is_below, storing
 from stackd.spec.names import scoped
 from stackd.spec.stack import CONTAINER, DOCKER, PROCESS
 
+_STORED_EXECUTORS_LEVEL = 12
+
 
 def convert_services(view: View) -> Iterator[Conversion]:
     """Store each service's default executor and undone builds where they are only implied, and its flags for 1.6."""
@@ -34,7 +35,7 @@ def convert_services(view: View) -> Iterator[Conversion]:
 
 def _convert_service(service: Service, draft: Draft) -> None:
     service = with_previous_release_flags(service)
-    if not service.default_executor and is_below(draft, OLDEST_LEVEL):
+    if not service.default_executor and is_below(draft, _STORED_EXECUTORS_LEVEL):
         service = replace(service, default_executor=_observed_executor(draft, service))
     if service.undone_builds is None and (undone := local_image_ids(draft, _later_specs(draft, service))):
         service = with_undone_builds(service, undone)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from stackd.base.ids import Entropy
 from stackd.base.levels import OLDEST_LEVEL
@@ -13,10 +13,15 @@ from stackd.engine.state.faults import FAULT, describe_fault
 from stackd.engine.state.store import Tables
 from stackd.engine.state.view import View
 from stackd.engine.step import Decision
-from stackd.engine.upgrade import cluster, releases, revisions, services, sources, volumes
+from stackd.engine.upgrade import cluster, releases, revisions, services, sources, stacks, volumes
 from stackd.engine.upgrade.conversion import Conversion, is_below
 
-_STAGES: tuple[Callable[[View], Iterable[Conversion]], ...] = (
+_Stage = Callable[[View], Iterable[Conversion]]
+
+_CONVERTED_LEVEL = 13
+"""A cluster has reached this level only under a leader that had run the `_EARLY_STAGES`."""
+
+_EARLY_STAGES: tuple[_Stage, ...] = (
     volumes.expand_slot_templates,
     volumes.track_existing_volumes,
     volumes.record_writers_of_stopped_services,
@@ -33,6 +38,10 @@ _STAGES: tuple[Callable[[View], Iterable[Conversion]], ...] = (
     sources.convert_source_statuses,
     cluster.store_declared_commit,
     cluster.settle_rebalancing,
+)
+
+_STAGES: tuple[_Stage, ...] = (
+    stacks.rename_default_image_pins,
     # Last, because the stages above depend on the stored level.
     cluster.raise_to_oldest_level,
 )
@@ -46,7 +55,8 @@ def conversion_slices(state: Tables, now: Instant, entropy: Entropy) -> Iterator
     """
     if not is_below(state, OLDEST_LEVEL + 1):
         return
-    queue = _ConversionQueue()
+    early_stages = _EARLY_STAGES if is_below(state, _CONVERTED_LEVEL) else ()
+    queue = _ConversionQueue((*early_stages, *_STAGES))
     while not queue.is_done:
         with drafting(state, max(state.now, now), entropy) as draft:
             faults = queue.fill(draft)
@@ -58,8 +68,8 @@ def conversion_slices(state: Tables, now: Instant, entropy: Entropy) -> Iterator
 class _ConversionQueue:
     """The conversions that have yet to run. Each stage is planned once, when all earlier ones have run."""
 
-    def __init__(self) -> None:
-        self._stages = list(reversed(_STAGES))
+    def __init__(self, stages: Sequence[_Stage]) -> None:
+        self._stages = list(reversed(stages))
         self._stage_name = ""
         self._planned: list[Conversion] = []
 

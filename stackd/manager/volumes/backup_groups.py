@@ -5,22 +5,18 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Mapping
 
-from stackd.api.agent.volumes import BACKS_UP_TOGETHER_FEATURE
 from stackd.engine.state.status import Volume
-from stackd.engine.state.view import View
 
 
-def backup_groups(view: View, copies: Mapping[Volume, Hashable]) -> list[list[Volume]]:
+def backup_groups(copies: Mapping[Volume, Hashable]) -> list[list[Volume]]:
     """Group the copies that one replica mounts, and those that are linked through such copies.
 
     `copies` maps each to its terms, such as its settings. Only copies with equal terms go together.
     """
     alike: defaultdict[Hashable, list[list[Volume]]] = defaultdict(list)
     for copy, terms in copies.items():
-        status = view.node_statuses.get(copy.node_id)
-        may_join = status is not None and BACKS_UP_TOGETHER_FEATURE in status.description.features
         groups = alike[copy.node_id, terms]
-        linked = [group for group in groups if may_join and any(set(copy.holders) & set(one.holders) for one in group)]
+        linked = [group for group in groups if any(set(copy.holders) & set(one.holders) for one in group)]
         groups[:] = [group for group in groups if group not in linked]
         groups.append([*(one for group in linked for one in group), copy])
     return [group for groups in alike.values() for group in groups]

@@ -80,7 +80,7 @@ class CheckpointTaker:
     async def _save_all(self, stack: str, copies: list[Volume]) -> list[SavedVolume]:
         terms = {copy: self._terms_of(stack, copy) for copy in copies}
         saved: dict[Volume, SavedVolume] = {}
-        for group in backup_groups(self._writer.view, terms):
+        for group in backup_groups(terms):
             target, stops = terms[group[0]]
             saved.update(zip(group, await self._save(stack, group, target, stops=stops), strict=True))
         return [saved[copy] for copy in copies]

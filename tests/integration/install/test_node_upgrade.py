@@ -1,4 +1,4 @@
-"""`stackd node upgrade` takes clusters with autolock from the package of 1.6.0, as operations/upgrade.md says."""
+"""`stackd node upgrade` takes clusters with autolock from the package of 2.0.0, as operations/upgrade.md says."""
 
 import json
 import shutil
@@ -118,14 +118,14 @@ def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_re
         form_cluster(laptop, STACK + FENCED_SERVICE if is_fenced else STACK, managers=3)
         upgrade_all = laptop.reworded(Page("operations/upgrade.md").blocks[0].command())
         assert ("shop_lock.1" in laptop.run(f"{upgrade_all} --dry-run")) is is_fenced
-        assert versions(laptop) == {"1.6.0"}
+        assert versions(laptop) == {"2.0.0"}
 
         package = f"--package {laptop.copy(current_package())}"
         if ON_GUESTS:  # the test of `launch` covers a build on a guest, which is slow
             upgrade_all += f" {package}"
         with undisturbed(laptop):
             laptop.run(f"stackd node upgrade {laptop.servers[2].login} {package}")
-            assert versions(laptop) == {"1.6.0", __version__}
+            assert versions(laptop) == {"2.0.0", __version__}
             assert laptop.servers[2].run("stat --format=%a /var/backups/stackd/*") == "600\n"
             said = laptop.run(upgrade_all)
 
@@ -138,7 +138,7 @@ def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_re
             assert_system_update_restarts_no_locking_manager(first)
 
             old_package = laptop.copy(package_in(CACHE / f"package-{PREVIOUS_RELEASE}"))
-            assert "newer than 1.6.0" in laptop.run(f"stackd node upgrade {first.login} --package {old_package}", code=3)
+            assert "newer than 2.0.0" in laptop.run(f"stackd node upgrade {first.login} --package {old_package}", code=3)
 
 
 @pytest.mark.parametrize("managers", [1, 2])

@@ -16,9 +16,7 @@ from tests.released.untidy.compare import (
     Result,
     align_held_releases,
     compare_experiences,
-    find_differences,
     find_faults,
-    with_defaults_line,
 )
 from tests.released.untidy.histories import APPLICATIONS, COMMITS, list_steps
 from tests.released.untidy.replay import LOGS, replay_all
@@ -72,15 +70,10 @@ def _parse_arguments():
 
 
 def _compare_stacks(names, release):
-    """Compare the checkout with the release twice: it must behave as with the `defaults` line, and no worse than without."""
-    plain = {name: STACKS[name] for name in names}
-    with_line = {name: with_defaults_line(stack) for name, stack in plain.items()}
-    released = release.simulation(OBSERVE)
-    current = _observe(CHECKOUT, (sys.executable, "-m", OBSERVE), plain)
-    return [
-        *find_faults(_observe("with line", released, with_line), current, (), find_differences),
-        *find_faults(_observe("plain", released, plain), current, WRONG_RESULTS),
-    ]
+    stacks = {name: STACKS[name] for name in names}
+    old = _observe(release.commit, release.simulation(OBSERVE), stacks)
+    new = _observe(CHECKOUT, (sys.executable, "-m", OBSERVE), stacks)
+    return list(find_faults(old, new, WRONG_RESULTS))
 
 
 def _observe(label, command, stacks):

@@ -98,32 +98,8 @@ class WrongResult(NamedTuple):
     harm: str
 
 
-WRONG_RESULTS = (
-    WrongResult(
-        "lock-holder",
-        ("release", "restart"),
-        ("fails", "stays down", "paused of shop_broker"),
-        harm="After the deadline it stopped the old task for any silent successor. A hung one took the service down.",
-    ),
-    WrongResult(
-        "inner-ports-that-change",
-        ("release",),
-        ("fails", "stays down", "rolled-back of shop"),
-        harm="It took a task for ready that never opened its `expose` port, so its clients failed, with exit code 0.",
-    ),
-    WrongResult(
-        "without-defaults",
-        ("code-over-copies",),
-        ("fails",),
-        harm="It deployed new code without the uploads that the old container kept outside its volumes.",
-    ),
-)
-"""What the previous release did wrong with plain files. With the `defaults` line, it fails these steps as the checkout does."""
-
-
-def with_defaults_line(stack):
-    """Return a stack with the line that makes version 1.6 behave as the checkout does without it."""
-    return stack | {"x-stackd": stack.get("x-stackd", {}) | {"defaults": "1.3"}}
+WRONG_RESULTS: tuple[WrongResult, ...] = ()
+"""What the previous release did wrong. Empty this when a release is recorded."""
 
 
 def find_regressions(old, new):
@@ -138,12 +114,6 @@ def find_regressions(old, new):
     if old.has_worked or not new.has_worked:  # a warning in place of a failure is no regression
         found |= {problem: text for problem, text in new.problems.items() if problem not in old.problems}
     return found
-
-
-def find_differences(with_line, new):
-    """Return the ways in which the result `new` differs, for better or worse, from that with the `defaults` line."""
-    worse = {f"{name}, but not with the line": text for name, text in find_regressions(with_line, new).items()}
-    return worse | {f"{name}, but only with the line": text for name, text in find_regressions(new, with_line).items()}
 
 
 def align_held_releases(old, new):

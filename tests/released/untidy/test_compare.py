@@ -8,7 +8,6 @@ from tests.released.untidy.compare import (
     WRONG_RESULTS,
     Result,
     WrongResult,
-    find_differences,
     find_faults,
     find_regressions,
 )
@@ -31,13 +30,6 @@ GOOD = Result(0, 10, {})
 def test_only_a_change_for_the_worse_is_a_regression(new, regression):
     assert list(find_regressions(GOOD, new)) == [regression]
     assert find_regressions(new, new) == find_regressions(new, GOOD) == {}
-
-
-def test_a_result_must_be_neither_worse_nor_better_than_with_the_defaults_line():
-    failed = Result(5, 10, {})
-    assert list(find_differences(GOOD, failed)) == ["fails, but not with the line"]
-    assert list(find_differences(failed, GOOD)) == ["fails, but only with the line"]
-    assert find_differences(failed, failed) == {}
 
 
 @pytest.mark.parametrize(("new", "faults"), [(Result(0, 60, {}), 0), (Result(5, 60, {}), 1), (GOOD, 1)])

@@ -64,5 +64,5 @@ def test_raft_node_ignores_a_peer_before_the_previous_release_at_any_level(caplo
         host.events.append(Connected(peer, Hello(node=peer, cluster="cluster1", feature_level=level)))
     host.tick()
     assert host.node.connected == {"a"}
-    assert "manager c runs a stackd before 1.6" in caplog.text
-    assert "upgrade every manager to stackd 1.6 first" in caplog.text
+    assert "manager c runs a stackd before 2.0" in caplog.text
+    assert "upgrade every manager to stackd 2.0 first" in caplog.text

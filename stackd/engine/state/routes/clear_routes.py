@@ -1,6 +1,6 @@
 """The HTTPS-only routes that stay in clear text while they have no certificate, because stackd 1.6 has served them so.
 
-Refusing their requests would let an upgrade take a site down. They are listed when the last manager is upgraded.
+Refusing their requests would let an upgrade take a site down. They are listed when the cluster's records are converted.
 """
 
 from __future__ import annotations
@@ -12,12 +12,10 @@ from stackd.engine.state.routes.lookups import has_ingress_node, routers_of
 from stackd.engine.state.view import View
 from stackd.spec.stack import TLS_AUTO, Route
 
-HTTPS_ONLY_LEVEL = 13
-
 
 def may_stay_in_clear(view: View, route: Route) -> bool:
-    """Return True if an HTTPS-only route is served without a certificate. Any is, while a manager may still run 1.6."""
-    return view.cluster is None or not view.supports(HTTPS_ONLY_LEVEL) or str(route) in view.cluster.clear_routes
+    """Return True if an HTTPS-only route is served without a certificate."""
+    return view.cluster is not None and str(route) in view.cluster.clear_routes
 
 
 def lacks_certificate(view: View, route: Route) -> bool:

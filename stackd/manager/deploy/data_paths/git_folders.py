@@ -71,14 +71,3 @@ def conflict_hazards(view: View, change: FolderChange, report: FileConflictsRepo
         ),
         key=f"services.{service.name}.volumes",
     )
-
-
-def outdated_node_hazard(view: View, change: FolderChange) -> Hazard:
-    node = node_name(view, change.node_id)
-    return Hazard(
-        code="volume.file_conflict",
-        subject=change.wanted.source,
-        message=f"the commit changes {change.wanted.seeded_from}, but the stackd on {node} can't update a writable directory",
-        choices=(f"upgrade {node} with `stackd node upgrade USER@HOST`", "undo that change in git"),
-        key=f"services.{change.services[0].name}.volumes",
-    )

@@ -31,7 +31,7 @@ from stackd.engine.state.volumes.copies import copy_on, is_stale
 from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.images.model import ImageSettings
 from stackd.images.reference import normalize_image_name
-from stackd.manager.deploy.data_paths.git_folders import FolderChange, changed_folders, conflict_hazards, outdated_node_hazard
+from stackd.manager.deploy.data_paths.git_folders import FolderChange, changed_folders, conflict_hazards
 from stackd.manager.deploy.data_paths.layout import Layout
 from stackd.manager.deploy.data_paths.messages import describe_redirect, describe_unchecked
 from stackd.manager.deploy.data_paths.redirects import DataRisk, Redirect, assumed_image, find_redirects, judge
@@ -100,8 +100,6 @@ class PathInspector:
         status = view.node_statuses.get(change.node_id)
         if status is None or status.state is not NodeState.READY:
             return []
-        if not FILE_CONFLICTS.is_supported(status.description.features):
-            return [outdated_node_hazard(view, change)]
         request = FileConflictsRequest(deployed=change.deployed, wanted=change.wanted)
         report = await self._ask(change.node_id, FILE_CONFLICTS, request, COMPARE_SECONDS)
         return [] if report is None else list(conflict_hazards(view, change, report))

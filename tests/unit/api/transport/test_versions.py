@@ -71,7 +71,7 @@ def error_of_call(socket_path, method, fields, version=""):
     return None
 
 
-@pytest.mark.parametrize("version", ["1.6.0", __version__])
+@pytest.mark.parametrize("version", ["2.0.0", __version__])
 def test_a_client_checks_a_supported_daemon_once(socket_path, version):
     handlers = Handlers(version)
     with Daemon(socket_path, handlers), Client(f"unix://{socket_path}") as client:
@@ -81,18 +81,18 @@ def test_a_client_checks_a_supported_daemon_once(socket_path, version):
 
 
 def test_a_client_only_asks_an_outdated_daemon_for_its_version_or_stops_it(socket_path):
-    handlers = Handlers("1.5.0")
+    handlers = Handlers("1.6.0")
     with Daemon(socket_path, handlers), Client(f"unix://{socket_path}") as client:
         with pytest.raises(Refused) as refused:
             client.call(APPLY, AN_APPLY)
         with pytest.raises(Refused):
             client.stream(WATCH, ListRequest())
-        assert client.call(VERSION, Empty()).version == "1.5.0"
+        assert client.call(VERSION, Empty()).version == "1.6.0"
         list(client.stream(DOWN, DownRequest()))
     assert set(handlers.calls) == {VERSION, DOWN}
     assert refused.value.code == "api.version.outdated"
-    assert refused.value.message.startswith(f"the daemon at {socket_path} runs stackd 1.5.0, but stackd {__version__}")
-    assert refused.value.hint == f"upgrade every node to stackd 1.6 first, and then to {__version__}"
+    assert refused.value.message.startswith(f"the daemon at {socket_path} runs stackd 1.6.0, but stackd {__version__}")
+    assert refused.value.hint == f"upgrade every node to stackd 2.0 first, and then to {__version__}"
 
 
 @pytest.mark.parametrize(
@@ -104,13 +104,13 @@ def test_a_daemon_tells_the_requests_of_the_previous_release_from_older_ones(soc
     del fields[added]
     error = error_of_call(socket_path, method, fields)
     assert error.code == "api.version.outdated"
-    assert error.message.startswith("this command runs a stackd before 1.6")
+    assert error.message.startswith("this command runs a stackd before 2.0")
     assert error.hint == f"install stackd {__version__} on this computer"
 
 
 def test_a_daemon_goes_by_the_version_that_a_client_names(socket_path):
     assert error_of_call(socket_path, SERVICES, {}, __version__) is None
-    assert "runs stackd 1.5.0" in error_of_call(socket_path, SERVICES, ListRequest(), "1.5.0").message
+    assert "runs stackd 1.6.0" in error_of_call(socket_path, SERVICES, ListRequest(), "1.6.0").message
 
 
 def test_a_malformed_request_is_not_blamed_on_the_version(socket_path):

@@ -111,7 +111,7 @@ def test_result_is_the_same_wherever_the_leader_changes(monkeypatch, level):
 def test_old_forms_are_converted_at_the_level_of_the_previous_release_and_not_looked_for_above_it():
     cluster = ToyCluster(level=OLDEST_LEVEL)
     cluster.run()
-    old_form = replace(cluster.service(), reads_label_rules=False)
+    old_form = replace(cluster.view.stacks["shop"], loose_pins=(("shop_web", "pin_image"),))
     cluster.put(old_form)
     assert (cluster.convert(), cluster.convert()) == (1, 0)
     cluster.submit(RaiseLevel(level=FEATURE_LEVEL))

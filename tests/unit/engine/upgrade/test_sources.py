@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.levels import OLDEST_LEVEL
 from stackd.base.time import HOUR
 from stackd.engine.admit.inputs import SuspendSource
 from stackd.engine.state.sources.cluster_file_entries import declared_commit
@@ -21,7 +20,9 @@ ADVICE = "check `stackd plan --source infra`, then run `stackd source resume inf
 
 @pytest.fixture
 def cluster():
-    return a_cluster_with_source(OLDEST_LEVEL)
+    cluster = a_cluster_with_source()
+    age(cluster, 12)
+    return cluster
 
 
 def source(cluster):

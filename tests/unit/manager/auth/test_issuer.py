@@ -214,12 +214,12 @@ def test_joining_node_is_told_the_clusters_data_path_port(desk: IssuerHarness) -
     assert desk.joined(NodeKey.create(), Role.WORKER).data_path_port == 7789
 
 
-@pytest.mark.parametrize(("version", "named"), [("1.5.0", "stackd 1.5.0"), ("", "a stackd before 1.6")])
+@pytest.mark.parametrize(("version", "named"), [("1.6.0", "stackd 1.6.0"), ("", "a stackd before 2.0")])
 def test_outdated_node_cannot_join(desk: IssuerHarness, version: str, named: str) -> None:
     with pytest.raises(Refused, match=f"node box runs {named}, but stackd {__version__}") as refused:
         desk.joined(NodeKey.create(), Role.WORKER, version=version)
     assert refused.value.code == "cluster.join.outdated"
-    assert "to stackd 1.6 first" in refused.value.hint
+    assert "to stackd 2.0 first" in refused.value.hint
     assert len(desk.store.view.nodes) == 0
 
 

@@ -22,7 +22,7 @@ from stackd.manager.networks.senders import VxlanSenders
 from tests.support.builders.manager import NODE, a_hello, a_node_status, a_task, a_task_status
 from tests.unit.manager.dispatcher.sessions_support import ROWS, scenario
 
-OLD = "1.5.0"
+OLD = "1.6.0"
 FEATURES = (CLUSTER_NETWORKS_FEATURE, OVERLAY_FEATURE, ROUTING_MESH_FEATURE, INGRESS_FEATURE, COLLECTS_IMAGES_FEATURE)
 DESCRIPTION = NodeDescription(hostname="west", features=FEATURES)
 
@@ -62,7 +62,7 @@ def test_an_outdated_agent_gets_only_its_lease_and_the_order_to_stop_its_proxy()
 
 def test_an_agent_of_the_previous_release_gets_its_tasks():
     async def main(harness, connect):
-        _, received = await open_session(connect, "1.6.0")
+        _, received = await open_session(connect, "2.0.0")
         (complete,) = (message for message in received if isinstance(message, Assignments))
         assert [task.id for task in complete.tasks] == ["t1"]
         assert harness.inputs[0].trouble is None
@@ -86,7 +86,7 @@ def test_a_request_to_an_outdated_node_is_refused_with_the_way_to_upgrade():
         with pytest.raises(Unavailable, match=f"node west runs stackd {OLD}, but stackd {__version__}") as refused:
             harness.dispatcher.session(NODE)
         assert refused.value.code == "manager.node.outdated"
-        assert refused.value.hint.startswith("upgrade west to stackd 1.6 first")
+        assert refused.value.hint.startswith("upgrade west to stackd 2.0 first")
 
     scenario(main, *ROWS)
 
@@ -108,5 +108,5 @@ def test_other_nodes_neither_send_to_an_outdated_node_nor_accept_its_packets():
         senders.update(status.id, status)
     assert (host_of(current), host_of(outdated)) == ("10.0.0.1", "")
     assert senders.addresses == ("10.0.0.1",)
-    assert senders.update(outdated.id, replace(outdated, version="1.6.0"))
+    assert senders.update(outdated.id, replace(outdated, version="2.0.0"))
     assert senders.addresses == ("10.0.0.1", "10.0.0.2")

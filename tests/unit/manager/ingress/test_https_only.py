@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import PutCertificates, RaiseLevel
 from stackd.engine.state.model import Certificate
 from stackd.manager.views.hazards.reports import hazard_problems
@@ -72,8 +72,9 @@ def test_status_reports_a_refusing_route_only_if_no_certificate_is_on_its_way():
 
 
 def test_upgrade_keeps_a_route_in_clear_text_until_its_certificate_comes_but_no_new_one():
-    shop = cluster_at(OLDEST_LEVEL)
-    assert not shop.deploy(web=routed(STRICT))[HOST].is_https_only
+    shop = cluster_at(12)
+    shop.deploy(web=routed(STRICT))
+    shop.cluster.convert()
     shop.cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
     assert not shop.routes()[HOST].is_https_only
     assert problems(shop) == [NO_CERTIFICATE]

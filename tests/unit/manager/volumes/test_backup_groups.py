@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.api.agent.volumes import (
-    BACKS_UP_TOGETHER_FEATURE,
     BACKUP_FEATURE,
     BackUp,
     BackupResult,
@@ -59,20 +58,13 @@ def with_volumes(name, *volumes):
 
 
 @pytest.mark.parametrize(
-    ("is_upgraded", "missing", "backups"),
-    [
-        (True, "", ["data+log", "index+media+queue"]),
-        (True, "log", ["data", "index+media+queue"]),
-        (False, "", ["data", "index", "log", "media", "queue"]),
-    ],
+    ("missing", "backups"), [("", ["data+log", "index+media+queue"]), ("log", ["data", "index+media+queue"])]
 )
-def test_volumes_that_a_service_links_are_backed_up_in_one_request(is_upgraded, missing, backups):
+def test_volumes_that_a_service_links_are_backed_up_in_one_request(missing, backups):
     async def story(manager):
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
         registration = manager.registration()
-        features = {*registration.description.features, BACKUP_FEATURE, BACKS_UP_TOGETHER_FEATURE}
-        if not is_upgraded:
-            features.remove(BACKS_UP_TOGETHER_FEATURE)
+        features = {*registration.description.features, BACKUP_FEATURE}
         description = replace(registration.description, features=tuple(sorted(features)))
         await manager.submit(replace(registration, description=description))
         node = manager.logs.volumes = Node(missing)

@@ -16,8 +16,8 @@ from stackd.net.firewall.commands import UFW, Firewall
 from tests.support.fakes.control_service import a_node
 
 TOKEN = "STKN-1-secret"
-EAST = a_node(version="1.6.0", manager_address="10.0.0.1:2377", traffic_address="10.0.0.1")
-WEST = a_node(id="w", hostname="west", version="1.6.0", manager_address="10.0.0.2:2377", manager_status="reachable")
+EAST = a_node(version="2.0.0", manager_address="10.0.0.1:2377", traffic_address="10.0.0.1")
+WEST = a_node(id="w", hostname="west", version="2.0.0", manager_address="10.0.0.2:2377", manager_status="reachable")
 PROBE = (EAST.id, (2377, "udp"))
 ADD = ("node", "add", "root@west", "--manager", "--entry")
 
@@ -28,7 +28,7 @@ class Host:
     def __init__(self, control):
         self.control = control
         self.settings = {"user": "root"}
-        self.version = "1.6.2"
+        self.version = "2.0.2"
         self.has_docker = True
         self.has_stackd = True
         self.report = HostReport(hostname="west", address="10.0.0.2")
@@ -144,7 +144,7 @@ def test_bare_server_gets_docker_only_if_all_nodes_have_it(stackd, host, executo
     assert host.installed == ("install", "source", docker)
 
 
-@pytest.mark.parametrize(("version", "said"), [("1.6.0", "stackd node upgrade"), ("99.0.0", "on this computer")])
+@pytest.mark.parametrize(("version", "said"), [("2.0.0", "stackd node upgrade"), ("99.0.0", "on this computer")])
 def test_no_release_is_installed_that_the_managers_do_not_run(stackd, host, version, said):
     stackd.control.node_list = (replace(EAST, version=version),)
     host.has_stackd = False
@@ -160,7 +160,7 @@ def test_removed_node_must_leave_first(stackd, host):
 
 
 def test_newer_release_only_warns(stackd, host):
-    host.version = "1.10.0"
+    host.version = "2.10.0"
     done = stackd(*ADD)
     assert done.code == 0
     assert "warning: the server has stackd 1.10.0" in done.err

@@ -21,7 +21,7 @@ from stackd.cli.servers.payload import Payload
 from stackd.cli.servers.system import System
 from tests.support.fakes.control_service import a_node, a_service, a_source, a_stack, a_task
 
-OLD = "1.6.0"
+OLD = "2.0.0"
 COMMIT = "c0ffee"
 UPGRADE = ("node", "upgrade", "east", "west", "north", "--timeout", "1ms")
 
