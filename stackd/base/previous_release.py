@@ -47,7 +47,6 @@ IMAGE_PIN_READERS = ("stackd.spec.stack.loose_pins:has_default_image_pin", "stac
 CODE = (
     "stackd.cli.apply.planning:_check_no_loss",
     "stackd.cli.apply.planning:_check_no_replacement_by_default",
-    "stackd.cli.commands.cluster.node_upgrade.previous_release",
     "stackd.engine.state.services.previous_release",
     "stackd.manager.sources.upgrade.mixed_managers",
 )

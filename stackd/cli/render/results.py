@@ -13,7 +13,6 @@ from stackd.cli.core.options import output_option
 from stackd.cli.render.formats import document
 
 _ITEMS = "stackd.results"
-_SUMMARY = "stackd.results.summary"
 
 
 def result_option(command: Callable[..., None]) -> Callable[..., None]:
@@ -31,9 +30,8 @@ def result_option(command: Callable[..., None]) -> Callable[..., None]:
             command(*args, **given)
             has_ended = True
         finally:
-            summary = ctx.meta.get(_SUMMARY, {})
-            if items or summary or has_ended:
-                click.echo(document("ResultList", {"items": items, **summary}))
+            if items or has_ended:
+                click.echo(document("ResultList", {"items": items}))
 
     return output_option("table", "json")(wrapper)
 
@@ -45,8 +43,3 @@ def report(name: str, message: str = "", **details: object) -> None:
         click.echo(message or name)
     else:
         items.append({"name": name, "message": message, **details})
-
-
-def report_summary(**fields: object) -> None:
-    """Add fields that concern no single object to the document of `-o json`."""
-    click.get_current_context().meta.setdefault(_SUMMARY, {}).update(fields)

@@ -18,10 +18,10 @@ from stackd.api.views import NodeView, TaskView
 from stackd.base.errors import NotFound, Refused, Unavailable
 from stackd.base.time import SECOND, Duration
 from stackd.cli.commands.cluster.encryption import offer_encryption
-from stackd.cli.commands.cluster.node_upgrade import previous_release
 from stackd.cli.commands.cluster.node_upgrade.rules import (
     Health,
     check_installation,
+    check_no_release_is_skipped,
     fenced_tasks_at_risk,
     is_other_build,
     is_shut_out,
@@ -33,7 +33,7 @@ from stackd.cli.core.confirm import confirm, yes_option
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option
 from stackd.cli.core.width import wrap
-from stackd.cli.render.results import report, report_summary, result_option
+from stackd.cli.render.results import report, result_option
 from stackd.cli.servers.installation import Installation
 from stackd.cli.servers.options import package_option
 from stackd.cli.servers.payload import Payload, payload_for
@@ -72,7 +72,7 @@ class _Host:
 @click.command(
     epilog=example(
         "stackd node upgrade root@203.0.113.7 root@203.0.113.8 root@203.0.113.9",
-        "stackd node upgrade ann@west.example.org --package stackd_2.0.0_amd64.deb",
+        "stackd node upgrade ann@west.example.org --package stackd_2.1.0_amd64.deb",
     )
 )
 @click.argument("destinations", nargs=-1, required=True, metavar="USER@HOST...")
@@ -94,8 +94,7 @@ def upgrade(
 
     If nobody has turned the encryption between nodes on or off, it ends by offering that. --yes doesn't accept the offer.
 
-    Before managers leave 1.6, it names the stacks whose behaviour will change, and the approvals that must be given again.
-    Nodes from before 1.6 must be upgraded to 1.6 first.
+    No release may be skipped: nodes that are older than the previous one must be upgraded to that first.
 
     The nodes must run the Debian package. Run the command again to continue after an interruption.
     """
@@ -120,13 +119,11 @@ def upgrade(
             return
         nodes = [host.node for host in outdated]
         version = outdated[0].payload.version
-        previous_release.check_no_release_is_skipped(nodes, before.nodes, version)
+        check_no_release_is_skipped(nodes, before.nodes, version)
         if doubts := before.doubts(before, nodes):
             message = f"cannot upgrade: {'; '.join(doubts)}"
             raise Refused("node.upgrade.refused", message, hint="correct that first; see `stackd node ls`")
         _show_plan(outdated, before, fenced_tasks_at_risk(fenced, nodes, before.nodes), has_autolock=bool(unlock_key))
-        if previous_release.leaves_previous_release(nodes, version):
-            _show_effects(invocation, before)
         if dry_run:
             click.echo("Nothing was changed.", err=True)
             return
@@ -283,13 +280,6 @@ def _show_plan(hosts: Sequence[_Host], health: Health, fenced: Sequence[TaskView
         names = ", ".join(sorted(task.name for task in fenced))
         lines.append(f"These fenced tasks restart if their node has no manager for 10 to 15 seconds: {names}")
     click.echo(wrap("\n".join(lines)), err=True)
-
-
-def _show_effects(invocation: Invocation, health: Health) -> None:
-    with invocation.daemon() as daemon:
-        effects = previous_release.find_effects(daemon, health.services)
-    click.echo(wrap(previous_release.describe_effects(effects)), err=True)
-    report_summary(effects=effects)
 
 
 def _unlock(host: _Host, key: str) -> PollResult:

@@ -8,8 +8,9 @@ from dataclasses import dataclass
 
 from stackd.api.views import NodeView, ServiceView, TaskView
 from stackd.base.errors import Refused
-from stackd.base.versions import is_supported
+from stackd.base.versions import PREVIOUS_RELEASE, is_supported
 from stackd.cli.servers.payload import python_version
+from stackd.cli.servers.server import release_of
 from stackd.cli.servers.system import System
 from stackd.engine.state.values import Role
 
@@ -48,6 +49,20 @@ def needs_upgrade(destination: str, node: NodeView, system: System, version: str
         hint = f"install stackd {newest} on this computer; a downgrade is done with apt on the server"
         raise refusal(destination, f"it has stackd {newest}, which is newer than {version}", hint)
     return present != {version} or not system.has_stackd
+
+
+def check_no_release_is_skipped(upgraded: Sequence[NodeView], nodes: Sequence[NodeView], version: str) -> None:
+    """Raise Refused if `version` would have to work with a node that is too old for it while the `upgraded` nodes restart."""
+    if release_of(version) <= release_of(PREVIOUS_RELEASE):
+        return
+    present = (node for node in nodes if node.state == "ready" or node in upgraded)
+    behind = [f"{node.hostname} ({node.version})" for node in present if not is_supported(node.version)]
+    if not behind:
+        return
+    cause = f"it works only with {PREVIOUS_RELEASE} and later, and these nodes are older: {', '.join(behind)}"
+    command = "stackd node upgrade USER@HOST... --package FILE"
+    hint = f"first upgrade them to {PREVIOUS_RELEASE}, with `{command}` and the package of that release"
+    raise refusal(f"to stackd {version}", cause, hint)
 
 
 def is_other_build(commit: str, present: Sequence[str]) -> bool:

@@ -1,6 +1,5 @@
 """Tests the course of `stackd node upgrade`. tests/integration/install/test_node_upgrade.py has real servers."""
 
-import json
 from types import SimpleNamespace
 
 import click
@@ -10,16 +9,15 @@ from msgspec.structs import replace
 from stackd import __version__
 from stackd.api.cluster import UNLOCK_KEY, UnlockKeyResponse
 from stackd.api.control.cluster_settings import UPDATE_CLUSTER
-from stackd.api.control.service import EVENTS, INSPECT, PLAN, STACKS, ServiceDetail, Stacks
-from stackd.api.control.sources import SOURCES, SourcesView
-from stackd.api.views import ChangeView, EncryptionView, EventView, PlanView, ServicePlanView, SuspensionView, WaitView
+from stackd.api.control.service import INSPECT, ServiceDetail
+from stackd.api.views import EncryptionView
 from stackd.base.errors import StackdError
 from stackd.cli.commands.cluster.node_upgrade import command
 from stackd.cli.commands.cluster.node_upgrade.rules import version_order
 from stackd.cli.servers.installation import Installation
 from stackd.cli.servers.payload import Payload
 from stackd.cli.servers.system import System
-from tests.support.fakes.control_service import a_node, a_service, a_source, a_stack, a_task
+from tests.support.fakes.control_service import a_node, a_service, a_task
 
 OLD = "2.0.0"
 COMMIT = "c0ffee"
@@ -81,38 +79,11 @@ class Cluster:
         self.after_restart(name)
 
 
-def deploy(stackd, *, safe=(), plain=(), refused=()):
-    """Give the cluster stacks with and without `defaults: "1.3"`, and some for which it refuses a dry run."""
-
-    def planned(stack):
-        fields = ("on_failure", "executor") if stack.name in safe else ("executor",)
-        changes = tuple(ChangeView(field=field, before="a", after="b") for field in fields)
-        counts = dict.fromkeys(("replaced", "created", "removed", "lowest_running", "wanted", "duration_seconds"), 0)
-        name = f"{stack.name}_web"
-        return ServicePlanView(name=name, stack=stack.name, action="update", changes=changes, steps=(), placement={}, **counts)
-
-    def plan(request):
-        refusal = "no" if any(stack.name in refused for stack in request.stacks) else ""
-        return PlanView(base_version=1, changes=True, services=tuple(map(planned, request.stacks)), prune=(), refused=refusal)
-
-    names = (*safe, *plain, *refused)
-    stacks = tuple(a_stack(name=name, source="ops", updated_at=at(0)) for name in names)
-    stackd.control.service_list = tuple(a_service(id=name, name=f"{name}_web", stack=name) for name in names)
-    stackd.control.handlers[STACKS] = lambda _: Stacks(items=stacks)
-    stackd.control.handlers[PLAN] = plan
-    stackd.control.handlers[SOURCES] = lambda _: SourcesView(items=())
-
-
-def at(minute):
-    return f"2026-01-05T10:{minute:02}:00.000Z"
-
-
 @pytest.fixture
 def cluster(stackd, monkeypatch):
     cluster = Cluster(stackd.control)
     stackd.control.handlers[UNLOCK_KEY] = lambda _: UnlockKeyResponse(key=cluster.key)
     stackd.control.handlers[INSPECT] = lambda _: ServiceDetail(service=a_service(), spec={"fence": True})
-    deploy(stackd, safe=["shop"])
     stackd.control.service_list = (a_service(),)
     monkeypatch.setattr(command, "Server", cluster.server)
     monkeypatch.setattr(command, "survey", lambda server: cluster.systems[server.destination])
@@ -257,105 +228,27 @@ def test_development_build_is_older_than_its_release():
     assert sorted(set(versions), key=version_order) == versions
 
 
-def notice(stackd, *hosts):
-    done = stackd("node", "upgrade", *(hosts or UPGRADE[2:5]), "--dry-run")
-    assert done.code == 0
-    return " ".join(done.err.split())
-
-
-def effects(stackd):
-    return json.loads(stackd(*UPGRADE, "--dry-run", "-o", "json").out)["effects"]
-
-
-def test_stacks_without_the_line_are_named_before_the_first_change(stackd, cluster):
-    deploy(stackd, safe=["shop"], plain=["blog", "wiki"], refused=["mail"])
-    said = notice(stackd)
-    assert "source ops: blog, wiki - perhaps these, which could not be checked: mail Nothing changes until" in said
-    assert "`stackd plan --source ops --reread` shows the gains, and `stackd sync ops --reread` takes them" in said
-    assert "wait until the last manager is upgraded" in said
-    changing = [{"source": "ops", "stacks": ["blog", "wiki"]}]
-    assert effects(stackd) == {"changing": changing, "unchecked": ["mail"], "approvals": []}
-    assert cluster.done == []
-
-
-def test_cluster_whose_stacks_have_the_line_is_told_only_what_changes_for_all(stackd, cluster):
-    said = notice(stackd)
-    assert "`revert_group`" in said
-    assert "follows its image tag" in said
-    assert "--reread" not in said
-
-
-def test_notice_for_300_stacks_fits_on_a_screen_and_json_has_them_all(stackd, cluster):
-    names = [f"app{number:03}" for number in range(300)]
-    deploy(stackd, plain=names)
-    said = notice(stackd)
-    assert "app007 and 292 more" in said
-    assert len(said) < 1200
-    assert effects(stackd)["changing"] == [{"source": "ops", "stacks": names}]
-
-
-@pytest.mark.parametrize("manager", [{"version": "2.0.0.dev0"}, {"role": "worker", "manager_status": ""}])
-def test_there_is_no_notice_unless_a_manager_leaves_1_6(stackd, cluster, manager):
-    cluster.change("north", **manager)
-    assert "behaves differently" not in notice(stackd, "north")
-
-
-def a_wait(stack, reason, minute):
-    return WaitView(stack=stack, reason=reason, since=at(minute), until=None)
-
-
-SUSPENDED = SuspensionView(reason="", principal="ann", at=None, until=None)
-
-
-@pytest.mark.parametrize(
-    ("source", "approval", "expected"),
-    [
-        ({"waits": (a_wait("shop", "window", 11), a_wait("blog", "window", 9))}, {}, (["shop"], "stackd approve ops")),
-        ({"waits": (a_wait("shop", "window", 11),), "seen": "c2"}, {}, (["shop"], "stackd approve ops")),
-        ({"waits": (a_wait("shop", "window", 50),), "seen": "c2"}, {}, None),
-        ({"waits": (a_wait("shop", "approval", 9),), "awaits": "c1"}, {}, None),
-        ({"waits": (a_wait("shop", "build", 1),), "needs_approval": True}, {"kind": "other"}, (["shop"], "stackd approve ops")),
-        ({"suspended": SUSPENDED}, {}, ([], "stackd approve ops")),
-        ({"suspended": SUSPENDED, "label": "c1"}, {}, None),
-        (
-            {"waits": (a_wait("shop", "promotion", 1), a_wait("blog", "window", 11)), "promotes_stacks": True},
-            {"stack": "shop"},
-            (["shop"], "stackd approve ops --stack shop"),
-        ),
-    ],
-)
-def test_approval_is_named_only_for_what_it_covers_and_still_waits(stackd, cluster, source, approval, expected):
-    message = "commit c1 approved for deployment"
-    event = EventView(seq=1, at=at(10), kind="source.approved", subject="ops", stack="", message=message, principal="ann")
-    sources = (a_source(**{"name": "ops", "seen": "c1", "label": "c0", **source}),)
-    stackd.control.handlers[SOURCES] = lambda _: SourcesView(items=sources)
-    stackd.control.handlers[EVENTS] = lambda _: iter([replace(event, **approval)])
-    found = [(item["stacks"], item["command"]) for item in effects(stackd)["approvals"]]
-    assert found == ([expected] if expected else [])
-    assert all(f"`{command}`" in notice(stackd) for _, command in found)
-
-
 @pytest.mark.parametrize("hosts", [("east", "west", "north"), ("east",)])
-def test_cluster_with_a_node_from_before_1_6_is_sent_through_1_6(stackd, cluster, hosts):
-    cluster.change("north", version="1.5.0")
+def test_cluster_with_a_node_that_would_skip_a_release_is_sent_through_it(stackd, cluster, hosts):
+    cluster.change("north", version="1.6.0")
     done = stackd("node", "upgrade", *hosts)
     assert (done.code, cluster.done) == (3, [])
-    assert "north (1.5.0)" in " ".join(done.err.split())
-    assert "first upgrade them to 1.6" in " ".join(done.err.split())
+    assert "north (1.6.0)" in " ".join(done.err.split())
+    assert "first upgrade them to 2.0" in " ".join(done.err.split())
 
 
 def test_old_node_that_is_down_does_not_stop_the_upgrade_of_the_others(stackd, cluster):
-    cluster.change("north", version="1.5.0", role="worker", manager_status="", state="down")
+    cluster.change("north", version="1.6.0", role="worker", manager_status="", state="down")
     assert stackd("node", "upgrade", "east", "west").code == 0
 
 
-def test_manager_that_is_shut_out_for_its_age_is_taken_to_1_6_first_and_makes_no_backup(stackd, cluster, monkeypatch):
-    cluster.change("north", version="1.5.0", state="disconnected", unhealthy=True, manager_status="unreachable")
-    cluster.systems["north"] = replace(cluster.systems["north"], package_version="1.5.0")
-    assert "first upgrade them to 1.6" in " ".join(stackd(*UPGRADE).err.split())
-    monkeypatch.setattr(command, "payload_for", lambda *_: Payload("package", "1.6.1", b""))
+def test_manager_that_is_shut_out_for_its_age_gets_the_previous_release_first_and_makes_no_backup(stackd, cluster, monkeypatch):
+    cluster.change("north", version="1.6.0", state="disconnected", unhealthy=True, manager_status="unreachable")
+    cluster.systems["north"] = replace(cluster.systems["north"], package_version="1.6.0")
+    assert "first upgrade them to 2.0" in " ".join(stackd(*UPGRADE).err.split())
+    monkeypatch.setattr(command, "payload_for", lambda *_: Payload("package", "2.0.1", b""))
     cluster.after_restart = lambda name: cluster.change(
-        name, version="1.6.1", state="ready", unhealthy=False, manager_status="reachable"
+        name, version="2.0.1", state="ready", unhealthy=False, manager_status="reachable"
     )
     assert stackd("node", "upgrade", "west", "north").code == 0
     assert cluster.done[2:] == ["back up west", "install north", "install west"]

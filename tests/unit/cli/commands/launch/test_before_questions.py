@@ -63,12 +63,6 @@ def test_a_busy_port_is_named_once(said, monkeypatch):
     assert said().count("listens on port 80") == 1
 
 
-def test_server_without_the_safe_defaults_is_named(said, monkeypatch):
-    assert "has stackd" not in said()
-    monkeypatch.setattr(NewServer, "version", lambda _: "1.6.0")
-    assert "has stackd 1.6.0" in said()
-
-
 @pytest.mark.parametrize(
     ("folder", "file"), [("bot", "bot/compose.yaml"), ("bot/src", "bot/compose.yaml"), ("notes", "compose.yaml")]
 )
