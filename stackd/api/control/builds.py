@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
 from stackd.api.rpc.scope import CHECKED_ON_ADMISSION, Scope, Targets
-from stackd.engine.state.values import BUILDS_LEVEL, UserRole
+from stackd.engine.state.values import UserRole
 from stackd.spec.builds.recipe import BuildSecret, EnvFile
 
 
@@ -16,7 +16,7 @@ class BuildsRequest(Message, frozen=True, kw_only=True):
     source: str
     stacks: tuple[str, ...] = ()
     is_rebuild: bool = False
-    level: int = BUILDS_LEVEL
+    level: int = 9
 
 
 class BuildOrder(Message, frozen=True, kw_only=True):

@@ -176,6 +176,4 @@ class PlanView(View, frozen=True, kw_only=True):
     """The local files and directories that `stackd apply` sends to the cluster."""
     known_level: int = 6
     """The highest feature level whose fields the manager has read in the request. Managers up to level 6 don't report it."""
-    foreign_stacks: tuple[str, ...] = ()
-    """The stacks of other repositories that a 1.6 leader would replace because of a guessed name. Later ones refuse."""
     objects: tuple[ObjectPlanView, ...] = ()

@@ -179,7 +179,7 @@ def test_under_compose_only_the_filled_keys_yield_to_an_images_volume():
 def test_defaults_key_takes_any_version_and_changes_nothing(version):
     loaded = load(service_file(ROUTE, f"x-stackd: {{defaults: {version}}}"))
     assert (loaded.spec, loaded.warnings) == (load(service_file(ROUTE)).spec, ())
-    assert (loaded.defaults, list(stack_editor_warnings([loaded]))) == ({version.strip('"')}, [])
+    assert list(stack_editor_warnings([loaded])) == []
     rules = f"{{defaults: {version}}}"
     text = f"{{defaults: {version}, stacks: {{shop: {rules}}}, folders: {{apps: {rules}}}, environments: {{live: {rules}}}}}"
     assert replace(read_settings(text.encode()).rules_for("shop", "apps/shop.yaml"), defaults="") == StackRules()

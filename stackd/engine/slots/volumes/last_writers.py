@@ -9,7 +9,6 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.ids import NodeId
-from stackd.base.levels import field_level
 from stackd.base.time import Instant
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.slots.volumes.data_guard import later_images
@@ -30,8 +29,6 @@ SERVICES_LISTED = 16
 
 def record_last_writers(draft: Draft) -> None:
     """Renew the last writers of the copies whose `DataWriters` this step has changed."""
-    if not draft.supports(field_level(Volume, "writers")):
-        return
     keys: set[str] = set()
     for name in draft.changed(DataWriters):
         for record in filter(None, (draft.former(DataWriters, name), draft.data_writers.get(name))):

@@ -12,14 +12,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND, Instant
-from stackd.base.waiting import UPGRADE
 from stackd.engine.admit.inputs import DeployCommit, ReportDefinitions
 from stackd.engine.state.sources.approvals import CommitApproval
 from stackd.engine.state.sources.stack_groups import RevertGroups
 from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.values import Approval, Wait, WaitReason
 from stackd.engine.state.values.pending_changes import SyncProgress
-from stackd.engine.state.values.sources import ORDER_LEVEL
 from stackd.engine.state.view import View
 from stackd.gitops.settings.file import StackRules
 from stackd.gitops.settings.windows import next_opening
@@ -28,7 +26,6 @@ from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.pending_changes import CommitChanges
 from stackd.manager.sources.deciding.stack_order import StackOrder
 from stackd.manager.sources.promotion.gate import PromotionGate
-from stackd.manager.sources.upgrade.mixed_managers import may_get_older_leader, stacks_read_alike
 
 MIN_POLL_DELAY_SECONDS = 1.0
 """Minimum time to sleep when the next poll is timed for the opening of a gate."""
@@ -84,8 +81,6 @@ class Gates:
         self._now = now
         offer = stack_offer(view, self._source) if self._source is not None else None
         self._offer = offer if offer is not None and offer.label == commit.snapshot.label else None
-        self._is_upgrading = may_get_older_leader(view)
-        self._read_alike = stacks_read_alike(commit.snapshot).union(commit.unchanged) if self._is_upgrading else set()
         self._order = StackOrder(view, changes, division)
         self._images: dict[str, list[Wait]] = {}
         for wait in images:
@@ -95,7 +90,7 @@ class Gates:
     def may_defer(self) -> bool:
         if self._order.ordered_stacks:
             return True
-        return bool(self._snapshot.settings.may_defer or self._images or self._offer or self._is_upgrading)
+        return bool(self._snapshot.settings.may_defer or self._images or self._offer)
 
     def is_gated(self, stack: str) -> bool:
         """Return True if a change to a stack may have to wait."""
@@ -134,10 +129,7 @@ class Gates:
         self, whole: DeployCommit, prepared: PreparedStacks, changed: Set[str], earlier: Iterable[Wait]
     ) -> Iterator[Wait]:
         for edge in self._order.find_waits(whole, prepared, changed, {wait.stack for wait in earlier}):
-            if self._view.supports(ORDER_LEVEL):
-                yield Wait(stack=edge.stack, reason=WaitReason.STACK, why=edge.awaited, other=edge.other)
-            else:
-                yield Wait(stack=edge.stack, reason=WaitReason.WINDOW, why=UPGRADE.reason)
+            yield Wait(stack=edge.stack, reason=WaitReason.STACK, why=edge.awaited, other=edge.other)
 
     def _verdict(self, waits: list[Wait]) -> GateVerdict:
         at_later_gates = (wait.stack for wait in waits if self._follows_approval(wait))
@@ -172,8 +164,6 @@ class Gates:
             return [Wait(stack=stack, reason=WaitReason.APPROVAL)]
         if builds:
             return builds  # only approved code gets the secrets
-        if self._is_upgrading and stack not in self._read_alike:
-            return [Wait(stack=stack, reason=WaitReason.WINDOW, why=UPGRADE.reason)]
         if self._source is not None and self._source.preview_of is not None:
             return self._images.get(stack, [])  # windows protect visitors, and a preview has none
         opens = next_opening(rules.windows, self._now.wall)

@@ -6,5 +6,4 @@ what the previous release has made of the files, and later polls deploy only wha
 - `baseline`: that record, and how commits and `sync --reread` shrink it.
 - `first_poll`: works it out from the stored state and the commits that the previous release has read.
 - `effects`: what it means for one commit.
-- `mixed_managers`: the commits that wait until no manager runs the previous release.
 """

@@ -21,9 +21,9 @@ from stackd.base.waiting import (
     APPROVAL,
     LOSS_APPROVAL,
     RESUMPTION,
+    WINDOW,
     Awaited,
     awaited_after_rollback,
-    awaited_window,
     describe_wait,
     held_removal_hint,
 )
@@ -452,4 +452,4 @@ class _Commit:
 def _awaited_from_user(wait: Wait) -> Awaited | None:
     if wait.reason is WaitReason.APPROVAL:
         return APPROVAL
-    return awaited_window(wait.why) if wait.reason is WaitReason.WINDOW else None
+    return WINDOW if wait.reason is WaitReason.WINDOW else None

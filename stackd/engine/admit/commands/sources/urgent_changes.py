@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from stackd.base.waiting import APPROVAL, UPGRADE
+from stackd.base.waiting import APPROVAL
 from stackd.engine.admit.inputs import ApproveSource
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
 from stackd.engine.state.sources.progress import progress_of, waits_of, with_progress
 from stackd.engine.state.values.pending_changes import WHOLE_COMMIT, with_urgency
-from stackd.engine.state.values.sources import ORDER_LEVEL
 
 
 def hasten_stacks(draft: Draft, source: Source, given: ApproveSource) -> None:
@@ -26,8 +25,6 @@ def hasten_stacks(draft: Draft, source: Source, given: ApproveSource) -> None:
     named = _full_names(source, given)
     if idle := named - waiting:
         raise Refusal("source.nothing_waits", f"no change to {min(idle)} is waiting in {source.name}", "run `stackd status`")
-    if not draft.supports(ORDER_LEVEL):
-        raise Refusal("source.waits", f"approving a single stack is {UPGRADE.state}", UPGRADE.hint(source.name))
     mark_as_urgent(draft, source, given)
     for stack in sorted(named):
         message = f"stack {stack} of commit {given.commit} approved for deployment"
@@ -37,7 +34,7 @@ def hasten_stacks(draft: Draft, source: Source, given: ApproveSource) -> None:
 def mark_as_urgent(draft: Draft, source: Source, given: ApproveSource) -> None:
     """Let the pending changes of the named stacks skip their windows, and the stacks that they wait for."""
     status = draft.source_statuses.get(source.name)
-    if status is not None and draft.supports(ORDER_LEVEL):
+    if status is not None:
         progress = with_urgency(progress_of(status), _full_names(source, given))
         draft.put(with_progress(status, progress))
 

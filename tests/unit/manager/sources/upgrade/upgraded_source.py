@@ -51,7 +51,6 @@ class UpgradedSource(GatedSource):
         with (
             patch("stackd.spec.defaults.with_chosen_defaults", lambda document, _around: document),
             patch("stackd.manager.sources.deciding.baselines.BaselineReader.baseline", no_baseline),
-            patch("stackd.manager.sources.deciding.gates.may_get_older_leader", lambda _view: False),
             patch("stackd.manager.sources.watching.watcher.with_baseline", lambda _view, report, _baseline: report),
         ):
             self.restart()
