@@ -90,20 +90,15 @@ class UnlockKeyResponse(Message, frozen=True, kw_only=True):
         return "UnlockKeyResponse()"
 
 
-class IssueUserRequest(Message, frozen=True, kw_only=True):
-    """Request to issue a user certificate with this role. `request` is a certificate signing request (PEM)."""
+class IssueRestrictedUserRequest(Message, frozen=True, kw_only=True):
+    """Request to add a user, who may be limited to some stacks, or log in with OIDC tokens. `request` is a certificate signing
+    request (PEM). An OIDC user gets no certificate, and it is ignored.
+    """
 
     name: str
     role: UserRole
     request: bytes
     life_seconds: int = 0
-
-
-class IssueRestrictedUserRequest(IssueUserRequest, frozen=True, kw_only=True):
-    """Request to add a user, who may be limited to some stacks, or log in with OIDC tokens. An OIDC user gets no certificate,
-    and `request` is ignored.
-    """
-
     limit: StackLimit | None = None
     oidc: OidcBinding | None = None
 
@@ -277,7 +272,6 @@ CHANGE_CERTIFICATES = Unary("Cluster.ChangeCertificates", ChangeCertificatesRequ
 ROTATE_ROOT = Unary("Cluster.RotateRoot", RotateRootRequest, ClusterInfoView)
 SET_AUTOLOCK = Unary("Cluster.SetAutolock", AutolockRequest, UnlockKeyResponse)
 UNLOCK_KEY = Unary("Cluster.UnlockKey", Empty, UnlockKeyResponse)
-ISSUE_USER = Unary("Cluster.IssueUser", IssueUserRequest, IssuedUser)  # only the previous release calls it
 ISSUE_RESTRICTED_USER = Unary("Cluster.IssueRestrictedUser", IssueRestrictedUserRequest, IssuedUser)
 USERS = Unary("Cluster.Users", Empty, Users)
 REMOVE_USER = Unary("Cluster.RemoveUser", UserRequest, Empty)

@@ -106,7 +106,7 @@ class IngressRoute(Record):
     is_stopped: bool = False
     """A user has stopped the service. Without `servers`, visitors read that the site is under maintenance."""
     is_https_only: bool = False
-    """Plain HTTP is refused while the host has no certificate. A node with stackd 1.6 ignores this, and serves it."""
+    """Plain HTTP is refused while the host has no certificate."""
 
     @property
     def name(self) -> str:

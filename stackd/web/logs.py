@@ -102,7 +102,7 @@ class LogReader:
             self._failure = "internal error"
 
     async def _follow(self) -> None:
-        request = LogsRequest(name=self._query.name, follow=True, tail=TAIL, blocks=True, skip_removed=True)
+        request = LogsRequest(name=self._query.name, follow=True, tail=TAIL, skip_removed=True)
         if since := self._query.since_ms * MILLISECOND:  # what the pane has missed may be from a task that is gone by now
             request = msgspec.structs.replace(request, tail=LINES_KEPT, since_ns=since, skip_removed=False)
         async with aclosing(self._read(request)) as blocks:
@@ -111,7 +111,7 @@ class LogReader:
 
     async def _search(self) -> None:
         """Search all that the nodes store, as `stackd logs --grep` does, and then follow the new matches."""
-        request = LogsRequest(name=self._query.name, grep=f"(?i){re.escape(self._query.search)}", blocks=True)
+        request = LogsRequest(name=self._query.name, grep=f"(?i){re.escape(self._query.search)}")
         stored: list[LogLineView] = []
         total = 0
         async with aclosing(self._read(request)) as blocks:

@@ -23,7 +23,21 @@ from tests.released.releases import PREVIOUS_RELEASE, RECORDED
 
 pytestmark = pytest.mark.quick
 
-BREAKS: dict[str, tuple[str, ...]] = {}
+BREAKS: dict[str, tuple[str, ...]] = {
+    "Only 1.6 read these flags, or made these calls.": (
+        "api.ApplyRequest.lists_compose_keys*",
+        "api.IssueUserRequest*",
+        "api.JoinRequest.knows_data_path_port*",
+        "api.LogsRequest.blocks*",
+        "api.PlanView.foreign_stacks*",
+        "api.PushedImages.takes_layouts*",
+        "api.SourceView.new_names*",
+        "api.SourcesView.has_*",
+        "api.Volumes.selects_copies*",
+        "call /stackd.v1.Cluster/IssueUser*",
+        "call /stackd.v1.Control/SearchLogs*",
+    ),
+}
 """Each deliberate break, with patterns for the names of the facts that it changes. Empty this when a release is recorded."""
 
 

@@ -47,6 +47,9 @@ VOLATILE_FIELDS = (
 )
 """Patterns of JSON fields whose value depends on the machine, the time or the version. The fields must still be present."""
 
+REMOVED_FIELDS = ("plan.foreign_stacks", "*.new_names", "joiner to manager.knows_data_path_port")
+"""Patterns of the flags that only stackd 1.6 has read."""
+
 MAY_GROW = (
     "validation.items",
     "nodes.items.executors",
@@ -71,7 +74,7 @@ def missing(recorded: Any, now: Any, path: str, volatile: Sequence[str] = ()) ->
         for name, value in recorded.items():
             if name in now:
                 yield from missing(value, now[name], f"{path}.{name}", volatile)
-            else:
+            elif not any(fnmatch(f"{path}.{name}", pattern) for pattern in REMOVED_FIELDS):
                 yield f"{path}.{name} is gone; it was {value!r}"
     elif isinstance(recorded, list) and len(recorded) == len(now):
         for before, after in zip(recorded, now, strict=True):

@@ -43,7 +43,7 @@ def host_process_limit() -> int:
 def lift_process_limit(cgroup: Path) -> None:
     """Remove the limit of a task's cgroup, unless the task has none or has ended."""
     with contextlib.suppress(OSError):
-        (cgroup / "pids.max").write_text(str(host_process_limit()))  # after a downgrade, 1.6 would limit a task with "max"
+        (cgroup / "pids.max").write_text(str(host_process_limit()))
 
 
 def workload_process_limit(cgroup: Path) -> int:

@@ -98,8 +98,7 @@ class TaskRecord(Record):
     resolver: ResolverRecord | None = None
     relayed: tuple[PortRecord, ...] | None = None
     engine: EngineRecord | None = None
-    is_confined: bool = False
-    """Only the previous release reads this. After a downgrade, it would move a task without it into a new cgroup."""
+    is_confined: bool = False  # unused, but positional
     version: str = ""
     """The version of stackd whose code the task's monitor runs, or "" if it is unknown."""
 

@@ -28,7 +28,7 @@ class LogRequest(Record, tag="log-request"):
     since_ns: int = 0
     cancel: bool = False
     more: int = 0
-    blocks: bool = False  # only the previous release reads it
+    blocks: bool = False  # unused, but positional
     until_ns: int = 0
     grep: str = ""
 
@@ -49,13 +49,13 @@ class LogBlock(Record, tag="log-block"):
 
 
 class LogChunk(Record, tag="log-chunk"):
-    """The end of a log stream. `error` is set if it failed. `at_ns`, `stream` and `line` are unused, but positional."""
+    """The end of a log stream. `error` is set if it failed. The fields from `at_ns` to `end` are unused, but positional."""
 
     request: int
     at_ns: int = 0
     stream: str = "stdout"
     line: bytes = b""
-    end: bool = False  # only the previous release reads it
+    end: bool = False
     error: str = ""
 
 

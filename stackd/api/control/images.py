@@ -35,7 +35,6 @@ class PushedImages(Message, frozen=True, kw_only=True):
     """Pushed images."""
 
     items: tuple[PushedImageView, ...]
-    takes_layouts: bool = False  # only the previous release reads it
 
 
 class PushImagesRequest(Message, frozen=True, kw_only=True):

@@ -24,7 +24,6 @@ class LogsRequest(Message, frozen=True, kw_only=True):
     follow: bool = False
     tail: int = -1
     since_ns: int = 0
-    blocks: bool = False  # only the previous release reads it
     by_id: bool = False
     until_ns: int = 0
     grep: str = ""
@@ -34,9 +33,5 @@ class LogsRequest(Message, frozen=True, kw_only=True):
 LOGS: Streaming[LogsRequest, LogLines] = Streaming(
     "Control.Logs", LogsRequest, cast(Any, LogLines), needs=UserRole.VIEWER, scope=CHECKED_BY_HANDLER
 )
-SEARCH_LOGS: Streaming[LogsRequest, LogLines] = Streaming(
-    "Control.SearchLogs", LogsRequest, cast(Any, LogLines), needs=UserRole.VIEWER, scope=CHECKED_BY_HANDLER
-)
-"""The same as `LOGS`. Only the previous release calls it."""
 
 LOG_METHODS = methods_in(globals())

@@ -75,7 +75,6 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     alone: bool = False
     as_written: bool = False
     homes: tuple[VolumeLocation, ...] = ()
-    lists_compose_keys: bool = False  # only the previous release reads it
     environment: str = ""
     preview_ns: int = 0
     suffix: str = ""

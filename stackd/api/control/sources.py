@@ -15,13 +15,9 @@ changes, stacks with the same name keep running, and stacks missing from the new
 
 
 class SourcesView(Message, frozen=True, kw_only=True):
-    """The git repositories and directories that the cluster deploys from. Only the previous release reads the flags."""
+    """The git repositories and directories that the cluster deploys from."""
 
     items: tuple[SourceView, ...]
-    has_environments: bool = False
-    has_cluster_files: bool = False
-    has_auto_builders: bool = False
-    has_directories: bool = False
 
 
 class PutSourceRequest(Message, frozen=True, kw_only=True):

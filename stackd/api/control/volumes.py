@@ -11,7 +11,6 @@ from stackd.engine.state.values import UserRole
 
 class Volumes(Message, frozen=True, kw_only=True):
     items: tuple[VolumeView, ...]
-    selects_copies: bool = False  # only the previous release reads it
 
 
 class ReleaseVolumeRequest(Message, frozen=True, kw_only=True):

@@ -5,33 +5,23 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-import msgspec
-
 from stackd import __version__
+from stackd.api.control.service import APPLY
 from stackd.api.rpc import codec
 from stackd.api.rpc.method import AnyMethod
+from stackd.api.transport.forwarding import CALLER_KEY
 from stackd.base.errors import Refused
-from stackd.base.previous_release import REQUEST_MARKS
 from stackd.base.versions import describe_outdated, is_supported
 
-_decode_keys = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
+def check_client(metadata: Iterable[tuple[str, Any]] | None, method: AnyMethod) -> None:
+    """Raise Refused("api.version.outdated") if a call comes from a client before the previous release.
 
-def check_client(metadata: Iterable[tuple[str, Any]] | None, method: AnyMethod, payload: bytes) -> None:
-    """Raise Refused("api.version.outdated") if a call comes from a client before the previous release."""
-    version = dict(metadata or ()).get(codec.VERSION_KEY, "")
-    is_current = is_supported(version) if version else not _lacks_mark(method, payload)
-    if not is_current:
+    Clients before 2.0 name no version, and neither do daemons. But a daemon sends a deployment only when it forwards one.
+    """
+    entries = dict(metadata or ())
+    version = entries.get(codec.VERSION_KEY, "")
+    needs_version = method.path == APPLY.path and CALLER_KEY not in entries
+    if (version or needs_version) and not is_supported(version):
         hint = f"install stackd {__version__} on this computer"
         raise Refused("api.version.outdated", describe_outdated("this command", version), hint=hint)
-
-
-def _lacks_mark(method: AnyMethod, payload: bytes) -> bool:
-    """Return True if a request lacks a key that the previous release always sends."""
-    mark = REQUEST_MARKS.get(method.request.__name__)
-    if mark is None:
-        return False
-    try:
-        return mark not in _decode_keys(payload)
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        return False  # the router reports a malformed request

@@ -79,12 +79,10 @@ class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, tag="join"):
     peer: str = ""
     listen_error: str = ""
     """The reason why the node can't listen on a manager's ports, or "" if it can."""
-    knows_data_path_port: bool = False
-    """Only the previous release reads it."""
     encryption_error: str | None = None
-    """The reason why the node can't encrypt its tasks' traffic, or "" if it can. The previous release always sends one."""
+    """The reason why the node can't encrypt its tasks' traffic, or "" if it can."""
     version: str = ""
-    """The version of the node's stackd. The previous release sends none."""
+    """The version of the node's stackd. Releases before 2.0 send none."""
 
     def __repr__(self) -> str:
         return f"JoinRequest(hostname={self.hostname!r}, address={self.address!r})"

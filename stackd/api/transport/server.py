@@ -124,14 +124,14 @@ def _rpc(
     room: Callable[[AnyMethod], AbstractContextManager[None]],
     managers: Callable[[], Iterable[ManagerAddress]],
 ) -> Any:
-    def checked_caller(payload: bytes, context: Any) -> Caller:
+    def checked_caller(context: Any) -> Caller:
         caller = caller_of(context)
-        check_client(context.invocation_metadata(), method, payload)
+        check_client(context.invocation_metadata(), method)
         return caller
 
     async def unary(payload: bytes, context: Any) -> bytes:
         try:
-            response = await calls_for(method).answer(method, payload, lambda: checked_caller(payload, context))
+            response = await calls_for(method).answer(method, payload, lambda: checked_caller(context))
             if addresses := " ".join(map(str, managers())):
                 context.set_trailing_metadata(((codec.MANAGERS_KEY, addresses.encode()),))
             return response
@@ -146,7 +146,7 @@ def _rpc(
 
                 def caller() -> Caller:
                     held.enter_context(room(method))
-                    return checked_caller(payload, context)
+                    return checked_caller(context)
 
                 async with aclosing(calls_for(method).answer_stream(method, payload, caller)) as items:
                     async for item in items:

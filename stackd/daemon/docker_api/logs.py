@@ -70,7 +70,7 @@ def logs_request(name: str, request: DockerApiRequest) -> LogsRequest:
         raise HttpError(400, f'invalid tail "{tail}": must be a number or "all"')
     lines = -1 if tail == "all" else int(tail)
     since = min(request.timestamp("since"), INT64_MAX)
-    return LogsRequest(name=name, follow=request.is_true("follow"), tail=lines, since_ns=since, blocks=True, by_id=True)
+    return LogsRequest(name=name, follow=request.is_true("follow"), tail=lines, since_ns=since, by_id=True)
 
 
 def parse_log_format(request: DockerApiRequest, inspected: Mapping[str, Any]) -> LogFormat:

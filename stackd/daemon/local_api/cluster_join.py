@@ -88,7 +88,6 @@ async def _request_join(
         address=traffic_address,
         availability=request.availability,
         listen_error=_listen_error(listen),
-        knows_data_path_port=True,
         encryption_error=await asyncio.to_thread(encryption_obstacle),
         version=__version__,
     )

@@ -17,7 +17,6 @@ from stackd.engine.state.model import Revision, Service
 from stackd.engine.state.model.manifest import ServiceManifest
 from stackd.engine.state.releases.definitions import has_definition
 from stackd.engine.state.services.executor_choice import PER_NODE, has_command
-from stackd.engine.state.services.previous_release import with_previous_release_flags
 from stackd.engine.state.values import ROLLBACK_STATES, NextVersion, RevisionState
 from stackd.engine.state.view import View
 from stackd.engine.upgrade.conversion import Conversion, is_below, storing
@@ -28,13 +27,12 @@ _STORED_EXECUTORS_LEVEL = 12
 
 
 def convert_services(view: View) -> Iterator[Conversion]:
-    """Store each service's default executor and undone builds where they are only implied, and its flags for 1.6."""
+    """Store each service's default executor and undone builds where they are only implied."""
     for service in view.services.values():
         yield partial(_convert_service, service)
 
 
 def _convert_service(service: Service, draft: Draft) -> None:
-    service = with_previous_release_flags(service)
     if not service.default_executor and is_below(draft, _STORED_EXECUTORS_LEVEL):
         service = replace(service, default_executor=_observed_executor(draft, service))
     if service.undone_builds is None and (undone := local_image_ids(draft, _later_specs(draft, service))):

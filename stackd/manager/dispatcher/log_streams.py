@@ -52,7 +52,6 @@ class LogStreamTable(RequestTable[Sequence[LogLine] | LogResults | None]):
                 follow=follow,
                 tail=tail,
                 since_ns=since,
-                blocks=True,
                 until_ns=until,
                 grep=grep,
             )

@@ -38,7 +38,7 @@ class VolumeHandlers:
     @handles(VOLUMES)
     async def volumes(self, request: Empty, caller: Caller) -> Volumes:
         rows = sorted(self._view().volumes.values(), key=lambda row: (row.name, row.hostname, row.node_id))
-        return Volumes(items=tuple(map(self._show, rows)), selects_copies=True)
+        return Volumes(items=tuple(map(self._show, rows)))
 
     @handles(RELEASE_VOLUME)
     async def release_volume(self, request: ReleaseVolumeRequest, caller: Caller) -> Empty:

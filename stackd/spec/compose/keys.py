@@ -35,7 +35,7 @@ SERVICE_PREFIX = "service:"
 UNSUPPORTED = "spec.key.unsupported"
 
 RESTART_NO = ComposeKey(name="restart", value="no", effect=KeyEffect.REACH, network="none")
-"""A 1.6 manager takes a key that it doesn't know for an alias on the key's network. On `none`, that changes nothing."""
+"""Its network means nothing, but is part of the digests of approved commits."""
 
 
 def with_keys(task: TaskSpec, settings: ServiceSettings, keys: Iterable[ComposeKey]) -> tuple[TaskSpec, ServiceSettings]:

@@ -15,7 +15,7 @@ import pytest
 from stackd.api.cluster import (
     CLUSTER_METHODS,
     IssuedUser,
-    IssueUserRequest,
+    IssueRestrictedUserRequest,
     RenewRequest,
     UpdateNodeRequest,
     UserRequest,
@@ -85,8 +85,8 @@ async def refusal(asked: Awaitable[object]) -> str:
 
 async def add_user(host: Host, name: str, role: UserRole) -> tuple[NodeKey, IssuedUser]:
     key = NodeKey.create()
-    request = IssueUserRequest(name=name, role=role, request=key.request())
-    return key, await host.manager.cluster.issue_user(request, ANN)
+    request = IssueRestrictedUserRequest(name=name, role=role, request=key.request())
+    return key, await host.manager.cluster.issue_restricted_user(request, ANN)
 
 
 def run_with_server(story: Callable[[ManagerCluster, Host, str], Awaitable[None]]) -> None:

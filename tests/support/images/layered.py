@@ -29,16 +29,15 @@ def a_layer(name: str) -> bytes:
 class LayerCluster:
     """Counts the bytes that it has `received` from clients and `served` to its node."""
 
-    def __init__(self, directory: Path, *, takes_layouts: bool = True) -> None:
+    def __init__(self, directory: Path) -> None:
         self.store = ContentStore(directory / "manager")
         self.node = ContentFetcher(ContentStore(directory / "node"), self._fetch)
         self.received = 0
         self.served = 0
-        self._takes_layouts = takes_layouts
 
     def call(self, method: Any, request: Any) -> Any:
         if method is not SEND_CONTENT:
-            return PushedImages(items=(), takes_layouts=self._takes_layouts)
+            return PushedImages(items=())
         self.received += len(request.data)
         return ContentArrived(arrived_bytes=self.store.append(request.digest, request.offset, request.data, request.size_bytes))
 

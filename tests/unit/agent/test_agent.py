@@ -364,7 +364,7 @@ def test_log_stream_respects_its_flow_control_window_and_can_be_cancelled() -> N
             await manager.send(LogRequest(request=5, task_id=T1, tail=2))
             await asyncio.sleep(1)
             assert (lines_sent(manager, 4), lines_sent(manager, 5)) == (LOG_WINDOW + 10, 2)
-            assert manager.others[-1] == LogChunk(request=5, end=True)
+            assert manager.others[-1] == LogChunk(request=5)
             listener.cancel()
 
     scenario(main)
@@ -377,7 +377,7 @@ def test_log_stream_sends_batches_to_a_manager_that_supports_them() -> None:
             listener = await listening(group, manager)
             await until(lambda: host.starts.total() == 1)
             host.containers[T1].lines = [(Instant(n + 1), b"line") for n in range(LOG_WINDOW + 100)]
-            await manager.send(LogRequest(request=4, task_id=T1, blocks=True))
+            await manager.send(LogRequest(request=4, task_id=T1))
             await asyncio.sleep(1)
             assert [len(block.lines) for block in manager.others] == [LOG_WINDOW]
             await manager.send(LogRequest(request=4, task_id=T1, more=LOG_WINDOW))

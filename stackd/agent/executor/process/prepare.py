@@ -196,7 +196,6 @@ def _record(
         attachments=task.attachments if allocation.address and CLUSTER_NETWORKS_FEATURE in node.features else (),
         hostname=spec.container.hostname,
         resolver=resolver,
-        is_confined=True,
     )
 
 

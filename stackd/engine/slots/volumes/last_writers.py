@@ -146,7 +146,7 @@ def _has_run_on(view: View, writer: Writer, data: ServiceData, node_id: NodeId) 
 
 
 def _image_of(view: View, record: DataWriters, writer: Writer) -> ImageBuild | None:
-    """Return a version's image. The previous release has recorded none, but that of the present version is known."""
+    """Return a version's image. Stackd 1.6 has recorded none, but that of the present version is known."""
     service = view.service_named(record.service)
     if writer.image is None and not writer.replaced and service is not None:
         return ImageBuild.of(spec_of(view, service.spec).container)

@@ -26,7 +26,6 @@ def preview_source(parent: Source, number: int, ref: str, preview_id: str) -> So
         credentials=parent.credentials,
         needs_approval=parent.needs_approval,
         signers=parent.signers,
-        new_names=True,
         environment=parent.previews.environment,
         suffix=f"{parent.suffix}-pr-{number}",
         builder=parent.builder,

@@ -1,7 +1,6 @@
 """Tests of the version check between a client and a daemon, over a real Unix socket."""
 
 import grpc
-import msgspec
 import pytest
 
 from stackd import __version__
@@ -22,6 +21,7 @@ from stackd.api.rpc import codec
 from stackd.api.rpc.method import Empty
 from stackd.api.rpc.router import handles
 from stackd.api.transport.client import Client
+from stackd.api.transport.forwarding import CALLER_KEY
 from stackd.base.errors import Refused
 from tests.support.fakes.control_server import Daemon
 
@@ -60,9 +60,9 @@ def socket_path(tmp_path_factory):
     return tmp_path_factory.mktemp("s") / "sock"
 
 
-def error_of_call(socket_path, method, fields, version=""):
+def error_of_call(socket_path, method, fields, version="", forwarded=()):
     """Send a request as another release would, and return the daemon's error, or None."""
-    metadata = ((codec.VERSION_KEY, version),) if version else ()
+    metadata = ((codec.VERSION_KEY, version),) if version else forwarded
     with Daemon(socket_path, Handlers(__version__)), grpc.insecure_channel(f"unix:{socket_path}") as channel:
         try:
             channel.unary_unary(method.path)(codec.encode(fields), metadata=metadata)
@@ -95,17 +95,17 @@ def test_a_client_only_asks_an_outdated_daemon_for_its_version_or_stops_it(socke
     assert refused.value.hint == f"upgrade every node to stackd 2.0 first, and then to {__version__}"
 
 
-@pytest.mark.parametrize(
-    ("method", "sent", "added"), [(APPLY, AN_APPLY, "revert_groups"), (SERVICES, ListRequest(), "deployments")]
-)
-def test_a_daemon_tells_the_requests_of_the_previous_release_from_older_ones(socket_path, method, sent, added):
-    fields = msgspec.structs.asdict(sent)
-    assert error_of_call(socket_path, method, fields) is None
-    del fields[added]
-    error = error_of_call(socket_path, method, fields)
+def test_a_daemon_deploys_for_no_client_that_names_no_version(socket_path):
+    assert error_of_call(socket_path, APPLY, AN_APPLY, "2.0.0") is None
+    error = error_of_call(socket_path, APPLY, AN_APPLY)
     assert error.code == "api.version.outdated"
     assert error.message.startswith("this command runs a stackd before 2.0")
     assert error.hint == f"install stackd {__version__} on this computer"
+
+
+def test_the_calls_of_other_daemons_need_no_version(socket_path):
+    assert error_of_call(socket_path, SERVICES, ListRequest()) is None
+    assert error_of_call(socket_path, APPLY, AN_APPLY, forwarded=((CALLER_KEY, b"ann"),)) is None
 
 
 def test_a_daemon_goes_by_the_version_that_a_client_names(socket_path):

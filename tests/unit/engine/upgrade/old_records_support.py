@@ -25,10 +25,22 @@ def age(cluster: ToyCluster, level: int) -> None:
         for row in cluster.view.tables[name].values():
             if level < FIRST_LEVEL_OF.get(type(row), 1):
                 deletes.append((name, row.key))
-            elif (old := _old_form(downgrade(row, level), level)) != row:
+            elif (old := _old_form(downgrade(_with_flags(row), level), level)) != row:
                 puts.append(old)
     transaction = Transaction(now=cluster.now, puts=tuple(puts), deletes=tuple(deletes))
     cluster.store.apply(cluster.store.index + 1, encode(transaction))
+
+
+def _with_flags(row):
+    """Set the flags by which releases up to 2.0 have told their records from older ones."""
+    match row:
+        case Source():
+            return replace(row, new_names=True)
+        case Revision():
+            return replace(row, has_outcomes=True, covers_all_services=bool(row.finished_at))
+        case Cluster():
+            return replace(row, rebalances_compose=bool(row.rebalance_tasks))
+    return row
 
 
 def _old_form(row, level):
@@ -36,10 +48,7 @@ def _old_form(row, level):
         case Cluster():
             return replace(row, feature_level=level)
         case Service() if level < 7:
-            executor = row.default_executor if level == 6 else ""
-            return replace(
-                row, reads_label_rules=False, orders_routers=False, knows_drain_order=False, default_executor=executor
-            )
+            return replace(row, default_executor=row.default_executor if level == 6 else "")
         case Revision() if level < 7:
             return replace(row, changed=None, held=(), cause=None, has_outcomes=False, covers_all_services=False)
         case Revision() if level < 8:

@@ -66,6 +66,5 @@ def test_restore_converts_the_records_before_it_raises_the_level(store):
         store.apply(store.index + 1, entry)
     assert (view.cluster.feature_level, store.undecodable) == (FEATURE_LEVEL, 0)
     assert all(revision.changed is not None for revision in view.revisions.values())
-    assert all(source.new_names for source in view.sources.values())
     assert keys_before <= keys(view)
     assert work(view) == work_before

@@ -54,7 +54,7 @@ VIEWER = """
     Control: Version Status Plan Events Stacks Services Watch Tasks Inspect Nodes Networks NetworkNodes Volumes Configs Secrets
     Control: EnvironmentKeys
     Control: Previews
-    Control: InspectConfig Logs SearchLogs Stats StatsHistory History FileKeys Sources Diff Registries PushedImages ReadDocker
+    Control: InspectConfig Logs Stats StatsHistory History FileKeys Sources Diff Registries PushedImages ReadDocker
     Control: BuildLogs ReadBuildLog Deployment Variables ImageLabels Applications
     Control: FollowDocker Who Why Urls BuildOutput SourceWaits CheckBuilders Picture BackupTargets Snapshots NetworkKeys
     Control: NamesRoot PreviewDataRollback DataRollback Rehearsal
@@ -75,7 +75,7 @@ LIMITED = """
     Control: StartRun StopRun FollowRun
     Control: EnvironmentKeys Drift Releases PreviewStackRollback RollbackStack PlanSource
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
-    Control: Events Services Watch Tasks Inspect InspectConfig Logs SearchLogs Why Urls BuildOutput SourceWaits Plan Snapshots
+    Control: Events Services Watch Tasks Inspect InspectConfig Logs Why Urls BuildOutput SourceWaits Plan Snapshots
     Control: BuildLogs ReadBuildLog Deployment Variables ImageLabels Applications
     Control: LastPicture CreateSignIn SignIns RevokeSignIns
     Control: Picture ReadDocker WriteDocker Stats StatsHistory
@@ -92,7 +92,7 @@ ADMIN = f"""{DEPLOYER}
     Control: UpdateCluster Down AddFileKey OpenFileKey PutSource RemoveSource LogIn LogOut Exec ExecInput RunCommand
     Control: DeployHotfix HotfixBuilds SetWebhook SetPreviews
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest ProbeHost
-    Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey IssueUser Users
+    Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey Users
     Cluster: RemoveUser Backup IssueRestrictedUser
 """
 A_WORKER = """

@@ -223,11 +223,6 @@ def test_outdated_node_cannot_join(desk: IssuerHarness, version: str, named: str
     assert len(desk.store.view.nodes) == 0
 
 
-def test_node_of_the_previous_release_joins_without_naming_its_version(desk: IssuerHarness) -> None:
-    desk.joined(NodeKey.create(), Role.WORKER, version="", knows_data_path_port=True, encryption_error="")
-    assert len(desk.store.view.nodes) == 1
-
-
 NO_WG = "wg is missing"
 CAN_ENCRYPT = (OVERLAY_FEATURE, f"{KEY}key")
 CANNOT_ENCRYPT = (OVERLAY_FEATURE, f"{ERROR}{NO_WG}")

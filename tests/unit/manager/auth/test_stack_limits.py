@@ -14,7 +14,7 @@ from stackd.api.control import service as control
 from stackd.api.control.builders import SOURCE_WAITS, SourceWaitsRequest
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
 from stackd.api.control.dashboard import WATCH_DASHBOARD
-from stackd.api.control.logs import LOGS, SEARCH_LOGS, LogsRequest
+from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.networks import CREATE_NETWORK, NETWORKS, NetworkRequest
 from stackd.api.control.objects import (
     CONFIGS,
@@ -132,7 +132,7 @@ def requests_about(scene: Scene, stack: str) -> list[tuple[Any, Any]]:
         (control.TASKS, control.ListRequest(service=service.id)),
         (control.EVENTS, control.EventsRequest(stack=stack)),
         (control.INSPECT, named),
-        (SEARCH_LOGS, LogsRequest(name=stack, grep="a")),
+        (LOGS, LogsRequest(name=stack, grep="a")),
         (stats.STATS, stats.StatsRequest(services=(service.name,))),
         (stats.STATS_HISTORY, stats.StatsHistoryRequest(stack=stack)),
         *((method, runs.RunRequest(name=service.name)) for method in (runs.START_RUN, runs.STOP_RUN)),

@@ -382,12 +382,12 @@ def test_agent_may_send_more_log_lines_as_earlier_ones_are_read() -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(_read(harness, lines, follow=True, tail=5))
             request = await agent.next()
-            assert request == LogRequest(request=1, task_id=TaskId("t1"), follow=True, tail=5, blocks=True)
+            assert request == LogRequest(request=1, task_id=TaskId("t1"), follow=True, tail=5)
             for message in IN_BLOCKS:
                 await agent.stream.send(message)
             grants = [await agent.next(), await agent.next()]
             assert sum(grant.more for grant in grants) == LOG_WINDOW
-            await agent.stream.send(LogChunk(request=1, end=True))
+            await agent.stream.send(LogChunk(request=1))
         assert lines == [LogLine(at=Instant(1), stream="stdout", line=b"x")] * LOG_WINDOW
 
     scenario(main, *ROWS)

@@ -102,7 +102,6 @@ def test_layers_reach_a_new_manager_and_leave_with_their_last_image(tmp_path: Pa
 
             leader: Any = SimpleNamespace(store=cluster.store, replicate=replicate, space=AsyncMock())
             desk = ImagePushHandlers(leader, manager.writer)
-            assert (await desk.pushed(Empty(), ANN)).takes_layouts
             for archive in archives:
                 await desk.push(PushImagesRequest(content=cluster.upload(archive)), ANN)
             assert len(set(replicated)) == 5, "two layouts and three layers"

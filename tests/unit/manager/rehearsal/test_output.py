@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.control.logs import LOGS, SEARCH_LOGS, LogsRequest
+from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.runs import FOLLOW_RUN, RunRequest
 from stackd.base.errors import Refused
 from stackd.engine.admit.inputs import ReportRehearsal, ReportTasks, StartRehearsal
@@ -45,7 +45,7 @@ def test_only_admins_read_the_logs_under_any_name():
         (task,) = manager.tasks(name := await start_copy(manager))
         manager.logs.lines[task.id] = [a_log_line(1, b"ROW")]
         names = (name, task.id, manager.service(name).stack)
-        calls = [(method, LogsRequest(name=one)) for method in (LOGS, SEARCH_LOGS) for one in names]
+        calls = [(LOGS, LogsRequest(name=one)) for one in names]
         for method, request in (*calls, (FOLLOW_RUN, RunRequest(name=name))):
             with pytest.raises(Refused, match="only an admin"):
                 await first(manager.handlers[method](request, replace(ANN, role=UserRole.DEPLOYER)), 1)

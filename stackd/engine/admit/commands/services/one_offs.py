@@ -26,7 +26,6 @@ from stackd.engine.state.images.local_builds import with_local_build
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.runs import OneOff, Run, Runs
 from stackd.engine.state.services.executor_choice import chosen_executor
-from stackd.engine.state.services.previous_release import with_previous_release_flags
 from stackd.engine.state.sources.ownership import expand_volume_name
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
@@ -91,7 +90,6 @@ def start_one_off(draft: Draft, dirty: Dirty, given: StartOneOff) -> Applied:
         runs=Runs(current=Run(iteration=1, started_at=draft.now)),
         one_off=OneOff(service=origin.name, slot=slot, is_attached=given.attached, awaits_client=given.attached),
     )
-    job = with_previous_release_flags(job)
     draft.put(job, "a one-off command")
     dirty.mark([job.id])
     program = (*(given.entrypoint or ()), *given.command)[0]  # the arguments may contain secrets

@@ -9,9 +9,7 @@ from tests.support.fakes.cli_runner import NOW
 
 def test_log_filters_are_sent_to_the_manager(stackd):
     done = stackd("logs", "shop", "--since", "2d", "--until", "1d", "--grep", "oops", "-i")
-    assert stackd.control.requests == [
-        LogsRequest(name="shop", since_ns=NOW - 2 * DAY, until_ns=NOW - DAY, grep="(?i)oops", blocks=True)
-    ]
+    assert stackd.control.requests == [LogsRequest(name="shop", since_ns=NOW - 2 * DAY, until_ns=NOW - DAY, grep="(?i)oops")]
     assert done.code == 0
 
 

@@ -257,7 +257,7 @@ def test_service_logs_follow_resumes_after_a_lost_connection_without_duplicates(
     ended = stackd("service", "logs", "shop_web", "--follow", "--tail", "2")
     assert [line.partition(" | ")[2] for line in ended.out.splitlines()] == ["tick", "tick", "tick", "tock"]
     since = int(datetime(2026, 5, 1, 11, 59, 1, 500_000, UTC).timestamp() * 1000) * MILLISECOND
-    assert asked[1] == LogsRequest(name="shop_web", follow=True, tail=-1, since_ns=since, blocks=True)
+    assert asked[1] == LogsRequest(name="shop_web", follow=True, tail=-1, since_ns=since)
 
 
 def test_service_logs_follow_fails_immediately_without_a_daemon(stackd: CliRunner) -> None:
@@ -272,8 +272,8 @@ def test_service_logs_since_accepts_a_duration_or_a_timestamp(stackd: CliRunner)
     stackd("service", "logs", "shop_web", "--since", "10m", "--tail", "5", "--follow")
     stackd("service", "logs", "shop_web", "--since", "2026-05-01T11:59:00Z")
     ten_minutes, a_time = stackd.control.requests
-    assert ten_minutes == LogsRequest(name="shop_web", follow=True, tail=5, since_ns=NOW - 10 * MINUTE, blocks=True)
-    assert a_time == LogsRequest(name="shop_web", since_ns=NOW - 60 * SECOND, blocks=True)
+    assert ten_minutes == LogsRequest(name="shop_web", follow=True, tail=5, since_ns=NOW - 10 * MINUTE)
+    assert a_time == LogsRequest(name="shop_web", since_ns=NOW - 60 * SECOND)
     assert stackd("service", "logs", "shop_web", "--since", "yesterday").code == 64
 
 

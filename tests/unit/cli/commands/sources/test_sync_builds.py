@@ -62,7 +62,7 @@ class Cluster:
         elif method is FAIL_BUILD:
             self.failures[request.build] = request.last_lines
         elif method is not BUILD_ORDERS:
-            return SimpleNamespace(takes_layouts=False)
+            return SimpleNamespace()
         return SimpleNamespace(items=self._orders, bases=self.bases, arrived_bytes=len(self._upload), image="built")
 
 

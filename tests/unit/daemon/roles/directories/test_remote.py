@@ -33,7 +33,7 @@ class Managers:
     def __init__(self, manager, home):
         self.manager = manager
         self.root = home / "stacks"
-        self.source = Source(name="lab", kind=SourceKind.DIRECTORY, location=str(self.root), node=NODE, new_names=True)
+        self.source = Source(name="lab", kind=SourceKind.DIRECTORY, location=str(self.root), node=NODE)
         self.owner = SourceController(UpOptions(data_dir=home / "owner"), NODE, manager.key, manager.clock)
         self.supplier = DirectorySupplier(NODE, manager.writer, self.owner.directories)
         self.follower = DirectoryManager(self.supplier)
