@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.cluster import IssuedUser, IssueUserRequest
+from stackd.api.cluster import IssuedUser, IssueRestrictedUserRequest
 from stackd.api.transport.client import Client
 from stackd.api.transport.contexts import (
     Context,
@@ -176,7 +176,7 @@ def test_ca_rotation_by_a_remote_user_replaces_the_credentials_file_of_that_user
     )
     ended = stackd("cluster", "ca", "rotate", "--detach", "--context", "shop")
     assert ended.err == f"updated context {path}\n"
-    request = next(one for one in stackd.control.requests if isinstance(one, IssueUserRequest))
+    request = next(one for one in stackd.control.requests if isinstance(one, IssueRestrictedUserRequest))
     assert (request.name, request.role, request.life_seconds) == ("ann", UserRole.VIEWER, 3600)
     present = read_context(path)
     assert (present.roots, present.managers) == (NEW_ROOTS, ("10.0.0.3:2377",))

@@ -34,13 +34,13 @@ LABELS = tuple((f"test.example.label-{number}", "x" * 60) for number in range(40
 
 @cache
 def old_snapshot(stacks: int) -> bytes:
-    """Return a state of feature level 6 whose stacks were each applied twice, and have a running service with many labels."""
+    """Return a state of feature level 5 whose stacks were each applied twice, and have a running service with many labels."""
     cluster = ToyCluster(3, checked=False)
     for replicas in (0, 1):
         for number in range(stacks):
             cluster.deploy(("web", a_spec(f"v{replicas}"), settings(replicas, labels=LABELS)), stack=f"s{number}")
         cluster.rounds(10)
-    age(cluster, 6)
+    age(cluster, 5)
     return b"".join(cluster.store.freeze().chunks())
 
 

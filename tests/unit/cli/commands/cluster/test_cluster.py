@@ -17,7 +17,7 @@ from stackd.api.cluster import (
     ROTATE_TOKEN,
     AutolockRequest,
     ChangeCertificatesRequest,
-    IssueUserRequest,
+    IssueRestrictedUserRequest,
     QuorumResponse,
     RotateRootRequest,
     UserRequest,
@@ -278,7 +278,7 @@ def test_ca_info_shows_the_root_digest_and_pending_nodes(stackd: CliRunner) -> N
 def test_ca_user_generates_the_key_locally_and_sends_only_a_csr(stackd: CliRunner) -> None:
     ended = stackd("cluster", "ca", "user", "ann", "--role", "deployer", "--expiry", "24h")
     (request,) = stackd.control.requests
-    assert isinstance(request, IssueUserRequest)
+    assert isinstance(request, IssueRestrictedUserRequest)
     assert (request.name, request.role, request.life_seconds) == ("ann", UserRole.DEPLOYER, 86400)
     assert request.request.startswith(b"-----BEGIN CERTIFICATE REQUEST-----")
     context = json.loads(ended.out)

@@ -163,7 +163,7 @@ def test_newer_release_only_warns(stackd, host):
     host.version = "2.10.0"
     done = stackd(*ADD)
     assert done.code == 0
-    assert "warning: the server has stackd 1.10.0" in done.err
+    assert "warning: the server has stackd 2.10.0" in done.err
 
 
 def test_port_check_can_be_skipped(stackd, host):
