@@ -5,8 +5,8 @@
   kept/ID                the record of an image that a release has recorded, which outlives its name
   new/                   downloads and unpacking in progress; a finished layer is moved out by one rename
 
-A task claims its image with a file in the task directory, so the claim disappears with the task. Removing, claiming and naming
-an image all take the store's lock, which is held only briefly.
+A task claims its image with a file in the task directory, so the claim disappears with the task. A container that outlives
+its task has the same file. Removing, claiming and naming an image all take the store's lock, which is held only briefly.
 """
 
 from __future__ import annotations
@@ -90,8 +90,8 @@ _decode_claim = decoder(ImageClaim).decode
 class ImageStore:
     """A node's container images, unpacked under the directory `place`, which is created if missing.
 
-    `tasks` holds one directory per task, in which a file records the image that the task uses. `has_users` preserves the owners
-    of the images' files, which requires root.
+    `tasks` holds one directory per task, in which a file records the image that the task uses. So does `kept` beside it,
+    for each container that was set aside. `has_users` preserves the owners of the images' files, which requires root.
     """
 
     def __init__(self, place: Path, tasks: Path, *, has_users: bool = True) -> None:
@@ -120,7 +120,7 @@ class ImageStore:
 
     def list_images(self) -> tuple[StoredImage, ...]:
         """Return all stored images, sorted by name."""
-        claims = sorted((claim.image.id, claim.task, (place / EXIT_FILE).exists()) for place, claim in self._claims())
+        claims = sorted((claim.image.id, claim.task, self._has_ended(place)) for place, claim in self._claims())
         return tuple(
             StoredImage(
                 image,
@@ -131,6 +131,9 @@ class ImageStore:
             )
             for image in sorted(self._images(), key=lambda image: image.name)
         )
+
+    def _has_ended(self, place: Path) -> bool:
+        return place.parent != self._tasks or (place / EXIT_FILE).exists()
 
     def list_layers(self) -> set[str]:
         """Return the diff IDs of the stored layers, without `sha256:`."""
@@ -318,10 +321,11 @@ class ImageStore:
         return _read_all(self._kept)
 
     def _claims(self) -> Iterator[tuple[Path, ImageClaim]]:
-        """Yield each task's directory and the record of which image the task uses."""
-        for file in self._tasks.glob(f"*/{CLAIM_FILE}"):
-            if (claim := _read_claim(file)) is not None:
-                yield file.parent, claim
+        """Yield the directory of each task and kept container, and the record of which image it uses."""
+        for parent in (self._tasks, self._tasks.with_name("kept")):  # in the order in which a claim can move
+            for file in parent.glob(f"*/{CLAIM_FILE}"):
+                if (claim := _read_claim(file)) is not None:
+                    yield file.parent, claim
 
     def _size(self, layer: str) -> int:
         return int((self._layers / layer / "bytes").read_text())

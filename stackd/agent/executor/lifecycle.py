@@ -10,10 +10,11 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from stackd.agent.executor.base import TaskContext
+from stackd.agent.executor.base import TaskContext, with_container
 from stackd.engine.state.values.layers import is_in_any
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.spec.stack import Mount, MountType
+from stackd.spec.stack.hostnames import has_generated_hostname
 from stackd.spec.volumes.anonymous_volumes import Keeping, keeping_of
 
 log = logging.getLogger(__name__)
@@ -30,6 +31,13 @@ def service_names(context: TaskContext) -> str:
     """
     task = context.assignment
     return f" {task.service.removeprefix(f'{task.stack}_')} {task.service}" if context.spec.lifecycle else ""
+
+
+def with_hostname(context: TaskContext, hostname: str) -> TaskContext:
+    """Return the task with a host name, unless its spec gives it one: its own, the host's or another service's."""
+    if not hostname or not has_generated_hostname(context.spec):
+        return context
+    return with_container(context, replace(context.spec.container, hostname=hostname))
 
 
 def may_keep_volumes(context: TaskContext, directory: Path | None) -> bool:

@@ -6,6 +6,7 @@ names      the DNS tables to use while the daemon is down (see `monitor.dns_sock
 closed     exists while the task's published ports accept no new connections (not yet healthy, or stopping)
 monitor, started, exit, log*, control    see `monitor.supervisor`
 upper, work, root, stage, tmp, home      the task's file system
+container  a link to the files that it has set aside or taken over (see `process.containers`)
 faults     the monitor's own error output, normally empty
 """
 
@@ -116,7 +117,7 @@ class TaskDirectory:
         return self.path.is_dir()
 
     def make(self) -> None:
-        self.path.mkdir(mode=0o700, parents=True)
+        self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
 
     def record(self) -> TaskRecord | None:
         """Read the saved addresses, ports and DNS names of the task, or return None if its setup never finished."""

@@ -23,6 +23,7 @@ from stackd.base.time import SECOND, Duration
 from stackd.images import archive
 from stackd.images.model import Platform
 from stackd.spec.stack import FileRef, Mount, MountType, Port, Resources
+from tests.support.contracts.same_container_contract import SameContainerCase, check_same_container
 from tests.support.hosts.node import free_port
 from tests.support.hosts.process_host import ProcessHarness, a_task, drive, sh, until, until_logged
 from tests.support.hosts.shared_state import command_lines
@@ -247,6 +248,27 @@ def test_rootless_image_runs_in_a_user_namespace(tmp_path: Path) -> None:
             await controller.remove()
         images.store.remove("app:1")
         assert not list((tmp_path / "images/layers").iterdir())
+
+    drive(tmp_path, script)
+
+
+def test_unprivileged_task_passes_its_directory_to_its_successors(tmp_path: Path) -> None:
+    async def script(bench: ProcessHarness) -> None:
+        await check_same_container(SameContainerCase(a_task("sleep", "600"), ("orders",), bench.restart_daemon))
+        assert not list((tmp_path / "kept").iterdir())
+
+    drive(tmp_path, script)
+
+
+@pytest.mark.needs("busybox", "userns")
+def test_rootless_container_passes_from_task_to_task(tmp_path: Path) -> None:
+    file = io.BufferedReader(io.BytesIO(busybox_image(Cmd=["sleep", "600"], Volumes={"/data": {}})))
+    context = an_image_task("app:1", stop_signal="SIGKILL")
+
+    async def script(bench: ProcessHarness) -> None:
+        archive.load(bench.executor.images.store, file, HERE, "", print)
+        await check_same_container(SameContainerCase(context, ("/etc/orders", "/data/orders"), bench.restart_daemon))
+        assert not list((tmp_path / "kept").iterdir())
 
     drive(tmp_path, script)
 

@@ -34,6 +34,7 @@ from stackd.agent.executor.host_folders import FolderKind, FoundFolder
 from stackd.agent.executor.lifecycle import is_anonymous, kept_volume
 from stackd.agent.executor.process.plan.image_defaults import with_image_defaults
 from stackd.agent.executor.pushed_images import PushedImages
+from stackd.agent.executor.storage import Layer
 from stackd.agent.tasks.task_data import volume_names
 from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest
 from stackd.api.agent.logs import LogLine
@@ -57,6 +58,7 @@ from stackd.net.desired_state import NetworkObservation, NodeNetworks
 from stackd.spec.stack import ContainerSpec
 from stackd.util.retry import first_of
 from tests.support.simulator.host import Container, FakeHost, FakeVolume, FencedSlot
+from tests.support.simulator.storage import FakeStorage
 
 FILE_SERVER = "/nfs/"
 """The path at which all simulated hosts mount the same files."""
@@ -90,6 +92,16 @@ class FakeController:
         for port in self._context.spec.ports:
             if port.published in self._host.busy_ports:
                 raise TaskFault("fake.port.in_use", f"port {port.published}/{port.protocol} is already in use on this host")
+
+    async def take_over(self, layer: Layer) -> str:
+        await self._delay(None, 0.01, 0.1)
+        if layer.place not in self._host.kept:
+            return "it no longer exists"
+        users = {task_id for task_id, name in self._host.borrowed.items() if name == layer.place}
+        users |= {container.task_id for container in self._host.containers.values() if container.kept_as == layer.place}
+        assert users <= {self._context.id}, f"two tasks have the container {layer.place}"
+        self._host.borrowed[self._context.id] = layer.place
+        return ""
 
     async def prepare(self) -> TaskHandle:
         seconds = self._behaviour.pull_seconds
@@ -315,7 +327,7 @@ class FakeExecutor:
         self.images = FakeImages(host)
         self.data_directories: tuple[str, ...] = ()
         self.migration = None
-        self.storage = None
+        self.storage = FakeStorage(host) if host.keeps_containers else None
 
     async def start(self) -> None:
         self._host.set_agent_running(True)
@@ -337,7 +349,7 @@ class FakeExecutor:
     async def known_tasks(self) -> tuple[TaskId, ...]:
         if not self._host.engine_up:
             raise Unavailable("fake.engine.away", "the Docker Engine is unavailable")
-        return tuple(self._host.containers)
+        return tuple({**self._host.containers, **self._host.borrowed})
 
     async def close(self) -> None:
         self._host.set_agent_running(False)

@@ -96,7 +96,8 @@ class Container:
 
     `exit_code` is None until it exits. It is healthy from `healthy_at`, in event loop time. `fenced` is its replica slot if
     that must never run on two hosts at once. `slot` is the slot's display name, and `volumes` are the volumes that it mounts.
-    `image` and the contents of its `secrets` are set when it starts.
+    `image` and the contents of its `secrets` are set when it starts. `files` are what its tasks have written outside
+    volumes, and `kept_as` is their name in `FakeHost.kept` once they have been set aside.
     """
 
     task_id: TaskId
@@ -115,6 +116,8 @@ class Container:
     listens_at: float = 0.0
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     lines: list[tuple[Instant, bytes]] = field(default_factory=list)
+    files: dict[str, str] = field(default_factory=dict)
+    kept_as: str = ""
 
 
 class MemoryTaskStates:
@@ -233,6 +236,12 @@ class FakeHost:
             features=("ports-map",),
         )
         self.containers: dict[TaskId, Container] = {}
+        self.keeps_containers = False
+        """If True, the executor has a `StorageBackend`."""
+        self.kept: dict[str, dict[str, str]] = {}
+        """The files of the containers that were set aside, by name."""
+        self.borrowed: dict[TaskId, str] = {}
+        """The name of the container that each task has taken over."""
         self.volumes: dict[str, FakeVolume] = {}
         self.image_settings: dict[str, ImageSettings] = {}
         self.states = MemoryTaskStates()
@@ -292,7 +301,9 @@ class FakeHost:
         self, task_id: TaskId, fenced: FencedSlot | None = None, slot: str = "", volumes: tuple[str, ...] = ()
     ) -> Container:
         """Return the task's container, creating it if necessary."""
-        return self.containers.setdefault(task_id, Container(task_id, fenced, slot, volumes))
+        name = self.borrowed.get(task_id, "")
+        files = self.kept[name] if name else {}
+        return self.containers.setdefault(task_id, Container(task_id, fenced, slot, volumes, files=files, kept_as=name))
 
     def start(self, container: Container, behaviour: ImageBehaviour) -> None:
         """Start the container's process, or restart it if it has exited."""
@@ -325,6 +336,7 @@ class FakeHost:
                 watcher(self, container)
 
     def remove(self, task_id: TaskId) -> None:
+        self.borrowed.pop(task_id, None)
         if container := self.containers.pop(task_id, None):
             self.end(container, 137)
             container.ended.set()

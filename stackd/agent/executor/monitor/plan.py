@@ -154,6 +154,10 @@ class MonitorPlan:
     """Refuse the task during its setup if its program is missing."""
     cpus: float = 0.0
     """The task's CPU limit, which also holds for copying its output. 0 means none."""
+    container: str = ""
+    """The directory of a container that the task has taken over, relative to its own, or "" if it gets a new one."""
+    is_volatile: bool = False
+    """Its files never outlive it, so its overlays ignore `fsync`."""
 
 
 def encode_plan(plan: MonitorPlan) -> bytes:

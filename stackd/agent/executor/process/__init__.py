@@ -3,6 +3,7 @@
 executor        the `Executor` implementation, one per state directory
 controller      the `Controller` implementation, one per task
 prepare         setup of a task before it starts
+containers      a task's files, which can be set aside and taken over
 plan            translation of a task spec into a monitor plan
 host            directories, volumes, network and cgroups shared by all tasks
 monitor_client  client for a task's monitor process

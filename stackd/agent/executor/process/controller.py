@@ -37,11 +37,12 @@ from stackd.agent.executor.exit_status import KILLED_CODE, describe_failed_check
 from stackd.agent.executor.grace import GracePeriod, handles_signal
 from stackd.agent.executor.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
 from stackd.agent.executor.host_policy import check_host_access
-from stackd.agent.executor.lifecycle import kills_unhealthy, with_kept_volumes
+from stackd.agent.executor.lifecycle import kills_unhealthy, with_hostname, with_kept_volumes
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.network.port_checks import find_unusable_port
 from stackd.agent.executor.process.attach import ProcessAttachment
 from stackd.agent.executor.process.container_api import TargetTask, handle_request
+from stackd.agent.executor.process.containers import TaskContainer, is_in_memory
 from stackd.agent.executor.process.exec import ProcessExecSession
 from stackd.agent.executor.process.exec_plan import plan_command
 from stackd.agent.executor.process.freezer import freeze, thaw
@@ -59,12 +60,14 @@ from stackd.agent.executor.process.plan.unsupported import (
 from stackd.agent.executor.process.prepare import prepare_task
 from stackd.agent.executor.process.task_ports import TaskPorts
 from stackd.agent.executor.process.task_volumes import TaskVolumes
+from stackd.agent.executor.storage import Layer
 from stackd.agent.executor.templates import expand_templates
 from stackd.api.agent.logs import LogLine
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import Instant
 from stackd.engine.state.status import ListeningSocket
+from stackd.images.model import Image
 from stackd.spec.stack import ContainerSpec
 from stackd.spec.templating import uses_task_port
 from stackd.util.retry import first_of
@@ -96,6 +99,7 @@ class ProcessController:
         self._host = host
         self._context = with_assigned_executor(context)
         self._directory = host.directory(context.id)
+        self._files = TaskContainer(self._directory)
         self._ports = TaskPorts(host, self._context)
         self._cached_monitor: MonitorClient | None = None
         self._cause = ""
@@ -120,7 +124,7 @@ class ProcessController:
         if monitor is None and self._directory.started():
             return AdoptedTask(TaskHandle(), running=False, exit=await self._record_lost())
         if monitor is None or self._directory.record() is None:
-            await self.remove()  # the task was never fully prepared
+            await self._undo_preparation()  # the task was never fully prepared
             return None
         state, pid = await self._query_status(monitor)
         if state == "gone":
@@ -135,6 +139,17 @@ class ProcessController:
         if unusable := await asyncio.to_thread(find_unusable_port, self._context.spec.ports, others):
             raise port_fault(*unusable)
 
+    async def take_over(self, layer: Layer) -> str:
+        place = Path(layer.place)
+        if place.parent != self._host.kept or not place.is_dir():
+            return "it no longer exists"
+        if is_in_memory(place):
+            return "its files were in memory"
+        if self._files.kept != place:
+            await self.remove()
+            await in_thread(lambda: self._files.borrow(place))
+        return ""
+
     async def prepare(self) -> TaskHandle:
         if self._monitor() is not None and self._directory.record() is not None:
             return self._handle()
@@ -147,28 +162,36 @@ class ProcessController:
         if rootless:
             context = with_host_network(context, image_support_error(self._host.state_dir))
         check_supported(context, node, isolated=self._host.isolated or rootless, has_assigned_port=bool(assigned_port))
-        node_id = context.assignment.node_id
-        image = await self._host.images.get(context.spec.container, node_id) if runs_image(context.spec) else None
+        context = with_hostname(context, self._files.hostname)
+        image = await self._image(context) if runs_image(context.spec) else None
         if image is not None:
             context = with_container(context, with_image_defaults(context.spec.container, image.settings))
             self._set_container_spec(context.spec.container)
+        if self._files.kept is not None:
+            self._volumes().follow_replica()
         # The spec without the image's defaults decides, as it does for the managers and in `lacks_kept_volume`.
         mounts = with_kept_volumes(self._context, context.spec.container.mounts, self._host.volumes)
         context = with_container(context, msgspec.structs.replace(context.spec.container, mounts=mounts))
         check_command(context.spec)
         if rootless:
             check_rootless(context.spec)
-        await self.remove()
+        await self._undo_preparation()
         try:
             self._cached_monitor = await prepare_task(self._host, context, node, image, assigned_port)
         except OSError as error:
-            await self.remove()
+            await self._undo_preparation()
             text = f"cannot prepare the task: {error.strerror or error}"
             raise TaskFault("agent.process.prepare", text, retry=Retry.LATER) from error
         except TaskFault:
-            await self.remove()
+            await self._undo_preparation()
             raise
         return self._handle()
+
+    async def _image(self, context: TaskContext) -> Image:
+        """Return the task's image. A container that was taken over keeps its own, whatever the name means by now."""
+        kept = self._files.kept
+        claimed = None if kept is None else self._host.images.claimed(kept)
+        return claimed or await self._host.images.get(context.spec.container, context.assignment.node_id)
 
     async def prestart(self, *, starts_soon: bool = False) -> None:
         """Do nothing: without Docker there is no start-up work to do in advance, because the task's namespaces and filesystem
@@ -291,6 +314,17 @@ class ProcessController:
         """Return at once, because only stackd can start a task of this executor."""
 
     async def remove(self) -> None:
+        await self._release_resources()
+        if self._directory.exists():
+            await in_thread(self._files.remove_task)
+
+    async def _undo_preparation(self) -> None:
+        """Remove all that `prepare` creates. The task keeps a container that it has taken over."""
+        await self._release_resources()
+        if self._directory.exists():
+            await in_thread(self._files.clear_task)
+
+    async def _release_resources(self) -> None:
         monitor = self._monitor()
         if monitor is not None:
             await self._terminate(monitor, "kill", KILL_SECONDS)
@@ -304,8 +338,6 @@ class ProcessController:
                     retry=Retry.LATER,
                 )
             await asyncio.sleep(0.01)
-        if self._directory.exists():
-            await in_thread(self._directory.remove)
         self._cached_monitor = None
 
     async def logs(self, *, follow: bool, tail: int, since: Instant) -> AsyncIterator[Sequence[LogLine]]:
@@ -371,7 +403,7 @@ class ProcessController:
                 pid=pid,
                 id=self._context.id,
                 name=self._context.assignment.name,
-                root="" if self._host.isolated or image is not None else str(self._directory.path / "home"),
+                root="" if self._host.isolated or image is not None else str(self._files.part("home")),
                 user=self._container.user,
                 terminal=self._container.tty,
                 memory_bytes=self._context.spec.limits.memory_bytes,

@@ -7,6 +7,7 @@ import msgspec
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.exec import ExecCommand
 from stackd.agent.executor.monitor.plan import MonitorPlan
+from stackd.agent.executor.process.containers import TaskContainer
 from stackd.agent.executor.process.exec import cgroup_procs_files, environment_of
 from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.plan.build import hostname_of, resolve_privileges, task_environment
@@ -25,7 +26,7 @@ async def plan_command(
     directory = host.directory(context.id)
     image = host.images.claimed(directory.path)
     isolated = host.isolated or image is not None
-    home = "/" if isolated else str(directory.path / "home")
+    home = "/" if isolated else str(TaskContainer(directory).part("home"))
     if image is not None:
         own = _image_environment(host, context, image, terminal=command.terminal)
     else:  # a different user gets its own HOME
@@ -54,6 +55,7 @@ def _image_environment(host: ProcessHost, context: TaskContext, image: Image, *,
     record = host.directory(context.id).record()
     relayed = (record.relayed or ()) if record is not None and not host.isolated else ()
     context = expand_templates(context, node, port=relayed[0].target if relayed else 0)
-    hostname = hostname_of(context if host.isolated else with_host_network(context, ""), node)
+    hostname = record.hostname if record is not None else ""
+    hostname = hostname or hostname_of(context if host.isolated else with_host_network(context, ""), node)
     container = msgspec.structs.replace(with_image_defaults(context.spec.container, image.settings), tty=terminal)
     return task_environment(container, hostname, on_host=False)

@@ -26,6 +26,7 @@ from stackd.agent.executor.network.listeners import port_in_use_message
 from stackd.agent.executor.network.overlay import OverlayNetworks, endpoint_name
 from stackd.agent.executor.oom_watch import OomWatch
 from stackd.agent.executor.process.cgroups import CgroupDriver, TaskCgroup
+from stackd.agent.executor.process.containers import TaskContainer
 from stackd.agent.executor.process.device_rules import device_rules
 from stackd.agent.executor.process.images import ProcessImages
 from stackd.agent.executor.process.plan.build import HOST_ROOT, volume_data
@@ -65,6 +66,7 @@ class ProcessHost:
         self.tasks = state_dir / "tasks"
         self.volumes = state_dir / "volumes"
         self.roots = state_dir / "roots"
+        self.kept = state_dir / "kept"
         self.hidden = hidden.resolve()
         self.isolated = isolated
         self._groups = groups
@@ -236,7 +238,7 @@ class ProcessHost:
             if mount.type is not MountType.VOLUME:
                 continue
             if not mount.source:
-                (directory.path / "volumes" / str(number)).mkdir(mode=0o755, parents=True, exist_ok=True)
+                (TaskContainer(directory).part("volumes") / str(number)).mkdir(mode=0o755, parents=True, exist_ok=True)
                 continue
             path = volume_data(self.volumes, mount.source)
             if not path.exists():

@@ -12,9 +12,10 @@ from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.monitor.identity import process_identity
 from stackd.agent.executor.network.aliases import service_names
 from stackd.agent.executor.network.overlay import endpoint_name, overlay_addresses
+from stackd.agent.executor.process.containers import TaskContainer
 from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.monitor_client import MonitorClient
-from stackd.agent.executor.process.plan.build import TaskAllocation, hosts_of, make_plan
+from stackd.agent.executor.process.plan.build import TaskAllocation, hosts_of, make_plan, may_keep_container
 from stackd.agent.executor.process.plan.unsupported import host_network
 from stackd.agent.executor.process.shared_network import in_owner_network, owner_pid, without_own_network
 from stackd.agent.executor.task_dir import HOSTS_FILE, NetworkRecord, PortRecord, ResolverRecord, TaskDirectory, TaskRecord
@@ -49,7 +50,8 @@ async def prepare_task(
     spec = context.spec
     directory = host.directory(context.id)
     directory.make()
-    (directory.path / "home").mkdir()
+    container = TaskContainer(directory)
+    container.make(is_volatile=not may_keep_container(context))
     if image is not None:
         name = context.assignment.name.removesuffix(f".{context.id}")
         await in_thread(lambda: host.images.claim(image, directory.path, name))
@@ -75,6 +77,7 @@ async def prepare_task(
         device_groups=host.restrict_devices(context.id, spec.container) if image else (),
         oom_counter=group.oom_counter,
         uses_embedded_dns=resolver is not None,
+        container=container.kept,
     )
     record = _record(context, node, allocation, resolver)
     if allocation.isolated and not host.isolated:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import os
+import logging
 import re
+import threading
 import time
 from collections.abc import Awaitable, Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -13,17 +14,22 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from stackd.agent.executor.overlays import read_overlays
+from stackd.agent.executor.process.containers import REMOVED_PREFIX, TaskContainer, is_in_memory, remove_kept
 from stackd.agent.executor.process.host import ProcessHost
 from stackd.agent.executor.process.image_cache import names_of
+from stackd.agent.executor.process.plan.build import HOST_ROOT
 from stackd.agent.executor.storage import Layer, Overlay, measure_directory
-from stackd.agent.executor.task_dir import remove_tree
+from stackd.agent.executor.task_dir import TaskDirectory
 from stackd.base.ids import TaskId
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.values.disks import ConsumerKind, DiskConsumer
 from stackd.engine.state.values.layers import KEEP_TIME
 from stackd.images.store import CLAIM_FILE
 from stackd.spec.stack import TaskSpec
+from stackd.util.shielding import in_thread
 from stackd.util.threads import run_detached
+
+log = logging.getLogger(__name__)
 
 _UPPER_ON_DISK = re.compile(r"upper/\d+")
 
@@ -33,50 +39,71 @@ class ProcessStorage:
 
     def __init__(self, host: ProcessHost) -> None:
         self._host = host
-        self._kept = host.state_dir / "kept"
+        self._kept = host.kept
+        self._moving = threading.Lock()
+        """Keeps two threads from finishing the move of one container."""
 
     async def remove_layer(self, task_id: TaskId, keep_log: Callable[[], Awaitable[None]]) -> None:
         directory, images = self._host.directory(task_id), self._host.images
-        await asyncio.to_thread(directory.remove_layer)
+        await asyncio.to_thread(TaskContainer(directory).remove_own_layer)
         image, retained = images.claimed(directory.path), images.collector.retained
         if image is not None and retained is not None and retained.isdisjoint(names_of(image)):
             (directory.path / CLAIM_FILE).unlink(missing_ok=True)  # it alone protects a rollback's image from `image prune`
 
     async def find_layer(self, spec: TaskSpec, status: TaskStatus) -> Layer | None:
-        directory = self._host.directory(status.id).path
-        place = directory / "upper"
-        if (image := self._host.images.claimed(directory)) is not None:
-            overlays = [Overlay(target="/", upper=str(place / "0"), lowers=tuple(self._host.images.store.layer_dirs(image)))]
-        else:  # each of the host's file systems has an overlay of its own
-            root = self._host.lower_of(spec.container.image)
-            overlays = [
-                Overlay(target=found.target, upper=str(directory / found.upper), lowers=(root + found.target,))
-                for found in read_overlays(status.pid)
-                if _UPPER_ON_DISK.fullmatch(found.upper)
-            ]
-        if not overlays or not os.path.isdir(place):
+        return await asyncio.to_thread(self._find_layer, spec, status)
+
+    def _find_layer(self, spec: TaskSpec, status: TaskStatus) -> Layer | None:
+        directory = self._host.directory(status.id)
+        with self._moving:
+            container = TaskContainer(directory)
+            container.finish_moving()
+        if not container.part("home").is_dir():
             return None
-        return Layer(place=str(place), overlays=tuple(overlays))
+        if is_in_memory(container.upper):
+            log.warning("a task's files are in memory, and can't outlive it: task=%s", status.id)
+            return None
+        place, uppers = str(container.upper), container.targets()
+        if not uppers:  # a plain process
+            return Layer(place=place, overlays=())
+        if (image := self._host.images.claimed(directory.path)) is not None:
+            lowers = tuple(self._host.images.store.layer_dirs(image))
+            return Layer(place=place, overlays=(Overlay(target="/", upper=str(uppers["/"]), lowers=lowers),))
+        if (directory.path / CLAIM_FILE).exists():  # a power cut has emptied it
+            return Layer(place=place, overlays=())
+        for found in read_overlays(status.pid):  # the previous release's monitor has noted no targets
+            if _UPPER_ON_DISK.fullmatch(found.upper):
+                uppers[found.target] = container.upper / Path(found.upper).name
+        root = self._host.lower_of(spec.container.image)  # each of the host's file systems has an overlay of its own
+        overlays = tuple(Overlay(target=target, upper=str(upper), lowers=(root + target,)) for target, upper in uppers.items())
+        return Layer(place=place, overlays=overlays, temporary=(str(container.part("tmp")),) if root == HOST_ROOT else ())
 
     async def set_aside(self, layer: Layer, name: str) -> Layer:
-        place = self._kept / name
-        if not place.exists():
-            self._kept.mkdir(mode=0o700, exist_ok=True)
-            os.utime(layer.place)  # its age counts from now
-            os.rename(layer.place, place)
+        if Path(layer.place).parent == self._kept:
+            return layer
+        place = await in_thread(lambda: self._move(layer, self._kept / name))
         overlays = tuple(replace(overlay, upper=str(place / Path(overlay.upper).name)) for overlay in layer.overlays)
-        return Layer(place=str(place), overlays=overlays)
+        temporary = tuple(str(place / Path(path).name) for path in layer.temporary)
+        return replace(layer, place=str(place), overlays=overlays, temporary=temporary)
+
+    def _move(self, layer: Layer, place: Path) -> Path:
+        container = TaskContainer(TaskDirectory(Path(layer.place).parent))
+        with self._moving:
+            if container.kept is None and place.exists():  # its task has been removed since
+                return place
+            return container.set_aside(place, layer.overlays)
 
     def restore_kept(self, layers: Sequence[Layer]) -> None:
-        """Delete the expired layers whose record was lost, as on a full disk."""
-        known = {layer.place for layer in layers}
-        for place in self._kept.glob("*"):
+        """Delete the expired layers whose record was lost, as on a full disk, and those whose removal was interrupted."""
+        known = {Path(layer.place) for layer in layers}
+        in_use = {TaskContainer(self._host.directory(task_id)).kept for task_id in self._host.task_ids()}
+        for place in set(self._kept.glob("*")) - known - in_use:
             with suppress(OSError):  # the next start tries again
-                if str(place) not in known and time.time_ns() - place.stat().st_mtime_ns > KEEP_TIME:
-                    remove_tree(place)
+                if place.name.startswith(REMOVED_PREFIX) or time.time_ns() - place.stat().st_mtime_ns > KEEP_TIME:
+                    remove_kept(place)
 
     async def remove_kept(self, layer: Layer) -> None:
-        await asyncio.to_thread(remove_tree, Path(layer.place))
+        await asyncio.to_thread(remove_kept, Path(layer.place))
 
     async def finish_removals(self, tasks: Container[TaskId]) -> None:
         """Do nothing, because the rest of a task goes with its directory."""
@@ -87,8 +114,12 @@ class ProcessStorage:
     def _measure(self, services: Mapping[TaskId, str]) -> Iterator[DiskConsumer]:
         for task_id, service in services.items():
             directory = self._host.directory(task_id)
-            yield from (measure_directory(ConsumerKind.SERVICE, path, service) for path in directory.layer)
-            yield measure_directory(ConsumerKind.VOLUME, directory.path / "volumes", f"without a name of {service}")
+            container = TaskContainer(directory)
+            paths = directory.layer
+            if container.kept is not None:
+                paths = [*container.targets().values(), container.part("tmp"), container.part("home")]
+            yield from (measure_directory(ConsumerKind.SERVICE, path, service) for path in paths)
+            yield measure_directory(ConsumerKind.VOLUME, container.part("volumes"), f"without a name of {service}")
         for folder in self._host.volumes.glob("[!.]*/_data"):
             yield measure_directory(ConsumerKind.VOLUME, folder, folder.parent.name)
         store, path = self._host.images.store, str(self._host.state_dir)

@@ -8,18 +8,19 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.lifecycle import is_anonymous, kept_volume, make_way
+from stackd.agent.executor.process.containers import TaskContainer
 from stackd.agent.executor.process.host import ProcessHost
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.spec.stack import Mount
 
 
 class TaskVolumes:
-    """An unkept volume is a folder in the task's directory. `mounts` include those of the image."""
+    """An unkept volume is a folder of the task's container. `mounts` include those of the image."""
 
     def __init__(self, host: ProcessHost, context: TaskContext, mounts: Sequence[Mount]) -> None:
         self._host = host
         self._context = context
-        folder = host.directory(context.id).path / "volumes"
+        folder = TaskContainer(host.directory(context.id)).part("volumes")
         self._folders = {mount.target: folder / str(number) for number, mount in enumerate(mounts) if is_anonymous(mount)}
 
     def kept_targets(self) -> tuple[str, ...]:
@@ -35,6 +36,15 @@ class TaskVolumes:
 
     def lacks_kept(self) -> bool:
         return any(kept_volume(self._context, target, self._host.volumes) for target in self.unkept())
+
+    def follow_replica(self) -> None:
+        """Prepare a container that was taken over for the volumes that its replica has begun to keep since its last start."""
+        for target, folder in self.unkept().items():
+            name = kept_volume(self._context, target, self._host.volumes)
+            if name and (self._host.volumes / name).exists():
+                folder.rename(folder.with_name(f"{folder.name}-{secrets.token_hex(4)}"))  # it lasts as long as the container
+            elif name:
+                self.keep(target, name)
 
     def keep(self, target: str, name: str) -> None:
         """Move the folder among the named volumes. The task's mount follows it."""

@@ -7,6 +7,9 @@ pivot_root, so a symlink in the task's filesystem can never point to a host path
 The kernel rejects overlapping layers, so the host's root cannot be the lower directory while the upper directory is on the same
 filesystem. The root is therefore first mounted as a read-only overlay, which serves as the lower directory. If the kernel
 cannot stack that deep (the host's root is already an overlay), the task's writes go to a tmpfs instead.
+
+A task may take over the upper directories of an earlier one (`process.containers`). It then never starts without them, and the
+links that the earlier task has left in them can't lead a mount astray.
 """
 
 from __future__ import annotations
@@ -45,20 +48,22 @@ def build(plan: MonitorPlan) -> None:
     nodes = devices.find_devices(plan)
     limits = cgroups.open_cgroups(plan)
     kernel.mount(None, "/", None, kernel.MS_REC | kernel.MS_PRIVATE)
-    for name in ("root", "stage", "upper", "work", "tmp"):
+    for name in ("root", "stage", "work"):
         os.mkdir(name)
-    os.chmod("tmp", 0o1777)  # noqa: S103 - it becomes the task's /tmp
+    tmp = os.path.join(plan.container, "tmp")
+    os.makedirs(tmp, exist_ok=True)
+    os.chmod(tmp, 0o1777)  # noqa: S103 - it becomes the task's /tmp
     kernel.mount("tmpfs", "stage", "tmpfs", kernel.MS_NODEV, "mode=755")
     host_fds = {name: os.open(name, os.O_PATH) for name in ("/sys", "/dev")} if plan.rootless else {}
     if plan.layers:
-        _mount_image_layers(plan.layers, rootless=plan.rootless)
+        _mount_image_layers(plan)
     else:
-        _overlay(_make_skeleton() if "/" in plan.emptied else plan.lower, "root", 0)
+        _overlay(plan, _make_skeleton() if "/" in plan.emptied else plan.lower, "/")
     if plan.lower == "/":
-        _mask_directories(tuple(directory for directory in plan.emptied if directory != "/"))
+        _mask_directories(plan)
         _mount_host_filesystems(plan)
     os.mkdir("stage/empty")
-    temporary = [os.open("tmp", os.O_PATH)] if plan.lower == "/" else []
+    temporary = [os.open(tmp, os.O_PATH)] if plan.lower == "/" else []
     sources = [volumes.open_source(mount, tree) for mount, tree in zip(plan.mounts, trees, strict=True)]
     staged = _stage_etc_files(plan.etc) if plan.layers else []
     host = os.open("/", os.O_PATH)
@@ -106,57 +111,77 @@ def make_read_only(plan: MonitorPlan) -> None:
             # The mount is hidden by another mount, so the task cannot reach it.
 
 
-def _mount_image_layers(layers: tuple[str, ...], *, rootless: bool) -> None:
+def _mount_image_layers(plan: MonitorPlan) -> None:
     """Mount the image layers as the task's root filesystem.
 
     The layers are passed as /proc/self/fd paths, because mount options are limited to one page.
     """
-    opened = [os.open(layer, os.O_PATH) for layer in layers]
+    opened = [os.open(layer, os.O_PATH) for layer in plan.layers]
     lower = ":".join(f"/proc/self/fd/{descriptor}" for descriptor in opened)
-    _mount_writable(lower + (",userxattr" if rootless else ""), None, "root", 0, separate_lower=False)
-    if not rootless:  # layers contain only harmless devices, which programs use in chroot directories
+    _mount_writable(plan, lower + (",userxattr" if plan.rootless else ""), None, "/")
+    if not plan.rootless:  # layers contain only harmless devices, which programs use in chroot directories
         kernel.mount(None, "root", None, kernel.MS_BIND | kernel.MS_REMOUNT)
     for descriptor in opened:
         os.close(descriptor)
 
 
-def _overlay(lower: str, target: str, number: int) -> None:
-    """Mount a writable overlayfs at `target` on top of the host directory `lower`. This works even if the upper directory is
-    inside `lower`.
+def _overlay(plan: MonitorPlan, lower: str, path: str) -> None:
+    """Mount a writable overlayfs at the task's `path`, on top of the host directory `lower`. This works even if the upper
+    directory is inside `lower`.
     """
-    _mount_writable(_escaped(lower), os.stat(lower), target, number, separate_lower=True)
+    _mount_writable(plan, _escaped(lower), os.stat(lower), path)
 
 
-def _mount_writable(lower: str, below: os.stat_result | None, target: str, number: int, *, separate_lower: bool) -> None:
-    """Mount a writable overlay at `target`, with `lower` as the lowerdir option.
+def _mount_writable(plan: MonitorPlan, lower: str, below: os.stat_result | None, path: str) -> None:
+    """Mount a writable overlay at the task's `path`, with `lower` as the lowerdir option.
 
-    The upper directory is on disk if possible, otherwise on a tmpfs. It takes its owner and mode from `below`, and defaults to
-    root-owned and world-readable.
+    The upper directory is on disk if possible, otherwise on a tmpfs. It takes its owner and mode from `below`, which is None
+    for an image, and defaults to root-owned and world-readable.
     """
-    upper, work = f"upper/{number}", f"work/{number}"
-    os.mkdir(upper)
-    os.mkdir(work)
-    _copy_owner_and_mode(upper, below)
+    uppers, target = plan.container or "upper", f"root{path}"
+    number = _upper_numbers(plan).get(path)
+    is_new = number is None
+    if number is None:
+        number = 1 + max((int(name) for name in os.listdir(uppers) if name.isdigit()), default=-1)
+        os.mkdir(f"{uppers}/{number}")
+        _copy_owner_and_mode(f"{uppers}/{number}", below)
+    upper, count = f"{uppers}/{number}", len(os.listdir("work"))
+    os.mkdir(f"work/{count}")
     try:
-        _mount_on_disk(_mount_read_only_lower(lower, number) if separate_lower else lower, upper, work, target)
+        # With `redirect_dir`, a renamed directory of the host would escape the masks of the next task in this container.
+        on_disk = lower if below is None else f"{_mount_read_only_lower(lower, count)},redirect_dir=off"
+        _mount_on_disk(plan, on_disk, upper, f"work/{count}", target)
     except OSError as error:
-        if is_disk_full(error):
+        if is_disk_full(error) or not is_new:
             raise
-        upper, work = f"stage/upper{number}", f"stage/work{number}"
+        if number:  # that of the root stays empty, which shows that the container can't be kept
+            os.rmdir(upper)
+        upper, work = f"stage/upper{count}", f"stage/work{count}"
         os.mkdir(upper)
         os.mkdir(work)
         _copy_owner_and_mode(upper, below)
         _mount_overlay(lower, upper, work, target, "")
+        return
+    if is_new and number:
+        os.symlink(path, f"{upper}.target")
 
 
-def _mount_on_disk(lower: str, upper: str, work: str, target: str) -> None:
-    """Mount an overlay with `volatile` where supported (Linux 5.10). A task's writes are temporary, so they need no fsync."""
+def _upper_numbers(plan: MonitorPlan) -> dict[str, int]:
+    """Return the numbers of the upper directories that the task has taken over, by path. The host's mounts may have changed."""
+    names = os.listdir(plan.container) if plan.container else []
+    links = (name for name in names if name.endswith(".target"))
+    numbers = {os.readlink(f"{plan.container}/{name}"): int(name.removesuffix(".target")) for name in links}
+    return numbers | {"/": 0} if "0" in names else numbers
+
+
+def _mount_on_disk(plan: MonitorPlan, lower: str, upper: str, work: str, target: str) -> None:
+    """Mount an overlay without an index, which would tie it to one `work`. A volatile one needs Linux 5.10."""
     try:
-        _mount_overlay(lower, upper, work, target, ",volatile")
+        _mount_overlay(lower, upper, work, target, ",index=off,volatile" if plan.is_volatile else ",index=off")
     except OSError as error:
-        if error.errno != errno.EINVAL:
+        if error.errno != errno.EINVAL or not plan.is_volatile:
             raise
-        _mount_overlay(lower, upper, work, target, "")
+        _mount_overlay(lower, upper, work, target, ",index=off")
 
 
 def _mount_read_only_lower(lower: str, number: int) -> str:
@@ -202,9 +227,22 @@ def _make_skeleton() -> str:
     return "skeleton"
 
 
-def _mask_directories(directories: tuple[str, ...]) -> None:
-    """Mask the given host directories with empty directories."""
-    for number, directory in enumerate(directories):
+def _is_replaced(plan: MonitorPlan, path: str) -> bool:
+    """Return True if an earlier task has put a link on the way to a host path. Before pivot_root, it could lead anywhere.
+
+    The link hides the host's directory of that name, so nothing below it needs to be mounted or masked.
+    """
+    if not plan.container:
+        return False
+    root = os.path.realpath("root")
+    return os.path.realpath(root + path) not in (root + path, root + os.path.realpath(path))
+
+
+def _mask_directories(plan: MonitorPlan) -> None:
+    """Mask the emptied host directories with empty directories."""
+    for number, directory in enumerate(plan.emptied):
+        if directory == "/" or _is_replaced(plan, directory) or (plan.container and not os.path.isdir(f"root{directory}")):
+            continue
         os.mkdir(f"empty{number}")
         _copy_owner_and_mode(f"empty{number}", os.stat(directory))
         kernel.bind(f"empty{number}", f"root{directory}")
@@ -212,7 +250,9 @@ def _mask_directories(directories: tuple[str, ...]) -> None:
 
 def _mount_host_filesystems(plan: MonitorPlan) -> None:
     """Add the host's other filesystems to the task's root as overlays, and mask the daemon's data directory."""
-    for number, (path, read_only) in enumerate(_host_mounts(plan), start=1):
+    for path, read_only in _host_mounts(plan):
+        if _is_replaced(plan, path):
+            continue
         target = f"root{path}"
         if "/" in plan.emptied:
             _make_parents(os.path.dirname(path))
@@ -228,13 +268,13 @@ def _mount_host_filesystems(plan: MonitorPlan) -> None:
             kernel.bind(path, target, read_only=True)
             continue
         try:
-            _overlay(path, target, number)
+            _overlay(plan, path, path)
         except OSError as error:
-            if is_disk_full(error):
+            if is_disk_full(error) or path in _upper_numbers(plan):
                 raise
             # Some network filesystems cannot be an overlay layer, so bind-mount them read-only.
             kernel.bind(path, target, read_only=True)
-    if os.path.isdir(f"root{plan.hidden}"):
+    if os.path.isdir(f"root{plan.hidden}") and not _is_replaced(plan, plan.hidden):
         kernel.mount("tmpfs", f"root{plan.hidden}", "tmpfs", kernel.MS_RDONLY, "mode=000,size=4k")
 
 

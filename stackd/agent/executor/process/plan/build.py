@@ -24,6 +24,7 @@ from stackd.agent.executor.network.hosts_files import (
     stackd_resolv_conf,
     static_hosts,
 )
+from stackd.agent.executor.process.containers import LINK
 from stackd.agent.executor.process.plan.apparmor import profile_of
 from stackd.agent.executor.process.plan.masked_paths import HomeMask, masked_credential_files
 from stackd.agent.executor.process.plan.privileges import capabilities_of, privileges_of, sysctls_of, uses_seccomp
@@ -67,6 +68,7 @@ class TaskAllocation:
     - `publishing`: the backend for published ports.
     - `uses_embedded_dns`: the task uses stackd's embedded DNS server.
     - `rootless`: the daemon is not root, so the task runs in a user namespace.
+    - `container`: the directory of the container that the task has taken over, if any.
     """
 
     directory: Path
@@ -84,6 +86,12 @@ class TaskAllocation:
     layers: tuple[str, ...] = ()
     uses_embedded_dns: bool = False
     rootless: bool = False
+    container: Path | None = None
+
+    @property
+    def files(self) -> Path:
+        """Return the directory that has the task's `home` and `volumes`."""
+        return self.container or self.directory
 
 
 def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAllocation) -> MonitorPlan:
@@ -146,7 +154,14 @@ def make_plan(context: TaskContext, node: NodeDescription, allocation: TaskAlloc
         is_process_1=init is not None or container.init is False or (container.init is None and bool(allocation.layers)),
         init_path=init.target if init else "",
         checks_program=context.assignment.checks_program,
+        container=LINK if allocation.container else "",
+        is_volatile=allocation.container is None and not may_keep_container(context),
     )
+
+
+def may_keep_container(context: TaskContext) -> bool:
+    """Return True if another task may get this one's files. Any lasting service may turn out to have data."""
+    return bool(context.assignment.layer_owner or context.assignment.keeps_container)
 
 
 @cache
@@ -235,7 +250,7 @@ def _default_directory(allocation: TaskAllocation) -> str:
     because a file server started in / would expose the host.
     """
     if not allocation.isolated:
-        return str(allocation.directory / "home")
+        return str(allocation.files / "home")
     return "/tmp" if allocation.lower == HOST_ROOT else "/"
 
 
@@ -310,9 +325,7 @@ def _mount(mount: Mount, number: int, allocation: TaskAllocation) -> MountPlan:
         is_noexec = bool(allocation.layers) and "exec" not in mount.tmpfs_options  # Docker's default
         return replace(plan, tmpfs_options=(*mount.tmpfs_options, *(["noexec"] if is_noexec else [])))
     if mount.type is MountType.VOLUME:
-        source = (
-            volume_data(allocation.volumes, mount.source) if mount.source else allocation.directory / "volumes" / str(number)
-        )
+        source = volume_data(allocation.volumes, mount.source) if mount.source else allocation.files / "volumes" / str(number)
         fill = not mount.no_copy and not mount.subpath and allocation.lower != HOST_ROOT
         return replace(plan, source=str(source), fill=fill, subpath=_inner_path(mount.subpath))
     propagation = "" if mount.propagation == "rprivate" else mount.propagation

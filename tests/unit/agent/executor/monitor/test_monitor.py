@@ -17,6 +17,7 @@ from stackd.agent.executor import monitor
 from stackd.agent.executor.base import TaskExitedError
 from stackd.agent.executor.monitor.dns_sockets import DnsSocketHolder, receive_with_sockets
 from stackd.agent.executor.monitor.log_file import LogFile
+from stackd.agent.executor.monitor.plan import MonitorPlan
 from stackd.agent.executor.monitor.rootfs import build, users
 from stackd.agent.executor.monitor.rootfs.mountinfo import MountInfo
 from stackd.agent.executor.process import executor
@@ -191,11 +192,11 @@ def test_overlayfs_upper_directory_stays_on_disk_if_the_kernel_lacks_the_volatil
 
     monkeypatch.setattr(build.kernel, "mount", old_kernel)
     monkeypatch.chdir(tmp_path)
-    for name in ("upper", "work", "stage", "lower", "target"):
+    for name in ("upper", "work", "stage", "lower", "root"):
         Path(name).mkdir()
-    build._overlay("lower", "target", 0)
+    build._overlay(MonitorPlan(argv=(), env=(), working_dir="/", isolated=True, is_volatile=True), "lower", "/")
     target, options = mounted[-1]
-    assert target == "target"
+    assert target == "root/"
     assert "upperdir=upper/0," in options
 
 
