@@ -220,8 +220,12 @@ def remove_tree(path: Path) -> None:
             return
         os.chmod(os.path.dirname(name), 0o700)
         if function is not os.unlink and os.path.isdir(name):
+            was_locked = os.stat(name).st_mode & 0o700 != 0o700
             os.chmod(name, 0o700)
-            shutil.rmtree(name, ignore_errors=True)
+            if was_locked:  # so may be those inside it, as in the work directory of a volatile overlay
+                shutil.rmtree(name, onerror=force_remove)
+            else:
+                shutil.rmtree(name, ignore_errors=True)
         else:
             function(name)
 
