@@ -94,9 +94,10 @@ def test_move_that_is_interrupted_at_any_step_loses_nothing(
         await run_shell(task, "echo root > /etc/a; echo tmp > /tmp/a; echo volume > /data/a")
         await task.stop()
         found = await find_layer(bench.executor, context)
-        with monkeypatch.context() as patch, pytest.raises(InterruptedError):
+        with monkeypatch.context() as patch:
             patch.setattr(os, "rename", interrupted)
-            await bench.executor.storage.set_aside(found, "kept")
+            with pytest.raises(InterruptedError):
+                await bench.executor.storage.set_aside(found, "kept")
         await bench.restart_daemon()
         if is_repeated:
             await bench.executor.storage.set_aside(found, "kept")

@@ -111,4 +111,5 @@ async def check_same_container(case: SameContainerCase) -> None:
     late = executor.controller(successor_of(case.context, 5))
     assert await late.take_over(layer) == "it no longer exists"
     await late.remove()
-    assert await executor.known_tasks() == ()
+    left = await executor.known_tasks()
+    assert left == (), left

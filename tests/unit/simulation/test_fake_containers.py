@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
 
 from stackd.agent.executor.base import Controller, Executor
-from stackd.base.ids import TaskId
 from tests.support.contracts.same_container_contract import SameContainerCase, check_same_container
 from tests.support.hosts.process_host import a_task
 from tests.support.simulator.executor import FakeExecutor
