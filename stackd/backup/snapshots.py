@@ -49,6 +49,12 @@ SOURCE_TAG_PREFIX = "source:"
 """Prefix of the restic tag that names the source whose stack used the volume. Nothing follows for a manual deployment."""
 
 _DUMP_TAG_PREFIX = "dump:"
+_PATH_TAG_PREFIX = "anonymous:"
+
+
+def path_tag(path: str) -> str:
+    """Return the restic tag of a snapshot of the anonymous volume at `path`, by which a rebuilt cluster finds its place."""
+    return f"{_PATH_TAG_PREFIX}{quote(path)}"
 
 
 def dump_tag(path: str) -> str:
@@ -117,6 +123,11 @@ class Snapshot(Record):
         """Return the path of the dump in the snapshot, "" if it is unknown, or None if no dump is recorded."""
         path = self.tag(_DUMP_TAG_PREFIX)
         return None if path is None else unquote(path)
+
+    @property
+    def anonymous_path(self) -> str:
+        """Return the path in the container if the snapshot is of an anonymous volume, or else ""."""
+        return unquote(self.tag(_PATH_TAG_PREFIX) or "")
 
     def tag(self, prefix: str) -> str | None:
         """Return the rest of the tag that starts with `prefix`, or None if the snapshot has none."""

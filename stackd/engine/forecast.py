@@ -60,6 +60,7 @@ from stackd.engine.state.volumes.restore_history import (
     awaits_survey,
     survey_of,
     undecided_volumes,
+    unsurveyed_targets,
 )
 from stackd.engine.step import step
 from stackd.engine.update.check_opening import asked_services
@@ -369,9 +370,12 @@ class ForecastRun:
         view = self._store.view
         for one in (one for one in open_restores(view) if not one.error):
             self._push(now, RecordRestore(name=one.volume, node=one.node_id, backup=VolumeBackup(target=""), principal=SYSTEM))
-        for target in sorted({one.target for one in undecided_volumes(view) if awaits_survey(view, one)}):
+        awaited = {one.target for one in undecided_volumes(view) if awaits_survey(view, one)}
+        needs_answer = unsurveyed_targets(view)
+        for target in sorted(awaited | needs_answer):
             last = survey_of(view, target) or TargetSurvey(target=target, at=now)
-            self._push(now, ReportSurvey(survey=msgspec.structs.replace(last, at=view.now)))
+            error = last.error if target in awaited else ""
+            self._push(now, ReportSurvey(survey=msgspec.structs.replace(last, at=view.now, error=error)))
 
     def _expect_report(self, task: Task, now: Instant) -> None:
         """Queue the status report that a node would send after its next operation on the task, if there is one."""

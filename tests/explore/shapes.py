@@ -268,7 +268,7 @@ class Shape:
             web["deploy"]["resources"] = {"reservations": {"memory": "9G"}}
         if self.has_rows or self.has_probes:
             web["deploy"]["placement"]["constraints"].append("node.labels.disk != true")
-        if self.has_rows and self.data_mount == NAMED:
+        if self.has_rows and (self.data_mount == NAMED or self.is_declared):
             web["x-stackd"]["backup"] = {"schedule": "* * * * *", "keep": {"last": 1}}
         if self.is_declared:
             web["x-stackd"]["volumes"] = {"when_missing": "restore"}

@@ -60,6 +60,7 @@ class AnonymousVolumes:
         self._listening_at = Instant(0)
         self._preparations = 1
         self._looking = asyncio.Lock()
+        self._looked_seconds = 0.0
 
     async def before_start(self) -> bool:
         """Return True if the task must be prepared again, because its predecessor has left data since. Raises TaskFault."""
@@ -80,9 +81,9 @@ class AnonymousVolumes:
         await self._await_listener()
         while await self._unkept():
             self._was_single = self._was_single or self._task.assignment.is_single
-            began = time.monotonic()
+            self._looked_seconds = 0.0
             await self.keep_written()
-            await asyncio.sleep(max(LOOK_SECONDS, REST_FACTOR * (time.monotonic() - began)))
+            await asyncio.sleep(max(LOOK_SECONDS, REST_FACTOR * self._looked_seconds))
 
     async def keep_written(self) -> None:
         """Keep and report the volumes that the task has written to. It may be called at any moment. Raises TaskFault."""
@@ -104,13 +105,22 @@ class AnonymousVolumes:
             return True  # the container is older than the settings, and its successor expects the volume by its name
         ignored = {str(folder / os.path.relpath(path, target)) for path in assignment.disposable_paths}
         since = self._counts_since(target) if keeping is Keeping.ONCE_WRITTEN else Instant(0)
-        if since is not None and await _look(partial(is_written, folder, since, ignored)):
+        if since is not None and await self._look(partial(is_written, folder, since, ignored)):
             return True
         if self._task.spec.lifecycle:
-            return await _look(partial(differs_from_image, folder, ignored, with_generated=True))
+            return await self._look(partial(differs_from_image, folder, ignored, with_generated=True))
         if not assignment.has_compose_restart or any(map(is_generated_folder, PurePosixPath(target).parts)):
             return False
-        return await _look(partial(differs_from_image, folder, ignored, with_generated=False))
+        return await self._look(partial(differs_from_image, folder, ignored, with_generated=False))
+
+    async def _look(self, look: Callable[[], bool]) -> bool:
+        def timed() -> bool:
+            began = time.thread_time()  # on a busy host, the time that passes would put off the next look for minutes
+            found = look()
+            self._looked_seconds += time.thread_time() - began
+            return found
+
+        return await asyncio.wrap_future(run_detached(timed, "look at volume"))
 
     async def _keep(self, target: str) -> None:
         assignment = self._task.assignment
@@ -154,10 +164,6 @@ class AnonymousVolumes:
             await self.keep_written()
             await asyncio.sleep(LISTEN_POLL_SECONDS)
             moment = Instant(time.time_ns())
-
-
-async def _look(look: Callable[[], bool]) -> bool:
-    return await asyncio.wrap_future(run_detached(look, "look at volume"))
 
 
 def is_written(folder: Path, since: Instant, ignored: Container[str]) -> bool:

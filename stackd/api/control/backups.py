@@ -53,10 +53,11 @@ class BackupRequest(Message, frozen=True, kw_only=True):
 
 
 class BackupProgress(Message, frozen=True, kw_only=True):
-    """Progress of a backup. The last message has the result."""
+    """Progress of a backup. The last message has the result, with those of the same replica's `anonymous` volumes."""
 
     step: str = ""
     backup: BackupView | None = None
+    anonymous: tuple[BackupView, ...] = ()
 
 
 class SnapshotsRequest(Message, frozen=True, kw_only=True):
@@ -117,6 +118,8 @@ class RestoredView(View, frozen=True, kw_only=True):
     kept: str
     dump: str | None = None
     backups_paused: bool = False
+    unrestored: tuple[tuple[str, str], ...] = ()
+    """The names and paths of the same replica's anonymous volumes that have backups, but still have their present data."""
 
 
 class RestoreProgress(Message, frozen=True, kw_only=True):

@@ -44,6 +44,8 @@ class VolumeView(View, frozen=True, kw_only=True):
     """False if the replicas in `used_by` may start on another node without it."""
     can_back_up: bool = True
     """False for a copy that backups don't cover, such as a host folder that no `backup.folders` names."""
+    anonymous_path: str = ""
+    """For a kept anonymous volume, its path in the container."""
 
 
 class LeavePlan(View, frozen=True, kw_only=True):

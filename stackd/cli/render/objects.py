@@ -45,10 +45,15 @@ def _services(names: Sequence[str]) -> str:
 
 def volume_table(volumes: Sequence[VolumeView], now: Instant) -> str:
     rows = [
-        (one.name, _node_of(one), one.state, _services(one.used_by), ago(one.since, now), _last_backup(one, now))
-        for one in volumes
+        (one.name, _node_of(one), one.state, _users_of(one), ago(one.since, now), _last_backup(one, now)) for one in volumes
     ]
     return table(("NAME", "NODE", "STATE", "USED BY", "WRITTEN SINCE", "LAST BACKUP"), rows)
+
+
+def _users_of(volume: VolumeView) -> str:
+    """List a volume's replicas. An anonymous one has its path too, of which its name says nothing."""
+    users = _services(volume.used_by)
+    return f"{users} at {volume.anonymous_path}" if users and volume.anonymous_path else users
 
 
 def _last_backup(one: VolumeView, now: Instant) -> str:
@@ -66,6 +71,7 @@ def format_volume(one: VolumeView, now: Instant) -> str:
             "Node": _node_of(one),
             "State": one.state,
             "Used by": ", ".join(one.used_by),
+            "Anonymous at": one.anonymous_path,
             "Written since": ago(one.since, now),
             "Last backup": f"{_last_backup(one, now)}, {one.backup.snapshot} in {one.backup.target}" if one.backup else "",
             "Backup failed": f"{ago(one.backup.failed_at, now)}: {one.backup.error}" if one.backup and one.backup.error else "",

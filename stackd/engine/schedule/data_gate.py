@@ -18,7 +18,15 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import describe_dispute, find_dispute, node_argument, unclaimed_copies
 from stackd.engine.state.volumes.departures import is_outside_cluster
 from stackd.engine.state.volumes.missing_volumes import is_missing
-from stackd.engine.state.volumes.restore_history import awaited_backup, awaits_survey, data_history, is_new, undecided_volumes
+from stackd.engine.state.volumes.restore_history import (
+    awaited_backup,
+    awaits_survey,
+    data_history,
+    is_new,
+    survey_of,
+    undecided_volumes,
+    unsurveyed_target,
+)
 
 
 def blocked_by_data(
@@ -34,7 +42,22 @@ def blocked_by_data(
                 blocked[task.id] = _failure(VOLUME_UNDECIDED, f"{describe_dispute(copy)}; `stackd status` lists the choices")
             elif everywhere is not None:
                 blocked.setdefault(task.id, everywhere)
+    if tasks and (failure := _waits_for_survey(view, tasks[0], volumes)):
+        return dict.fromkeys((task.id for task in tasks), failure) | blocked
     return blocked
+
+
+def _waits_for_survey(view: View, task: Task, volumes: tuple[str, ...]) -> PlacementFailure | None:
+    service = view.services.get(task.service_id)
+    if service is None or not (target := unsurveyed_target(view, service)):
+        return None
+    survey = survey_of(view, target)
+    if survey is None or survey.at < service.created_at:
+        return _failure(VOLUME_UNCHECKED, f"checking whether {target} has a backup of the new service {service.name}")
+    if any(is_missing(view, name) for name in volumes):
+        return None  # their restore holds the task, and reports the error
+    why = f"cannot tell whether {target} has a backup of {service.name}: {survey.error}"
+    return _failure(VOLUME_UNDECIDED, f"{why}; make {target} reachable, or set `x-stackd.volumes.when_missing: empty`")
 
 
 def _has_later_data(view: View, task: Task) -> PlacementFailure | None:

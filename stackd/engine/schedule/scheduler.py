@@ -52,6 +52,7 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import ACTIVE
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.backup_scope import returning_volumes
 from stackd.engine.state.volumes.missing_volumes import is_missing
 from stackd.engine.state.volumes.slot_volumes import task_volumes
 from stackd.engine.state.volumes.task_data import pinning_data
@@ -181,7 +182,8 @@ def _by_data(
     for batch in batches:
         parts: dict[tuple[str, ...], list[Task]] = {}
         for task in batch:
-            parts.setdefault(pinning_data(view, service, spec, task.slot), []).append(task)
+            needed = (*pinning_data(view, service, spec, task.slot), *returning_volumes(view, service, spec, task.slot))
+            parts.setdefault(tuple(dict.fromkeys(needed)), []).append(task)
         # Replicas that are pinned go first, so that a new one doesn't take their place.
         held = {names: any(copy.holders for name in names for copy in view.copies_of(name)) for names in parts}
         for names, tasks in sorted(parts.items(), key=lambda part: (not held[part[0]], -len(part[0]))):

@@ -15,10 +15,12 @@ from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.backup_folders import backed_up_data, backup_folders_of
+from stackd.engine.state.volumes.backup_folders import backup_folders_of
 from stackd.engine.state.volumes.copies import copy_arguments, identity_of
 from stackd.engine.state.volumes.departures import is_outside_cluster
+from stackd.engine.state.volumes.disposable import is_disposable
 from stackd.engine.state.volumes.restore_history import target_name
+from stackd.engine.state.volumes.slot_volumes import mounts_again, own_anonymous_volumes, service_volumes
 from stackd.engine.state.volumes.task_data import DataKind, kind_of, users_of
 from stackd.manager.volumes.choice import AMBIGUOUS
 from stackd.manager.volumes.histories import own_snapshots
@@ -47,14 +49,6 @@ def _target_of(view: View, service: Service) -> str:
     return target_name(view, service.settings.backup) if service.settings.backup is not None else ""
 
 
-def _volumes_of(view: View, service: Service) -> tuple[str, ...]:
-    return (
-        backed_up_data(view, service.name, row.spec, service.settings)
-        if (row := view.specs.get(service.spec)) is not None
-        else ()
-    )
-
-
 def _gap(name: str, why: str, fix: str) -> GapView:
     return GapView(kind=GapKind.DATA, subject=name, why=why, fix=fix)
 
@@ -73,7 +67,7 @@ class DataForecast:
 
     def results(self) -> Iterator[GapView | RestoredVolumeView]:
         """Yield each snapshot that would be restored, and each reason why data would be lost, outdated or wait for a person."""
-        restorers = {name: one for one in self._rebuilt.restoring_services() for name in _volumes_of(self._rebuilt, one)}
+        restorers = {name: one for one in self._rebuilt.restoring_services() for name in self._awaited_by(one)}
         for name in sorted({*restorers, *(one.name for one in self._live.volumes.values())}):
             copies = [one for one in self._live.copies_of(name) if self._has_data(one)]
             if name not in restorers:
@@ -84,6 +78,25 @@ class DataForecast:
             else:
                 yield from self._restored(name, restorers[name], next(iter(copies), None))
 
+    def _awaited_by(self, service: Service) -> tuple[str, ...]:
+        """Return the data that a rebuilt service would wait for. Its anonymous volumes go by their present names."""
+        stored = self._rebuilt.specs.get(service.spec)
+        if stored is None:
+            return ()
+        settings = service.settings
+        named = (
+            *service_volumes(self._rebuilt, service.name, stored.spec, settings.replicas),
+            *backup_folders_of(self._rebuilt, service),
+        )
+        present = self._live.service_named(service.name)
+        if present is None:
+            return named
+        target = _target_of(self._rebuilt, service)
+        kept = {
+            copy.name for copy in own_anonymous_volumes(self._live, present) if mounts_again(service, stored.spec, copy.target)
+        }
+        return (*named, *sorted(name for name in kept if any(entry.anonymous_path for entry in self._entries[target, name])))
+
     def _has_data(self, copy: Volume) -> bool:
         return bool(copy.since) and any(is_lasting(self._live, self._live.service_named(one.service)) for one in copy.holders)
 
@@ -93,9 +106,8 @@ class DataForecast:
         targets = self._rebuilt.cluster.backup_targets if self._rebuilt.cluster is not None else ()
         if kind_of(copy) is not DataKind.VOLUME and not users_of(self._live, copy):
             return None  # its service no longer mounts it
-        if kind_of(copy) is DataKind.ANONYMOUS:
-            why = f"{services[0].name} keeps {copy.target} in this anonymous volume, which would start empty"
-            return _gap(copy.name, why, f"move its files to a named volume at {copy.target}, and add `x-stackd.backup`")
+        if kind_of(copy) is DataKind.ANONYMOUS and is_disposable(self._live, copy):
+            return None
         view = self._rebuilt if committed else self._live
         if kind_of(copy) is DataKind.FOLDER and not any(copy.name in backup_folders_of(view, one) for one in services):
             why = f"{services[0].name} writes to this folder of {copy.hostname}, which has no backup"
@@ -103,12 +115,18 @@ class DataForecast:
         if copy.backup is None or not copy.backup.snapshot:
             is_scheduled = any(one.settings.backup for one in services)
             fix = self._backup_command(copy) if is_scheduled else "add `x-stackd.backup` to its service"
-            return _gap(copy.name, "it has no backup, so its data would be lost", fix)
+            why = "it has no backup, so its data would be lost"
+            if copy.target:
+                why = f"{services[0].name} keeps {copy.target} in this anonymous volume, and {why}"
+            return _gap(copy.name, why, fix)
         if all(one.name != copy.backup.target for one in targets):
             return _gap(copy.name, f"its backup is in {copy.backup.target}, which the cluster file lacks", EXPORT)
         if not any(one.settings.restores_missing for one in services):
             fix = "add `x-stackd: {volumes: {when_missing: restore}}` to its service, beside `backup`"
             return _gap(copy.name, "its backup would have to be restored by hand", fix)
+        if committed and copy.target:
+            why = f"its backup wouldn't return to {copy.target} of {committed[0].name}"
+            return _gap(copy.name, why, f"unless the newest commit replaces that volume, {self._backup_command(copy)}")
         if committed:
             return _gap(
                 copy.name, f"{committed[0].name} doesn't use it in the newest commit", "keep its name in the stack file"
@@ -122,7 +140,7 @@ class DataForecast:
         if isinstance(error := self._listings[target], StackdError):
             yield _gap(name, f"{target} can't be read: {error.message}", f"make {target} reachable, or correct its entry")
             return
-        group = {one: self._entries[target, one] for one in _volumes_of(self._rebuilt, service)}
+        group = {one: self._entries[target, one] for one in self._awaited_by(service)}
         try:
             choice = choose_for_missing(self._rebuilt, service, name, group)
         except Refused as refusal:

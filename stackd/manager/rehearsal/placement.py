@@ -16,10 +16,24 @@ from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.status import NodeStatus, Volume
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.backup_scope import anonymous_data
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.engine.state.volumes.stack_data import copies_in_use
 from stackd.manager.rehearsal.copy import executor_of
-from stackd.spec.stack import ServiceSpec
+from stackd.spec.stack import Mount, MountType, ServiceSpec
+
+
+def with_anonymous_data(view: View, stack: str, service: ServiceSpec) -> ServiceSpec:
+    """Mount the backed-up anonymous volumes of a service's first replica by their names, so that its copy gets their data."""
+    deployed = view.service_named(view.full_service_name(stack, service.name))
+    if deployed is None:
+        return service
+    copies = anonymous_data(view, deployed, service.task, slot=1)
+    names = {copy.target: copy.name for copy in copies if copy.holders and copy.backup and copy.backup.snapshot}
+    mounts = [mount for mount in service.task.container.mounts if mount.target not in names]
+    mounts += (Mount(type=MountType.VOLUME, source=name, target=target) for target, name in sorted(names.items()))
+    container = replace(service.task.container, mounts=tuple(mounts))
+    return replace(service, task=replace(service.task, container=container))
 
 
 def original_copies(view: View, stack: str, services: Sequence[ServiceSpec]) -> list[Volume]:

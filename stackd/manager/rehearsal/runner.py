@@ -26,7 +26,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.staging import staging_inputs
 from stackd.manager.rehearsal.copy import build_copy, select_services
 from stackd.manager.rehearsal.definitions import Definition, definition_in
-from stackd.manager.rehearsal.placement import data_nodes, original_copies, place_services
+from stackd.manager.rehearsal.placement import data_nodes, original_copies, place_services, with_anonymous_data
 from stackd.manager.rehearsal.verdict import judge_copy
 from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.volumes.backups import VolumeBackups, is_transient, snapshot_label
@@ -82,7 +82,8 @@ class RehearsalRunner:
             return replace(stored, state=RehearsalState.FAILED, message=message)
 
     async def _restore_and_run(self, rehearsal: Rehearsal, definition: Definition) -> Rehearsal:
-        services = select_services(definition.services, rehearsal.settings)
+        selected = select_services(definition.services, rehearsal.settings)
+        services = [with_anonymous_data(self._writer.view, rehearsal.stack, service) for service in selected]
         node_id, volumes = await self._find_snapshots(rehearsal, services)
         nodes = place_services(self._writer.view, services, node_id)
         rehearsal = replace(rehearsal, state=RehearsalState.RESTORING, node_id=node_id, volumes=volumes)

@@ -175,8 +175,6 @@ def _data_remedy(copy: Volume, users: list[Service]) -> str:
         return "to have the backup restored by itself, set `x-stackd: {fence: true, volumes: {when_lost: restore}}`"
     if is_folder(copy.name):
         return "list its path in the container under `x-stackd.backup.folders`"
-    if copy.target:
-        return f"mount a named volume at {copy.target}, and set `x-stackd.backup`"
     if any(service.settings.backup for service in users):
         return f"run `stackd volume backup {copy.name} --node {copy.hostname}`"
     return "set `x-stackd.backup`, with a target from `stackd backup target add`"

@@ -28,7 +28,6 @@ from stackd.engine.state.volumes.copies import (
 )
 from stackd.engine.state.volumes.departures import has_left
 from stackd.engine.state.volumes.persistent_volumes import is_folder
-from stackd.engine.state.volumes.slot_volumes import own_anonymous_volumes
 from stackd.engine.state.volumes.stack_data import volumes_of
 from stackd.engine.state.volumes.task_data import users_of
 from stackd.manager.core.controller import Controller
@@ -105,7 +104,6 @@ def _due_at(view: View, copy: Volume) -> Instant | None:
 def _restored_part(view: View, group: LostVolumeGroup, now: Instant) -> Volume | None:
     """Return a volume of the group's replicas that is already on another node, as after an interrupted restore, or None."""
     names = {name for service in group.services for name in volumes_of(view, service) if not is_folder(name)}
-    names |= {copy.name for service in group.services for copy in own_anonymous_volumes(view, service)}
     copies = (copy for name in sorted(names) for copy in view.copies_of(name))
     return next((copy for copy in copies if group.holders.intersection(copy.holders) and not _is_lost(view, copy, now)), None)
 

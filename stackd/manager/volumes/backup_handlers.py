@@ -8,6 +8,7 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, suppress
+from itertools import starmap
 
 import msgspec
 
@@ -42,7 +43,7 @@ from stackd.engine.state.volumes.stack_data import latest_rehearsal
 from stackd.manager.auth.scope_check import check_targets
 from stackd.manager.core.interfaces import Execute, SecretSealer
 from stackd.manager.core.lookup import find_node, node_name
-from stackd.manager.volumes.backup_policy import paused_schedules, settings_of, target_warnings
+from stackd.manager.volumes.backup_policy import anonymous_companions, paused_schedules, settings_of, target_warnings
 from stackd.manager.volumes.backups import VolumeBackups, snapshot_label
 from stackd.manager.volumes.checkpoints import checkpoint_snapshots
 from stackd.manager.volumes.choice import Need, choose_snapshot
@@ -146,7 +147,9 @@ class BackupHandlers:
         copy = self._copy(request.volume, request.node, caller.limit)
         settings = settings_of(self._view, copy, caller.limit)
         target = self._backups.target(request.to or (settings.to if settings is not None else ""), copy.backup)
-        await self._surveyor.before_backup(copy, target)
+        copies = [copy, *anonymous_companions(self._view, copy, caller.limit)]
+        for one in copies:
+            await self._surveyor.before_backup(one, target)
         before, stops = request.before, request.stops
         if settings is not None and not (before or stops) and task_using(self._view, copy) is not None:
             before, stops = settings.before, settings.stops
@@ -155,13 +158,16 @@ class BackupHandlers:
             await self._command(
                 RecordAction(kind="volume.command", subject=copy.name, message=text, principal=caller.principal)
             )
-        steps = self._backups.back_up([copy], target, caller.principal, before=before, stops=stops, manual=True)
+        steps = self._backups.back_up(copies, target, caller.principal, before=before, stops=stops, manual=True)
+        made = []
         async with aclosing(steps):
             async for step in steps:
                 if isinstance(step, str):
                     yield backups.BackupProgress(step=step)
                 else:
-                    yield backups.BackupProgress(backup=backup_view(copy, step))
+                    made.append(step)
+        named, *anonymous = starmap(backup_view, zip(copies, made, strict=True))
+        yield backups.BackupProgress(backup=named, anonymous=tuple(anonymous))
 
     @handles(backups.RESUME_BACKUPS)
     async def resume(self, request: backups.ResumeBackupsRequest, caller: Caller) -> Empty:
@@ -251,6 +257,7 @@ class BackupHandlers:
             kept=last,
             dump=dump,
             backups_paused=(request.name or request.volume) in paused_schedules(self._view),
+            unrestored=() if request.name else _unrestored_companions(self._view, request.volume, node_id),
         )
         yield backups.RestoreProgress(restored=restored)
 
@@ -347,6 +354,13 @@ def _check_fit(view: View, volume: str, node_id: NodeId, lineage: str) -> None:
     if services and (why := why_unfit(view, services, node_id, holders)):
         hint = "choose another node with --to, or change the service or the node first"
         raise Refused("volume.unsuitable", f"cannot restore {volume} on {node_name(view, node_id)}: {why}", hint=hint)
+
+
+def _unrestored_companions(view: View, volume: str, node_id: NodeId) -> tuple[tuple[str, str], ...]:
+    companions = anonymous_companions(view, copy_on(view, volume, node_id))
+    return tuple(
+        (copy.name, copy.target) for copy in companions if copy.backup and copy.backup.at and not copy.backup.restored_as
+    )
 
 
 def _history_name(snapshot: Snapshot) -> str:

@@ -18,7 +18,7 @@ from stackd.base.time import HOUR, MINUTE, SECOND, Instant, after
 from stackd.engine.schedule.data_gate import (
     choices_for_new_volume,
 )
-from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import Volume, VolumeBackup
 from stackd.engine.state.values import BackupPause
@@ -28,8 +28,8 @@ from stackd.engine.state.values.data_identity import (
 )
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.backup_folders import backed_up_data
 from stackd.engine.state.volumes.backup_pauses import backup_pause
+from stackd.engine.state.volumes.backup_scope import anonymous_data, backed_up_data
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.engine.state.volumes.restore_history import (
     ScheduledVolume,
@@ -40,7 +40,8 @@ from stackd.engine.state.volumes.restore_history import (
     survey_of,
     target_name,
 )
-from stackd.engine.state.volumes.task_data import data_of_slot, kept_volumes
+from stackd.engine.state.volumes.slot_volumes import kept_copies
+from stackd.engine.state.volumes.task_data import data_of_slot, users_of
 from stackd.manager.core.lookup import node_name
 from stackd.manager.volumes.folders import folder_warnings
 from stackd.spec.stack import BackupSettings, TaskSpec, WhenLost
@@ -76,18 +77,34 @@ def scheduled_backups(view: View, limit: StackLimit | None = None) -> Iterator[S
             for copy in view.copies_of(name):
                 if copy.key not in seen and any(holder.service == service.name for holder in copy.holders):
                     seen.add(copy.key)
-                    yield ScheduledBackup(copy, service, _settings_for(copy, settings))
+                    yield ScheduledBackup(copy, service, _settings_for(copy, service, settings))
 
 
 def _scheduled_data(view: View, service: Service, spec: TaskSpec) -> tuple[str, ...]:
-    """Return the names of the data that a schedule backs up. `when_lost: restore` needs the anonymous volumes too."""
-    anonymous = kept_volumes(view, service, spec) if service.settings.when_lost is WhenLost.RESTORE else ()
-    return (*backed_up_data(view, service.name, spec, service.settings), *anonymous)
+    return backed_up_data(view, service.name, spec, service.settings)
 
 
-def _settings_for(copy: Volume, settings: BackupSettings) -> BackupSettings:
-    """Replace the dump of an anonymous volume with a pause, because a second dump would overwrite the named volume's."""
-    return replace(settings, before="", stops=False) if copy.target and settings.before else settings
+def _settings_for(copy: Volume, service: Service, settings: BackupSettings) -> BackupSettings:
+    """Replace the dump of an anonymous volume with a pause for `when_lost: restore`, which starts on its files as they are."""
+    if copy.target and settings.before and service.settings.when_lost is WhenLost.RESTORE:
+        return replace(settings, before="", stops=False)
+    return settings
+
+
+def anonymous_companions(view: View, copy: Volume, limit: StackLimit | None = None) -> list[Volume]:
+    """Return the other anonymous volumes of the replicas that use a copy, without logs and caches.
+
+    A user who backs up a service's volume by its name may not know that its data is in one of these.
+    """
+    found = {}
+    for holder in users_of(view, copy):
+        service = view.service_named(holder.service)
+        if service is None or (limit is not None and not limit.covers(service.stack)):
+            continue
+        for other in anonymous_data(view, service, spec_of(view, service.spec), holder.slot):
+            if other.node_id == copy.node_id and other.name != copy.name and holder in other.holders:
+                found[other.name] = other
+    return list(found.values())
 
 
 def settings_of(view: View, copy: Volume, limit: StackLimit | None = None) -> BackupSettings | None:
@@ -168,10 +185,7 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
             continue
         yield from folder_warnings(view, service, settings)
         if not _scheduled_data(view, service, row.spec):
-            yield WarningView(
-                message=f"{service.name} has a backup schedule but no volume",
-                hint="mount a named volume, name a bind mount in `backup.folders`, or remove the backup setting",
-            )
+            yield _no_data_warning(view, service, row.spec)
             continue
         if settings.to not in targets and (settings.to or len(targets) != 1):
             what = f"to the target {settings.to}, which does not exist" if settings.to else _why_no_target(len(targets))
@@ -189,6 +203,19 @@ def backup_warnings(view: View, stack: str) -> Iterator[WarningView]:
                 message=f"{service.name} can't be backed up on {where}: restic is not installed",
                 hint=f"run `apt install restic` on {where}",
             )
+
+
+def _no_data_warning(view: View, service: Service, spec: TaskSpec) -> WarningView:
+    if kept_copies(view, service, spec):
+        message = f"{service.name} has a backup schedule, but its anonymous volume counts as a cache"
+        return WarningView(message=message, hint="to back it up, set `x-stackd: {volumes: {logs_and_caches: data}}`")
+    return WarningView(
+        message=f"{service.name} has a backup schedule but no volume",
+        hint=(
+            "an image's VOLUME is backed up once it is written; otherwise mount a named volume, "
+            "name a bind mount in `backup.folders`, or remove the backup setting"
+        ),
+    )
 
 
 def _new_volume_warnings(view: View, service: Service, volumes: tuple[str, ...], target: str) -> Iterator[WarningView]:

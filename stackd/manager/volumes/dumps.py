@@ -11,10 +11,12 @@ import shlex
 from itertools import pairwise
 from string import Template
 
+from msgspec.structs import replace
+
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.slot_volumes import is_slot_of
-from stackd.spec.stack import ContainerSpec
+from stackd.spec.stack import ContainerSpec, Mount, MountType
 
 _OUTPUT_WORDS = (">", ">>", "-f", "-o", "--file", "--out", "--output", "--result-file", "--archive", "--rdb", ".backup")
 
@@ -24,7 +26,10 @@ def dump_of(view: View, copy: Volume, command: str) -> str:
     is unknown.
     """
     services = filter(None, (view.service_named(holder.service) for holder in copy.holders))
-    containers = ((one.name, row.spec.container) for one in services if (row := view.specs.get(one.spec)) is not None)
+    containers = [(one.name, row.spec.container) for one in services if (row := view.specs.get(one.spec)) is not None]
+    if copy.target:
+        anonymous = Mount(type=MountType.VOLUME, source=copy.name, target=copy.target)
+        containers = [(name, replace(container, mounts=(anonymous,))) for name, container in containers]
     mounts = (
         (one, mount.source) for name, one in containers for mount in one.mounts if is_slot_of(copy.name, mount.source, name)
     )

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from stackd.backup.histories import History, UntaggedSpan
-from stackd.backup.pointers import new_pointer, trial_snapshots
+from stackd.backup.pointers import new_pointer, trial_snapshots, volume_of
 from stackd.backup.snapshots import (
     GENERATION_TAG_PREFIX,
     MOVE_TAG,
@@ -15,8 +17,10 @@ from stackd.backup.snapshots import (
     SOURCE_TAG_PREFIX,
     TRIAL_TAG,
     Snapshot,
+    path_tag,
     restorable_snapshots,
 )
+from stackd.base.numbers import whole_number
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values.data_identity import (
@@ -28,6 +32,7 @@ from stackd.engine.state.volumes.copies import (
     identity_of,
     new_lineage,
 )
+from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.engine.state.volumes.restore_history import (
     data_history,
     undecided_volumes,
@@ -81,6 +86,7 @@ def _identity_tags(view: View, copy: Volume) -> tuple[str, ...]:
         f"{GENERATION_TAG_PREFIX}{identity_of(copy).generation}",
         f"{SOURCE_TAG_PREFIX}{source}",
         f"{OWNER_TAG_PREFIX}{'.'.join(owner_digests(view, source))}",
+        *([path_tag(copy.target)] if copy.target else ()),
     )
 
 
@@ -130,13 +136,44 @@ def foreign_backups(view: View, snapshots: Sequence[Snapshot]) -> tuple[ForeignB
     in_use = {(copy.name, identity_of(copy).lineage) for copy in view.volumes.values() if copy.holders}
     needed = {one.name for one in undecided_volumes(view)}
     return tuple(
-        _summarize(name, found)
+        _summarize(view, name, found)
         for name, found in sorted(by_volume.items(), key=lambda item: (item[0] not in needed, item[0]))
         if not any((name, one.lineage) in in_use for one in found)
     )[:FOREIGN_MAX]
 
 
-def _summarize(name: str, snapshots: list[Snapshot]) -> ForeignBackup:
+def _summarize(view: View, name: str, snapshots: list[Snapshot]) -> ForeignBackup:
     newest = {one.label: one for one in reversed(snapshots)}
     latest = (DataIdentity(lineage=one.lineage, generation=one.generation, backups=one.position[1]) for one in newest.values())
-    return ForeignBackup(volume=name, at=snapshots[0].at, copies=len(newest.keys() - {name}) or 1, latest=tuple(latest))
+    copies = len(newest.keys() - {name}) or 1
+    path = snapshots[0].anonymous_path if view.supports(14) and present_name(view, snapshots[0]) == name else ""
+    return ForeignBackup(volume=name, at=snapshots[0].at, copies=copies, latest=tuple(latest), path=path)
+
+
+def present_name(view: View, entry: Snapshot) -> str:
+    """Return the name that the anonymous volume of a snapshot or pointer has in this cluster, or "" if it has no service."""
+    replica, _, _ = volume_of(entry).rpartition(".")  # the name is SERVICE.SLOT.DIGEST
+    name, _, slot = replica.rpartition(".")
+    service = view.service_named(name)
+    if service is None or not entry.anonymous_path or whole_number(slot) is None:
+        return ""
+    return kept_volume_name(service.id, service.name, int(slot), entry.anonymous_path)
+
+
+def with_present_names(view: View, listing: Sequence[Snapshot]) -> list[Snapshot]:
+    """Label other clusters' snapshots of anonymous volumes with their names here, which depend on the IDs of the services.
+
+    A service that was removed and deployed again starts empty. So only each cluster's last volume at a path counts, and none
+    does once this cluster has had another.
+    """
+    renamed = {entry: name for entry in listing if entry.anonymous_path and (name := present_name(view, entry))}
+    given_up = {name for entry, name in renamed.items() if is_ours(view, entry) and volume_of(entry) != name}
+    last = {(entry.cluster, renamed[entry]): volume_of(entry) for entry in sorted(renamed, key=lambda entry: entry.at)}
+    labelled = []
+    for entry in listing:
+        name = renamed.get(entry, "")
+        if name and name not in given_up and last[entry.cluster, name] == volume_of(entry):
+            labelled.append(replace(entry, label=entry.label.replace(volume_of(entry), name)))
+        else:
+            labelled.append(entry)
+    return labelled

@@ -13,13 +13,14 @@ from stackd.engine.admit.inputs import ReportMissingVolume
 from stackd.engine.state.model import Cluster, Service
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import SYSTEM, BackupTarget
-from stackd.engine.state.values.data_identity import AwaitedRestore
+from stackd.engine.state.values.data_identity import AwaitedRestore, Candidacy
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.copies import identity_of
 from stackd.engine.state.volumes.missing_volumes import open_restores, restoring_service
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.volumes.backups import VolumeBackups
-from stackd.manager.volumes.choice import Choice, Need, choose_snapshot
+from stackd.manager.volumes.choice import AMBIGUOUS, Choice, Need, choose_snapshot
 from stackd.manager.volumes.surveys import LIST_TIMEOUT_SECONDS
 from stackd.util.retry import Backoff
 
@@ -78,9 +79,20 @@ class MissingVolumeRestorer:
         if (choice := choose_for_missing(self._writer.view, service, restore.volume, found)) is None:
             await self._writer.execute(ReportMissingVolume(name=restore.volume, absent_at=service.updated_at))
             return
+        _check_no_former_copy(self._writer.view, restore.volume, choice.snapshot)
         async with aclosing(self._backups.restore(restore.volume, choice, target, restore.node_id, SYSTEM)) as steps:
             async for _ in steps:
                 pass
+
+
+def _check_no_former_copy(view: View, volume: str, snapshot: Snapshot) -> None:
+    """Raise Refused if a surviving disk has an anonymous volume under its former name, since that may have later writes."""
+    if not snapshot.anonymous_path:
+        return
+    for copy in view.volumes.values():
+        if copy.name != volume and copy.candidacy is Candidacy.FOUND and identity_of(copy).lineage == snapshot.lineage:
+            way = f"to use that, mount a volume with `name: {copy.name}` at {snapshot.anonymous_path}"
+            raise Refused(AMBIGUOUS, f"{copy.hostname} still has it as {copy.name}, which may be newer than its backup; {way}")
 
 
 def choose_for_missing(view: View, service: Service, volume: str, listings: Mapping[str, Sequence[Snapshot]]) -> Choice | None:

@@ -28,6 +28,7 @@ def volume_view(view: View, copy: Volume) -> VolumeView:
         used_by=tuple(f"{one.service}.{one.slot}" if one.slot else one.service for one in users),
         pins_tasks=not users or bool(users_of(view, copy, pinned=True)),
         can_back_up=can_back_up(view, copy),
+        anonymous_path=copy.target,
         since=rfc3339(copy.since),
         backup=backup_view(copy, copy.backup) if copy.backup is not None else None,
     )

@@ -9,8 +9,9 @@ from stackd.base.ids import TaskId
 from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.backup_folders import backed_up_data
+from stackd.engine.state.volumes.backup_scope import backed_up_data
 from stackd.engine.state.volumes.missing_volumes import is_missing
+from stackd.engine.state.volumes.restore_history import unsurveyed_target
 
 VOLUME_UNDECIDED = "schedule.volume_undecided"
 """Reason code of a task that waits until a user chooses its data."""
@@ -41,9 +42,11 @@ def has_excused_wait(view: View, service: Service) -> bool:
 def has_data_error(view: View, service: Service) -> bool:
     """Return True if a task of the service waits for a volume that should be restored, but can't be."""
     row = view.specs.get(service.spec) if VOLUME_UNDECIDED in _reasons(view, service) else None
-    return row is not None and any(
-        is_missing(view, name) for name in backed_up_data(view, service.name, row.spec, service.settings)
-    )
+    if row is None:
+        return False
+    if unsurveyed_target(view, service):
+        return True
+    return any(is_missing(view, name) for name in backed_up_data(view, service.name, row.spec, service.settings))
 
 
 def _reasons(view: View, service: Service) -> Iterator[str]:

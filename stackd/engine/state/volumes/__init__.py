@@ -15,8 +15,8 @@ Read the modules in this order:
 3. `copies` compares the record of a copy with the node's disk.
 4. `service_data` says which data two versions, services or environments have in common, and `written_directories` which
    directories two running tasks write to.
-5. `backup_folders` and `backup_pauses` decide which data is backed up. `restore_history` and `missing_volumes` decide when
-   a new volume waits for a restore.
+5. `backup_scope`, `backup_folders` and `backup_pauses` decide which data is backed up. `restore_history` and `missing_volumes`
+   decide when a new volume waits for a restore.
 6. `stack_data` serves rehearsals and rollbacks with data, and `layers` covers files outside any volume.
 
 The rules count different kinds of mounts on purpose: making them agree would change how deployed stack files behave.

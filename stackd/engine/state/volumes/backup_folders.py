@@ -1,6 +1,6 @@
 """Decides which host folders are backed up, and which tasks a folder's backup or restore affects.
 
-A service's backups cover its named volumes, but a bind mount only if `backup.folders` lists the mount. Such a folder is
+A service's backups cover its volumes, but a bind mount only if `backup.folders` lists the mount. Such a folder is
 *protected*: `task_data` counts the folder as data for every service of the stack that writes to it.
 """
 
@@ -10,8 +10,7 @@ from stackd.engine.state.host_policy import is_within
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import host_folders, is_folder, normalize_name, writable_folders
-from stackd.engine.state.volumes.slot_volumes import service_volumes
-from stackd.spec.stack import BackupSettings, ServiceSettings, TaskSpec
+from stackd.spec.stack import BackupSettings, TaskSpec
 
 
 def backup_folders(spec: TaskSpec, settings: BackupSettings | None) -> tuple[str, ...]:
@@ -28,11 +27,6 @@ def backup_folders(spec: TaskSpec, settings: BackupSettings | None) -> tuple[str
         if path in listed or normalize_name(mount.target) in listed:
             paths.append(path)
     return tuple(paths)
-
-
-def backed_up_data(view: View, service: str, spec: TaskSpec, settings: ServiceSettings) -> tuple[str, ...]:
-    """Return the names of the data that a service's backups cover: its named volumes, and its `backup.folders`."""
-    return (*service_volumes(view, service, spec, settings.replicas), *backup_folders(spec, settings.backup))
 
 
 def backup_folders_of(view: View, service: Service) -> tuple[str, ...]:

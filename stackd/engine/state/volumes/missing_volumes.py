@@ -9,7 +9,7 @@ from __future__ import annotations
 from stackd.engine.state.model import Service
 from stackd.engine.state.values.data_identity import AwaitedRestore
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.backup_folders import backed_up_data
+from stackd.engine.state.volumes.backup_scope import backed_up_data
 from stackd.engine.state.volumes.copies import unclaimed_copies
 from stackd.engine.state.volumes.restore_history import data_history, is_new
 

@@ -22,7 +22,7 @@ from stackd.engine.state.sources.ownership import is_preview
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import writable_folders
-from stackd.engine.state.volumes.slot_volumes import service_volumes
+from stackd.engine.state.volumes.slot_volumes import kept_copies, service_volumes
 from stackd.spec.stack.rehearsal import RehearsalSettings
 
 NO_DATA = StackData()
@@ -114,6 +114,7 @@ def volumes_of(view: View, service: Service) -> set[str]:
         if stored is not None:
             names.update(service_volumes(view, service.name, stored.spec, replicas))
             names.update(writable_folders(stored.spec).keys())
+            names.update(copy.name for copy in kept_copies(view, service, stored.spec))
     return names
 
 

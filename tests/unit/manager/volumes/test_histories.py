@@ -113,6 +113,8 @@ def test_volume_that_was_deleted_in_this_cluster_starts_empty_again():
     cluster.submit(ReleaseVolume(name=NAME, principal=SYSTEM), RemoveVolume(name=NAME, node="node2", principal=SYSTEM))
     cluster.submit(ReportVolumes(node_id="node2", removed=(NAME,)))
     cluster.run(a_database(), settings(backup=SCHEDULE))
+    (survey,) = cluster.view.cluster.data_history.surveys
+    cluster.submit(ReportSurvey(survey=replace(survey, at=cluster.now)))
     assert len(nodes(cluster)) == 1
 
 

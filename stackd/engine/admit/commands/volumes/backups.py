@@ -35,6 +35,7 @@ from stackd.engine.state.values.data_identity import (
 )
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.backup_pauses import backup_pause, end_pause, pause_backups
+from stackd.engine.state.volumes.backup_scope import anonymous_path
 from stackd.engine.state.volumes.copies import (
     as_next_generation,
     copy_on,
@@ -156,6 +157,7 @@ def _record_restored_data(draft: Draft, given: RecordRestore) -> None:
         msgspec.structs.replace(
             restored,
             since=copy.since or draft.now,
+            target=anonymous_path(draft, given.name),
             backup=msgspec.structs.replace(given.backup, restored_as=identity_of(restored).generation),
             removing=False,
             found=None,

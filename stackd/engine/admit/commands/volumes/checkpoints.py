@@ -19,9 +19,8 @@ from stackd.engine.state.model.data_operations import Checkpoint
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.releases.history import releases_of
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.backup_folders import backed_up_data
+from stackd.engine.state.volumes.backup_scope import backed_up_data
 from stackd.engine.state.volumes.persistent_volumes import writable_folders
-from stackd.engine.state.volumes.slot_volumes import service_volumes
 from stackd.engine.state.volumes.stack_data import copies_in_use, stack_data, update_stack_data
 
 CHECKPOINTS_KEPT = 3
@@ -82,8 +81,8 @@ def _users_of(view: View, manifest: StackManifest, volumes: Collection[str]) -> 
     found = set()
     for one in manifest.services:
         spec = spec_of(view, one.spec)
-        named = service_volumes(view, f"{manifest.name}_{one.name}", spec, one.settings.replicas)
-        if {*named, *writable_folders(spec)}.intersection(volumes):
+        own = backed_up_data(view, f"{manifest.name}_{one.name}", spec, one.settings)
+        if {*own, *writable_folders(spec)}.intersection(volumes):
             found.add(one.name)
     needs = {one.name: {other.service for other in one.settings.depends_on} for one in manifest.services}
     while more := {name for name, others in needs.items() if others & found} - found:
