@@ -8,5 +8,8 @@ from __future__ import annotations
 NODE_FEATURES = ("specs-level-13",)
 """The flags that every node reports. A 2.0 leader would take a node without them for an older one."""
 
-CODE: tuple[str, ...] = ()
+CODE: tuple[str, ...] = (
+    "stackd.engine.slots.volumes.container_records:_keeps_findings",
+    "stackd.engine.state.volumes.outside_data:_unrecorded_containers",
+)
 """The modules and functions that serve only the step from 2.0. They stay in the layers whose records they need."""

@@ -4,6 +4,7 @@ A task is "prepared" while it waits on its node in the READY state. A "move" rep
 rules run in order, and each sees the results of the earlier ones:
 
   - A task prepared for an update on a node that it must leave is removed. The updater creates another one later.
+  - A new task is removed if its replica turns out to have data in a container on another node.
   - When the new task of a move has stayed up or times out, the old task is stopped.
   - A replacement that a silent daemon would cut off is removed.
   - A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
@@ -55,6 +56,7 @@ from stackd.engine.slots.slots import (
     is_unplaceable,
     task_eviction_reason,
 )
+from stackd.engine.slots.volumes.container_handover import is_away_from_data
 from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import Stranded, TaskState, is_terminal
@@ -67,6 +69,7 @@ def advance_slot(slots: SlotSet, slot: Slot) -> None:
     """Apply the eviction, restart and delayed start rules to the tasks of one replica slot."""
     if slots.service.settings.mode is ServiceMode.REPLICATED:
         _drop_prepared(slots, slot)
+        _withdraw_misplaced(slots, slot)
         _finish_moves(slots, slot)
     _withdraw_cut_off(slots, slot)
     _evict(slots, slot)
@@ -91,6 +94,14 @@ def _drop_prepared(slots: SlotSet, slot: Slot) -> None:
             continue
         if task.replaces and slot.is_held(task) and (reason := task_eviction_reason(slots.draft, task)):
             slots.remove(task, reason)
+
+
+def _withdraw_misplaced(slots: SlotSet, slot: Slot) -> None:
+    """Remove the tasks that got a node before their predecessor's last report named its data. The next ones go to that data."""
+    for task in slot.live:
+        if is_away_from_data(slots.draft, slots.service, task):
+            slots.remove(task, "its replica has data in a container on another node")
+            slots.draft.more[slots.service.id] = None
 
 
 def _withdraw_cut_off(slots: SlotSet, slot: Slot) -> None:

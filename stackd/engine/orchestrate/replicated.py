@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
-from itertools import count, islice
+from itertools import chain, count, islice
 from typing import NamedTuple
 
 from stackd.base.ids import NodeId
@@ -45,7 +45,10 @@ def reconcile(slots: SlotSet) -> None:
     if len(kept) > replicas:
         present = slots.group_by_slot(tasks)
         kept = {slot.key for slot in choose_survivors(slots, [present[key] for key in sorted(kept)], replicas)}
-    missing = list(islice(free_numbers(kept), max(0, replicas - len(kept))))
+    # After a scale-down, the containers of a stopped service may belong to other slots than the first.
+    with_containers = sorted({record.slot_key for record in draft.containers_of_service(service.id) if record.slot} - kept)
+    unused = chain(with_containers, free_numbers(kept.union(with_containers)))
+    missing = list(islice(unused, max(0, replicas - len(kept))))
     surplus = [present[key] for key in sorted(present.keys() - kept - set(missing))]
     for slot in draft.budgeted(service.id, surplus):
         empty_slot(slots, slot, f"scaled to {replicas}")

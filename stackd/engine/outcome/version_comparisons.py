@@ -45,7 +45,7 @@ from stackd.engine.state.model.releases import Release
 from stackd.engine.state.releases.definitions import has_program
 from stackd.engine.state.releases.history import rejected_stack
 from stackd.engine.state.releases.records import settle_comparison
-from stackd.engine.state.services.rollbacks import is_rolled_back
+from stackd.engine.state.rollbacks import is_rolled_back
 from stackd.engine.state.values.ready_checks import ERROR_WAIT, Comparison, ReadyAnswer
 from stackd.engine.state.view import View
 from stackd.engine.update.check_failures import describe_answer, failure_time

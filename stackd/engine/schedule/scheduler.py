@@ -15,6 +15,7 @@ import msgspec
 from stackd.base.ids import NodeId, ServiceId, SpecDigest, TaskId
 from stackd.engine.orchestrate.fill import UNPLACED_MAX
 from stackd.engine.schedule.awaited_nodes import with_awaited_nodes
+from stackd.engine.schedule.container_affinity import ContainerAffinities
 from stackd.engine.schedule.external_gate import explain_external, find_external_volumes, nodes_lacking
 from stackd.engine.schedule.group_order import TaskGroups, most_constrained_first
 from stackd.engine.schedule.home_nodes import pinned_to_home_nodes
@@ -126,7 +127,10 @@ def _assign_group(
         affinities = volume_affinities(draft, service, batch, volumes)
         blocked = blocked_by_silent_hosts(draft, service, batch) | blocked_by_volumes(draft, batch, affinities, volumes)
         blocked |= blocked_by_lost_writers(draft, service, batch)
+        containers = ContainerAffinities(draft, service, batch, affinities)
+        blocked = containers.blocked | blocked
         pinned = [pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked]
+        pinned = [containers.pinned(task) for task in pinned]
         narrowed, pinned = beside_network_users(draft, service, spec, pinned)
         shared = find_network_owners(draft, service, spec, pinned)
         avoids = nodes_with_stale_copies(draft, tuple(name for name in volumes if name not in missing))
@@ -164,15 +168,13 @@ def _assign_group(
                 assigned = _assign_task(draft, service, task, placements.assigned[task.id], given, owner)
                 leave_disposable_volumes(draft, service, assigned)
                 hold_volumes(draft, service, assigned, task_volumes(draft, task))
-        _mark_pending(
-            draft,
-            service,
-            [
-                (task, explain_affinity(draft, affinities.get(task.id), shared.explain(task, placements.unplaced[task.id])))
-                for task in batch
-                if task.id in placements.unplaced
-            ],
-        )
+        refused = []
+        for task in batch:
+            if (failure := placements.unplaced.get(task.id)) is not None:
+                failure = shared.explain(task, failure)
+                explained = containers.explain(task, failure) or explain_affinity(draft, affinities.get(task.id), failure)
+                refused.append((task, explained))
+        _mark_pending(draft, service, refused)
 
 
 def _by_data(

@@ -89,12 +89,12 @@ def blocked_by_volumes(
         affinity = affinities.get(task.id)
         if affinity is not None and affinity.other is not None:
             blocked[task.id] = VOLUMES_SPLIT
-        elif affinity is not None and task.desired > TaskState.READY and _is_in_use(view, task, affinity.copy.node_id):
+        elif affinity is not None and task.desired > TaskState.READY and is_in_use(view, task, affinity.copy.node_id):
             blocked[task.id] = IN_USE
     return blocked | blocked_by_data(view, tasks, affinities, volumes)
 
 
-def _is_in_use(view: View, task: Task, node_id: NodeId) -> bool:
+def is_in_use(view: View, task: Task, node_id: NodeId) -> bool:
     """Return True if an earlier task of the same slot is still stopping on the node."""
     others = view.tasks_in_slots(task.service_id, {slot_key(task)})
     return any(not is_live(other) and other.node_id == node_id and not is_down(view, other) for other in others)

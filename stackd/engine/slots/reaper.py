@@ -22,6 +22,7 @@ from stackd.engine.slots.started_tasks import has_run, may_have_run
 from stackd.engine.state.dirty import CONTENT, DEADLINE, Scope, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Blob, Cluster, Service, SpecRow, Task
+from stackd.engine.state.model.containers import ReplicaContainers
 from stackd.engine.state.status import Rollout, TaskStatus
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
@@ -71,6 +72,8 @@ def reap(slots: SlotSet) -> None:
     if not service.is_shutting_down:
         _trim_history(draft, service, in_scope)
     elif not draft.has_tasks(service.id):
+        for record in draft.containers_of_service(service.id):
+            draft.delete(ReplicaContainers, record.key)
         draft.delete(Rollout, service.id)
         draft.delete(Service, service.id)
         draft.event("service.removed", service.name, "the service and all its tasks were removed", stack=service.stack)
@@ -147,13 +150,14 @@ def collect_content(draft: Draft, needed_revisions: Set[str]) -> None:
     """Garbage-collect the task specs and the config or secret data (blobs) that are no longer referenced, except those uploaded
     recently for a deployment that has yet to happen.
 
-    Specs are referenced by tasks, retained past deployments and current, previous or queued service versions. Blobs are
-    referenced by specs, configs, secrets and retained past deployments.
+    Specs are referenced by tasks, kept containers, retained past deployments and current, previous or queued service versions.
+    Blobs are referenced by specs, configs, secrets and retained past deployments.
 
     A deployment doesn't upload a spec that is already stored. If that spec is collected first, the deployment is rejected with
     `deploy.content.missing`, and its sender uploads the spec and tries again.
     """
     specs: set[SpecDigest] = {task.spec for task in draft.tasks.values()}
+    specs.update(container.spec for record in draft.replica_containers.values() for container in record.containers)
     for service in draft.services.values():
         specs.add(service.spec)
         if service.previous is not None:

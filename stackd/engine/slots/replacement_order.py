@@ -10,12 +10,15 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from stackd.engine.slots.rollout_state import update_config_of
-from stackd.engine.slots.slots import is_running
+from stackd.engine.slots.slots import is_running, spec_of
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes.inner_ports import inner_ports
 from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.outside_data import data_in
+from stackd.engine.state.volumes.replica_containers import container_to_copy, container_to_restart
 from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.spec.stack import TaskSpec, UpdateOrder
 from stackd.spec.stack.service import UnlessData
@@ -30,7 +33,7 @@ class OrderReason(enum.Enum):
     KEPT_VOLUME = enum.auto()
     """The node keeps such an anonymous volume, and the order isn't written, or the volume is a database's directory."""
     OUTSIDE_DATA = enum.auto()
-    """The old task has a database or uploads outside its volumes, which are copied once it has stopped."""
+    """The new task takes over the old one's container for the sake of its files, or gets its data in an added volume."""
     SILENT = enum.auto()
     """The old task listens nowhere, so it may be a worker or a scheduler, and `unless_silent` lists the order."""
 
@@ -74,11 +77,26 @@ def replacement_order(
         if kept and (gives_way_to_data(settings, spec, key) or kept.has_database_directory(spec)):
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.KEPT_VOLUME)
         running = [task for task in outgoing.tasks if is_running(view, task)]
-        if any(view.status_of(task.id).outside_data for task in running):
+        if any(_hands_over_files(view, service, task, spec) for task in running):
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.OUTSIDE_DATA)
         if key in settings.unless_silent and not any(inner_ports(service, view.status_of(task.id)) for task in running):
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.SILENT)
     return ReplacementOrder(update_config_of(service, rollout).order, OrderReason.CONFIGURED)
+
+
+def _hands_over_files(view: View, service: Service, old: Task, spec: TaskSpec) -> bool:
+    """Return True if a task of `spec` needs files from the container of `old`. A move to another node takes none along."""
+    old_spec = spec_of(view, old.spec)
+    if old_spec == spec:
+        return False
+    source = container_to_copy(view, service, spec, slot_key(old))
+    if source is not None and source.task_id == old.id:
+        return True
+    container = container_to_restart(view, service, spec, slot_key(old))
+    if container is None or container.task_id != old.id:
+        return False
+    is_restart = old_spec.force != spec.force
+    return bool(data_in(container, service)) or (is_restart and container.has_other_files)
 
 
 def task_starts_first(task: Task, service: Service, rollout: Rollout | None) -> bool:

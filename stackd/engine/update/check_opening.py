@@ -27,7 +27,7 @@ from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Service, Stack
-from stackd.engine.state.services.rollbacks import is_rolled_back
+from stackd.engine.state.rollbacks import is_rolled_back
 from stackd.engine.state.values import PAUSED
 from stackd.engine.state.values.ready_checks import CheckPhase, Rejection, ReleaseCheck
 from stackd.engine.state.view import View

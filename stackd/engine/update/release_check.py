@@ -35,7 +35,7 @@ from stackd.engine.state.dirty import Dirty
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Stack, Task
 from stackd.engine.state.model.outcomes import OutcomeState, ServiceOutcome
-from stackd.engine.state.services.rollbacks import is_rolled_back
+from stackd.engine.state.rollbacks import is_rolled_back
 from stackd.engine.state.values.ready_checks import ERROR_WAIT, CheckPhase, ReadyAnswer, Rejection, ReleaseCheck
 from stackd.engine.state.view import View
 from stackd.engine.update.check_failures import (

@@ -27,6 +27,7 @@ from stackd.engine.slots.releases.untried_images import has_untried_image
 from stackd.engine.slots.replacement_order import task_starts_first
 from stackd.engine.slots.routes.request_draining import finish_time
 from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.volumes.container_handover import copy_source_of, held_containers, predecessor_of
 from stackd.engine.slots.volumes.watched_data import watched_data
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.networks.properties import PREDEFINED
@@ -137,6 +138,9 @@ class NodeAssignments:
         self._volumes: tuple[ExpectedCopy, ...] = ()
         self.has_stale_volumes = True
         """True if the records of the node's volumes may have changed since they were sent."""
+        self._containers: tuple[TaskId, ...] | None = None
+        self.has_stale_containers = True
+        """The same for the containers that the node must hold."""
 
     def knows(self, task_id: TaskId) -> bool:
         """Return True if the task was sent to the agent and has not been removed since."""
@@ -169,9 +173,10 @@ class NodeAssignments:
         networks, unused_networks = self._networks.take_changes()
         dropped = (*unused_specs, *unused_files)
         logins, images, volumes = self._changed_logins(), self._changed_images(), self._changed_volumes()
+        containers = self._changed_containers()
         pieces = self._file_pieces(files)
         has_changes = tasks or removed or specs or networks or dropped or unused_networks or any(pieces)
-        if not (complete or has_changes) and logins is None and images is None and volumes is None:
+        if not (complete or has_changes) and logins is None and images is None and volumes is None and containers is None:
             return []
         first = Assignments(
             sequence=self._next(),
@@ -186,6 +191,7 @@ class NodeAssignments:
             logins=logins,
             images=images,
             volumes=volumes,
+            held_containers=containers,
         )
         return [first, *(Assignments(sequence=self._next(), complete=False, files=piece) for piece in pieces[1:])]
 
@@ -270,6 +276,14 @@ class NodeAssignments:
         sent, self._volumes = self._volumes, expected_copies(self._view, self._node_id)
         return None if sent == self._volumes else self._volumes
 
+    def _changed_containers(self) -> tuple[TaskId, ...] | None:
+        """Return the tasks whose containers the node must hold, or None if the agent already knows them."""
+        if not self.has_stale_containers:
+            return None
+        self.has_stale_containers = False
+        sent, self._containers = self._containers, held_containers(self._view, self._node_id)
+        return None if sent == self._containers else self._containers
+
     def _unseal_login(self, login: SealedLogin) -> RegistryLogin | None:
         try:
             return unseal_login(login, self._open_blob)
@@ -319,6 +333,8 @@ class NodeAssignments:
             checks_host=checks_host,
             checks_program=checks_program,
             stops_before=tuple(f"{service.stack}_{name}" for name in service.settings.stops_before) if service else (),
+            predecessor=predecessor_of(self._view, task),
+            copies_from=copy_source_of(self._view, task),
             **copied_settings(self._view, service),
         )
 

@@ -50,6 +50,7 @@ from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.interfaces import OpenBlob, Submit
 from stackd.manager.dispatcher.assignments import NodeAssignments
+from stackd.manager.dispatcher.container_changes import ContainerChanges
 from stackd.manager.dispatcher.copied_settings import CopiedSettings
 from stackd.manager.dispatcher.duplicates import DuplicateGuard
 from stackd.manager.dispatcher.liveness import Liveness
@@ -122,6 +123,7 @@ class Dispatcher:
         self._subscriptions = NetworkSubscriptions()
         self._mesh_ports = MeshPorts(view, faults)
         self._copied_settings = CopiedSettings(view)
+        self._container_changes = ContainerChanges(view)
         self._probe_ring = ProbeRing(view)
         self._routes = RouteTable(view, open_blob, faults, activity)
         self.drainer = ConnectionDrainer(view, self._has_ingress_node, self._release_task)
@@ -261,6 +263,7 @@ class Dispatcher:
             self._touch(task.node_id, task.id)
         for task in self._copied_settings.notice(changes):
             self._touch(task.node_id, task.id)
+        self._touch_containers(changes)
         self._touch_finishers(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
         self._touch_stopping(row for row in changes.puts if isinstance(row, Service))
         self._touch_extended(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
@@ -288,6 +291,13 @@ class Dispatcher:
             self.drainer.note(changes.index)
         self.drainer.hold((row for row in changes.puts if isinstance(row, Task)), changes.index)
         self._update_node_configs(changes)
+
+    def _touch_containers(self, changes: Changes) -> None:
+        outdated = self._container_changes.notice(changes)
+        for task in outdated.tasks:
+            self._touch(task.node_id, task.id)
+        for session in filter(None, map(self._sessions.get, outdated.nodes)):
+            session.touch_containers()
 
     def _touch_finishers(self, changed: Iterable[TaskId]) -> None:
         """Flag the stopping tasks that may finish their requests only while one of the `changed` tasks runs."""

@@ -17,6 +17,7 @@ from stackd.api.rpc.router import handles
 from stackd.api.views import VolumeView
 from stackd.base.errors import NotFound
 from stackd.base.ids import NodeId
+from stackd.engine.admit.commands.volumes.containers import service_to_release
 from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
 from stackd.engine.admit.policy.effects import check_volume_change
 from stackd.engine.state.status import Volume
@@ -45,7 +46,7 @@ class VolumeHandlers:
         to = find_node(self._view(), request.to).id if request.to else NodeId("")
         if to:  # the services would run on other data, or on another node
             check_volume_change(self._view(), caller.principal, caller.role, request.name, "switch the copy of")
-        node = self._copy(request.name, request.node).node_id if request.node else NodeId("")
+        node = self._node_of(request) if request.node else NodeId("")
         await self._command(ReleaseVolume(name=request.name, principal=caller.principal, to=to, node=node))
         return Empty()
 
@@ -54,6 +55,11 @@ class VolumeHandlers:
         copy = self._copy(request.name, request.node)
         await self._command(RemoveVolume(name=copy.name, node=copy.node_id, principal=caller.principal))
         return Empty()
+
+    def _node_of(self, request: ReleaseVolumeRequest) -> NodeId:
+        if service_to_release(self._view(), request.name) is not None:
+            return find_node(self._view(), request.node).id
+        return self._copy(request.name, request.node).node_id
 
     def _copy(self, name: str, node: str) -> Volume:
         """Return a volume's copy on a node. The node is looked up in the volume's records, because it may have left."""

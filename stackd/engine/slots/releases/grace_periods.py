@@ -6,7 +6,7 @@ from stackd.base.ids import SpecDigest
 from stackd.base.time import Duration
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.services.rollbacks import is_restored
+from stackd.engine.state.rollbacks import is_restored
 from stackd.engine.state.task_state import has_process
 from stackd.engine.state.view import View
 

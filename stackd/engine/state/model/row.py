@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stackd.engine.state.model.builds import Build
 from stackd.engine.state.model.cluster import CertificateAuthority, Cluster, Node, User
+from stackd.engine.state.model.containers import ReplicaContainers
 from stackd.engine.state.model.data_writers import DataWriters
 from stackd.engine.state.model.events import AuditEntry, AuditQueue, Event
 from stackd.engine.state.model.files import Blob, Config, Secret
@@ -53,5 +54,6 @@ Row = (
     | Release
     | Build
     | DataWriters
+    | ReplicaContainers
 )
 """Union of all stored record types."""

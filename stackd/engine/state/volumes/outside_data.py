@@ -1,7 +1,6 @@
-"""Decides where the databases and uploads go that a task keeps outside its volumes (design/volumes). Read-only.
+"""Finds the databases and uploads that replicas keep outside their volumes (design/volumes). Read-only.
 
-The node reports them in `TaskStatus.outside_data`, and copies them into the replica's next task: into a volume if that task
-has one for them, and otherwise only if it runs the same image. So that task must start on the same node, after the other's end.
+Nodes report them in `TaskStatus.outside_data`, and `slots.volumes.container_records` stores them with their containers.
 """
 
 from __future__ import annotations
@@ -13,11 +12,16 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.base.ids import NodeId, SpecDigest, TaskId
+from stackd.engine.state.dirty import SlotKey, slot_key
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.model.containers import ReplicaContainer, ReplicaContainers, replica_key
+from stackd.engine.state.nodes.constraints import matches
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values.layers import DataFolder, is_in_any
+from stackd.engine.state.values.layers import DataFolder, is_in_any, without_disposable
 from stackd.engine.state.view import View
-from stackd.spec.stack import Mount, TaskSpec
+from stackd.spec.stack import Mount, RestartPolicy, TaskSpec
+from stackd.spec.stack.digest import without_placement
+from stackd.spec.stack.image_pin import NO_PIN, pin_of, with_pin
 from stackd.spec.volumes.mount_kinds import LASTING_VOLUMES, MountKind, writes_to
 from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, holds_database
 
@@ -60,25 +64,93 @@ def mount_for(folder: DataFolder, spec: TaskSpec, earlier_targets: Container[str
 
 def containers_with_data(view: View, service: Service) -> list[ContainerData]:
     """Return the containers whose databases or uploads the replicas of a service use now, or will when they start again."""
-    found = []
-    for task in view.each_task_of_service(service.id):
-        folders = view.status_of(task.id).outside_data
-        if folders and task.desired <= TaskState.RUNNING:
-            found.append(ContainerData(task.id, task.slot, task.node_id, task.spec, folders))
+    if view.supports(ReplicaContainers.needs_level):
+        keys = {record.slot_key for record in view.containers_of_service(service.id)}
+    else:
+        keys = {slot_key(task) for task in view.each_task_of_service(service.id) if view.status_of(task.id).outside_data}
+    found: list[ContainerData] = []
+    for number, node_id in sorted(keys):
+        if node_id and not _is_meant_for(view, service, node_id):
+            continue
+        for container in containers_of(view, service, (number, node_id)):
+            folders = data_in(container, service)
+            if folders and not container.is_earlier:
+                found.append(ContainerData(container.task_id, number, container.node_id, container.spec, folders))
     return found
+
+
+def _is_meant_for(view: View, service: Service, node_id: NodeId) -> bool:
+    """Return True if a global service has a replica on a node, or will have one when the node is available."""
+    node = view.nodes.get(node_id)
+    status = view.node_statuses.get(node_id)
+    row = view.specs.get(service.spec)
+    if node is None or status is None or row is None:
+        return False
+    return matches(row.spec.placement.constraints, node, status)
+
+
+def containers_of(view: View, service: Service, key: SlotKey) -> tuple[ReplicaContainer, ...]:
+    """Return the containers that a replica may start again, oldest first."""
+    if not view.supports(ReplicaContainers.needs_level):
+        return _unrecorded_containers(view, service, key)
+    record = view.replica_containers.get(replica_key(service.id, key))
+    return () if record is None else record.containers
+
+
+def _unrecorded_containers(view: View, service: Service, key: SlotKey) -> tuple[ReplicaContainer, ...]:
+    """Return the container of a replica's last task that has data, while a manager of 2.0 keeps it from being stored."""
+    tasks = view.tasks_in_slots(service.id, {key})
+    for task in sorted(tasks, key=lambda task: (task.desired <= TaskState.RUNNING, task.version), reverse=True):
+        status = view.status_of(task.id)
+        if status.outside_data and not follows_swarm(view, service):
+            return (replace(container_of(task), folders=status.outside_data),)
+        if status.running_at:
+            break
+    return ()
+
+
+def container_of(task: Task) -> ReplicaContainer:
+    """Return the record of a task's container, without a finding."""
+    return ReplicaContainer(
+        task_id=task.id, task_version=task.version, node_id=task.node_id, spec=task.spec, created_at=task.created_at
+    )
+
+
+def data_in(container: ReplicaContainer, service: Service) -> tuple[DataFolder, ...]:
+    """Return a container's data that isn't disposable. Its node applies a new setting only while a task runs in it."""
+    return without_disposable(container.folders, service.settings.disposable_paths)
+
+
+def follows_swarm(view: View, service: Service) -> bool:
+    """Return True if a service was created through Docker's API, so that each task gets a new container on any node.
+
+    Such a service lacks the defaults that every stack file gets.
+    """
+    if service.settings.on_failure is not None or service.settings.has_compose_restart:
+        return False
+    row = view.specs.get(service.spec)
+    return row is None or not row.spec.lifecycle
 
 
 def is_same_container(old: TaskSpec, new: TaskSpec) -> bool:
     """Return True if a task of `new` can run in a container that was created for `old`. Both have their tags resolved."""
-    return replace(old, force=0) == replace(new, force=0)
+    if old is new:
+        return True
+    return pin_of(old).difference(pin_of(new)) is None and _container_settings(old) == _container_settings(new)
 
 
-def node_with_outside_data(view: View, tasks: Iterable[Task]) -> NodeId | None:
-    """Return the node of the first of a replica's tasks that has started, if that task has such data."""
-    for task in tasks:
-        status = view.status_of(task.id)
-        if status.outside_data:
-            return task.node_id
-        if status.running_at:
-            break
-    return None
+def _container_settings(spec: TaskSpec) -> TaskSpec:
+    """Leave out the image's build, and what only says where and when a task starts."""
+    return replace(without_placement(with_pin(spec, NO_PIN)), force=0, restart=RestartPolicy())
+
+
+def describe_folders(folders: Iterable[DataFolder]) -> str:
+    """Name data for a message, such as "the database /app/shop.db and the uploads in /app/media"."""
+    names: list[str] = []
+    for folder in folders:
+        names += (f"the database {path}" for path in folder.databases)
+        if folder.has_database and not folder.databases:
+            names.append(f"the database in {folder.path}")
+        if folder.has_uploads or not folder.has_database:
+            names.append(f"the uploads in {folder.path}")
+    return " and ".join(dict.fromkeys(names))

@@ -12,7 +12,7 @@ from stackd.api.views import NameView, ProblemView, StackView, StatusView, WaitV
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.model.releases import Release
 from stackd.engine.state.releases.history import release_histories
-from stackd.engine.state.services.rollbacks import is_rolled_back
+from stackd.engine.state.rollbacks import is_rolled_back
 from stackd.engine.state.values import RevisionState, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.images.commits import image_labels

@@ -10,8 +10,8 @@ from stackd.base.time import DAY, SECOND, Instant
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Service, Stack
 from stackd.engine.state.model.releases import Release
+from stackd.engine.state.rollbacks import is_restored
 from stackd.engine.state.services.executor_choice import chosen_executor
-from stackd.engine.state.services.rollbacks import is_restored
 from stackd.engine.state.values.notices import GraceKill, ReturnedCode
 from stackd.engine.state.view import View
 from stackd.spec.stack import PROCESS

@@ -13,7 +13,9 @@ from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.disposable import disposable_targets
+from stackd.engine.state.volumes.outside_data import data_in, describe_folders
 from stackd.engine.state.volumes.persistent_volumes import is_folder, writable_folders
+from stackd.engine.state.volumes.replica_containers import container_with_data
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.placements import describe_placement
 from stackd.spec.stack import TaskSpec
@@ -88,5 +90,5 @@ def _movable_data(view: View, service: Service, task: Task, spec: TaskSpec) -> I
     targets = [mount.target for mount in spec.container.mounts if mount_kind(mount) is MountKind.ANONYMOUS_VOLUME]
     targets += (one.target for one in found if not is_folder(one.name))
     yield from (f"the anonymous volume at {target}" for target in dict.fromkeys(targets) if target not in disposable)
-    for folder in view.status_of(task.id).outside_data:
-        yield f"the {'database' if folder.has_database else 'uploads'} in its container's {folder.path}"
+    if (container := container_with_data(view, service, task)) is not None:
+        yield f"its container with {describe_folders(data_in(container, service))}"

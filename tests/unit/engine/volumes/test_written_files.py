@@ -1,4 +1,4 @@
-"""What the cluster does once a node reports that a running task has written an anonymous volume, or data outside any."""
+"""What the cluster does once a node reports that a running task has written an anonymous volume."""
 
 import pytest
 from msgspec.structs import replace
@@ -7,15 +7,12 @@ from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ReportTasks
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.data_identity import DataMount
-from stackd.engine.state.values.layers import DataFolder
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
-from stackd.manager.deploy.plan_failures import node_loss
 from stackd.spec.stack import ServiceSettings, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import a_spec
 from tests.unit.engine.volumes.task_data_support import DataCluster
 
 START_FIRST = ServiceSettings(replicas=1, update=UpdateConfig(order=UpdateOrder.START_FIRST))
-UPLOADS = DataFolder(path="/app/uploads", has_uploads=True)
 
 
 def a_cluster(settings=START_FIRST):
@@ -33,10 +30,6 @@ def report(cluster, task, **fields):
 def write_volume(cluster, task):
     name = kept_volume_name(task.service_id, "shop_web", task.slot, "/data")
     report(cluster, task, data=(DataMount(name=name, target="/data"),))
-
-
-def write_uploads(cluster, task):
-    report(cluster, task, outside_data=(UPLOADS,))
 
 
 def overlaps(cluster):
@@ -57,16 +50,15 @@ def test_service_that_has_written_nothing_starts_first_and_fails_over():
     assert cluster.nodes_in_use() not in ([], [home])
 
 
-@pytest.mark.parametrize("write", [write_volume, write_uploads])
 @pytest.mark.parametrize("has_begun", [False, True])
-def test_successor_starts_on_the_same_node_after_the_writer_has_stopped(write, has_begun):
+def test_successor_starts_on_the_same_node_after_the_writer_has_stopped(has_begun):
     cluster = a_cluster()
     (old,) = cluster.live("shop_web")
     if not has_begun:
-        write(cluster, old)
+        write_volume(cluster, old)
     cluster.run(a_spec("v2"), START_FIRST)
     if has_begun:
-        write(cluster, old)
+        write_volume(cluster, old)
     assert not overlaps(cluster)
     (new,) = cluster.live("shop_web")
     assert new.spec != old.spec
@@ -74,19 +66,9 @@ def test_successor_starts_on_the_same_node_after_the_writer_has_stopped(write, h
     assert cluster.view.status_of(new.id).state is TaskState.RUNNING
 
 
-@pytest.mark.parametrize(
-    ("write", "disposable", "waits"), [(write_volume, (), True), (write_volume, ("/data",), False), (write_uploads, (), False)]
-)
-def test_only_a_written_volume_waits_for_its_node(write, disposable, waits):
+@pytest.mark.parametrize(("disposable", "waits"), [((), True), (("/data",), False)])
+def test_written_volume_waits_for_its_node(disposable, waits):
     cluster = a_cluster(replace(START_FIRST, disposable_paths=disposable))
-    write(cluster, *cluster.live("shop_web"))
+    write_volume(cluster, *cluster.live("shop_web"))
     cluster.lose_home()
     assert bool(cluster.nodes_in_use()) is not waits
-
-
-def test_drain_names_the_files_that_it_leaves_in_the_container():
-    cluster = a_cluster()
-    (task,) = cluster.live("shop_web")
-    write_uploads(cluster, task)
-    (line,) = node_loss(cluster.store, task.node_id, drain=True).left_behind
-    assert line.endswith("the uploads in its container's /app/uploads")

@@ -9,6 +9,7 @@ from enum import IntEnum, auto
 
 import msgspec
 
+from stackd.engine.admit.commands.volumes.containers import release_containers, service_to_release
 from stackd.engine.admit.inputs import Applied, ReleaseVolume, RemoveVolume, ReportVolumes
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.schedule.data_gate import (
@@ -68,6 +69,8 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
     """Unpin replicas from the node that has their volume, so that they start without the data or with the copy on the node
     `to`.
     """
+    if (service := service_to_release(draft, given.name)) is not None:
+        return release_containers(draft, dirty, given, service)
     if given.to and given.node in ("", given.to) and _end_warnings(draft, copy := copy_on(draft, given.name, given.to)):
         message = f"the copy on {copy.hostname} stays in use"
     elif given.to:

@@ -1,0 +1,161 @@
+"""A replica with data in its container stays with that container's node."""
+
+import re
+
+import pytest
+
+from stackd.base.time import DAY
+from stackd.engine.admit.inputs import ReleaseVolume
+from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import Availability
+from stackd.manager.deploy.plan_failures import node_loss
+from stackd.spec.stack import WhenLost
+from tests.support.builders.engine import TEST_USER, a_spec, on
+from tests.unit.engine.volumes.containers_support import (
+    DATABASE,
+    START_FIRST,
+    UPLOADS,
+    ContainerCluster,
+    of_a_file,
+    with_volume,
+)
+from tests.unit.engine.volumes.volumes_support import number_of, pending_reason
+
+
+def with_orders(wanted=None, spec=None):
+    cluster = ContainerCluster(wanted, spec)
+    cluster.write("order", DATABASE)
+    return cluster
+
+
+def abandon(cluster, name):
+    reply = cluster.submit(ReleaseVolume(name=name, principal=TEST_USER))
+    cluster.wait()
+    return reply
+
+
+def hinted_name(cluster):
+    return re.search(r"`stackd volume abandon (\S+)`", pending_reason(cluster)[1])[1]
+
+
+def test_single_replica_waits_for_its_lost_node_even_after_its_task_is_orphaned():
+    cluster = with_orders()
+    home = cluster.lose_home()
+    host = f"host{number_of(home)}"
+    assert pending_reason(cluster) == (
+        "schedule.volume_elsewhere",
+        f"the container with the database /data/shop.db is on {host}, which is down; bring {host} back, "
+        "or start without the data: `stackd volume abandon shop_web:/data`",
+    )
+    cluster.rounds(2, DAY)
+    cluster.recover(number_of(home))
+    cluster.wait()
+    assert cluster.read() == ["order"]
+
+
+@pytest.mark.parametrize("setting", [{"when_lost": WhenLost.EMPTY}, {"disposable_paths": ("/data/shop.db",)}])
+def test_setting_releases_a_waiting_replica(setting):
+    cluster = with_orders()
+    home = cluster.lose_home()
+    cluster.release(a_spec(), of_a_file(**setting))
+    assert cluster.nodes_in_use() not in ([], [home])
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_hint_releases_a_waiting_replica_for_good(is_removed):
+    cluster = with_orders()
+    home = cluster.lose_home()
+    if is_removed:
+        cluster.remove_node(number_of(home))
+        assert "which was removed from the cluster; start without" in pending_reason(cluster)[1]
+    assert abandon(cluster, hinted_name(cluster)).changed
+    cluster.recover(number_of(home))
+    cluster.wait()
+    cluster.kill()
+    assert (cluster.read(), cluster.held()) == ([], [])
+
+
+def test_container_in_use_cannot_be_abandoned():
+    cluster = with_orders()
+    assert abandon(cluster, "shop_web").code == "volume.in_use"
+    assert abandon(cluster, "shop_web:/other").code == "volume.unknown"
+    cluster.set_stopped(stopped=True)
+    assert abandon(cluster, "shop_web").changed
+    cluster.set_stopped(stopped=False)
+    assert cluster.read() == []
+
+
+@pytest.mark.parametrize("is_reported", [True, False], ids=["known", "found-at-the-stop"])
+def test_drain_stops_the_task_until_its_node_returns(is_reported):
+    cluster = ContainerCluster()
+    cluster.write("order", DATABASE, is_reported=is_reported)
+    home = number_of(cluster.task.node_id)
+    cluster.drain(home)
+    cluster.wait()
+    assert not cluster.running()
+    assert "which is being drained" in pending_reason(cluster)[1]
+    cluster.drain(home, Availability.ACTIVE)
+    cluster.wait()
+    assert cluster.read() == ["order"]
+
+
+def test_drain_gives_up_a_move_whose_old_task_gets_data():
+    cluster = ContainerCluster(of_a_file(update=START_FIRST))
+    home = number_of(cluster.task.node_id)
+    cluster.drain(home)
+    assert len(cluster.live()) == 2
+    cluster.write("order", DATABASE)
+    cluster.wait()
+    assert not cluster.running()
+    cluster.drain(home, Availability.ACTIVE)
+    cluster.wait()
+    assert cluster.read() == ["order"]
+
+
+def test_drain_moves_a_container_without_data_start_first():
+    cluster = ContainerCluster(of_a_file(update=START_FIRST, has_compose_restart=True))
+    cluster.write("cache")
+    cluster.drain(number_of(cluster.task.node_id))
+    cluster.until(lambda: len(cluster.running()) == 2)
+    cluster.wait()
+    assert cluster.read() == []
+
+
+@pytest.mark.parametrize("when_lost", [WhenLost.WAIT, WhenLost.EMPTY])
+def test_plan_of_a_drain_says_what_stops_or_stays_behind(when_lost):
+    cluster = with_orders(of_a_file(when_lost=when_lost))
+    loss = node_loss(cluster.store, cluster.task.node_id, drain=True)
+    (line,) = loss.left_behind if when_lost is WhenLost.EMPTY else (short.reason for short in loss.services)
+    assert "the database /data/shop.db" in line
+    assert bool(loss.left_behind) != bool(loss.services)
+
+
+def test_one_of_several_replicas_waits_in_a_drain_but_not_for_a_lost_node():
+    cluster = ContainerCluster(of_a_file(2))
+    task = cluster.running()[0]
+    cluster.write("photo", UPLOADS, task=task)
+    cluster.drain(number_of(task.node_id))
+    cluster.wait()
+    assert len(cluster.running()) == 1
+    cluster.crash(number_of(task.node_id))
+    cluster.wait()
+    assert len(cluster.running()) == 2
+
+
+def test_constraint_for_another_node_leaves_the_task_running():
+    cluster = with_orders()
+    task = cluster.task
+    cluster.release(a_spec(placement=on(f"node.id != {task.node_id}")))
+    assert cluster.task.id == task.id
+    assert pending_reason(cluster)[1].endswith("set `x-stackd: {volumes: {disposable: [/data]}}`")
+
+
+def test_replica_follows_a_volume_that_was_switched_away_from_its_lost_node():
+    cluster = with_orders(spec=with_volume(a_spec(), "/other"))
+    home = cluster.lose_home()
+    other = min(cluster.alive)
+    cluster.submit(ReleaseVolume(name="shop_data", to=other, principal=TEST_USER))
+    cluster.round()
+    cluster.recover(number_of(home))
+    cluster.wait()
+    assert [(task.node_id, cluster.state(task)) for task in cluster.live()] == [(other, TaskState.RUNNING)]
