@@ -13,27 +13,34 @@ from stackd.base.records import decoder
 from stackd.engine.state.store import Transaction
 from stackd.spec.stack import ServiceSettings
 from tests.released.releases import RECORDED
+from tests.released.untidy.compare import STACKS
 
-PRINT_DIGEST = """
+PRINT_DIGESTS = """
+import json
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
-from stackd.engine.state.model.manifest import manifest_of
+from stackd.engine.state.releases.history import definition_of
 from stackd.engine.state.values import Owner
 from stackd.gitops.trees.directory import DirectoryFiles
 from stackd.manager.deploy.staging import prepare
+from stackd.manager.sources.deciding.content_digests import stack_digest
 from stackd.security.keys import RootKey
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import LoadContext
 
-stack = load_stack(sys.argv[1].encode(), LoadContext("shop.yaml", "shop", DirectoryFiles(Path()), {}))
-print(manifest_of(prepare([(stack.spec, Owner())], RootKey(bytes(32))).manifests[0]).digest)
+key = RootKey(bytes(32))
+for name, document in json.load(sys.stdin).items():
+    stack = load_stack(json.dumps(document).encode(), LoadContext("shop.yaml", "shop", DirectoryFiles(Path()), {}))
+    (manifest,) = prepare([(stack.spec, Owner())], key).manifests
+    print(name, definition_of(SimpleNamespace(specs={}), manifest), stack_digest(stack, key))
 """
 
 STACK = {
     "services": {
         "web": {"image": "web", "command": ["serve"], "secrets": ["key"], "healthcheck": {"test": ["CMD", "true"]}},
-        "db": {"image": "postgres:15", "volumes": ["data:/var/lib/postgresql/data"]},
+        "db": {"image": "postgres:15", "volumes": ["data:/var/lib/postgresql/data"], "restart": "always"},
         "migrate": {"image": "web", "deploy": {"mode": "replicated-job"}},
     },
     "secrets": {"key": {"content": "text"}},
@@ -54,11 +61,12 @@ def test_a_newer_field_counts_once_it_is_set():
 
 
 @pytest.mark.needs("git")
-def test_a_file_has_the_digest_that_the_previous_release_gave_it_with_the_defaults_line(release, tmp_path):
-    def digest(python, stack):
-        return subprocess.check_output([python, "-I", "-c", PRINT_DIGEST, json.dumps(stack)], cwd=tmp_path)
+def test_files_have_the_digests_under_which_the_previous_release_has_held_or_approved_them(release, tmp_path):
+    stacks = {**STACKS, "plain": STACK, "with-line": STACK | {"x-stackd": {"defaults": "1.3"}}}
 
-    with_line = STACK | {"x-stackd": {"defaults": "1.3"}}
-    stored = digest(release.python, with_line)
-    assert digest(sys.executable, with_line) == stored
-    assert digest(sys.executable, STACK) == stored
+    def digests(python):
+        return subprocess.check_output([python, "-I", "-c", PRINT_DIGESTS], input=json.dumps(stacks), text=True, cwd=tmp_path)
+
+    stored = digests(release.python).splitlines()
+    assert len(stored) == len(stacks)
+    assert digests(sys.executable).splitlines() == stored

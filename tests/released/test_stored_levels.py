@@ -10,7 +10,7 @@ import pytest
 from msgspec import structs
 
 from stackd import __version__
-from stackd.base.levels import _MEMBER_LEVELS, OLDEST_LEVEL, _newer_fields, since, types_in
+from stackd.base.levels import _MEMBER_LEVELS, FEATURE_LEVEL, OLDEST_LEVEL, _newer_fields, since, types_in
 from stackd.base.records import Record
 from stackd.engine.state.model import Row
 from tests.released.facts import parse_facts
@@ -66,6 +66,10 @@ def test_stored_records_fields_and_enum_values_added_since_the_previous_release_
 
 def test_a_cluster_rolls_from_the_level_of_the_previous_release() -> None:
     assert OLDEST_LEVEL == PREVIOUS_LEVEL
+
+
+def test_every_release_has_a_level_of_its_own_by_which_sources_notice_that_files_may_read_differently() -> None:
+    assert FEATURE_LEVEL > PREVIOUS_LEVEL, "raise FEATURE_LEVEL, or the upgrade takes no baseline, and may change stacks"
 
 
 def test_a_new_field_at_the_level_of_the_previous_release_is_refused() -> None:

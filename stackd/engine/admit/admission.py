@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from stackd.base.levels import FEATURE_LEVEL, required_level
+from stackd.base.levels import FEATURE_LEVEL, required_level, without_notes
 from stackd.engine.admit.audit import audited
 from stackd.engine.admit.commands.cluster.cluster_file import (
     configure_cluster,
@@ -75,7 +75,7 @@ def _check_feature_level(draft: Draft, given: Input) -> None:
     """Reject a command that uses a field which some manager's stackd version does not know yet, because the field would be
     silently dropped.
     """
-    need = required_level(given)
+    need = required_level(without_notes(given))
     if not draft.supports(need.level):
         raise Refusal(
             "cluster.upgrading",

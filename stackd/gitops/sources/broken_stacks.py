@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Problem, StackdError
+from stackd.base.levels import without_notes
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
 from stackd.spec.hazards import Hazard, without_warnings_of
 from stackd.spec.stack.digest import blob_digest
@@ -25,7 +26,7 @@ def without_stacks(snapshot: SourceSnapshot, problems: Mapping[str, Problem], fi
     """
     paths = {**files, **snapshot.stack_files}
     refused = [stack for stack in snapshot.stacks if stack.spec.name in problems]
-    digests = {stack.spec.name: blob_digest(encode_for_digest(stack.spec)) for stack in refused}
+    digests = {stack.spec.name: blob_digest(encode_for_digest(without_notes(stack.spec))) for stack in refused}
     broken = (BrokenStack(paths[name], name, problems[name], digest=digests.get(name, "")) for name in sorted(problems))
     return replace(
         snapshot,

@@ -42,7 +42,7 @@ class RereadHandlers:
 
     def _check_stacks(self, source: str, stacks: tuple[str, ...]) -> None:
         view = self._writer.view
-        baseline = stored_baseline(view.source_statuses.get(source)) or NO_BASELINE
+        baseline = stored_baseline(view, view.source_statuses.get(source)) or NO_BASELINE
         known = stacks_of_source(view, source).union(baseline.withheld)
         for stack in stacks:
             if stack not in known:

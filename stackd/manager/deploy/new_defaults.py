@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from stackd.base.levels import without_notes
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.manifest import ServiceManifest
 from stackd.engine.state.releases.definitions import is_same_spec
@@ -47,7 +48,7 @@ def _asked_for(before: ServiceSettings, after: ServiceSettings) -> Iterator[str]
 
 def gains_only_defaults(view: View, present: Service, service: ServiceSpec, task: TaskSpec, settings: ServiceSettings) -> bool:
     """Return True if deploying `task` and `settings` would change a service, but only in settings that its file omits."""
-    changed = set(differing_fields(present.submitted.settings, settings))
+    changed = set(differing_fields(without_notes(present.submitted.settings), without_notes(settings)))
     if not changed or not changed.issubset(service.filled_fields):
         return False
     row = view.specs.get(present.submitted.spec)

@@ -16,6 +16,7 @@ from stackd.engine.admit.commands.services.stack_objects import objects_of
 from stackd.engine.admit.references import NamedObject, find_object, is_available, names_in
 from stackd.engine.slots.slots import is_live, is_running, node_matches
 from stackd.engine.state.model import Network, Service
+from stackd.engine.state.releases.definitions import is_same_settings
 from stackd.engine.state.view import View
 from stackd.manager.deploy.plan_changes import (
     ReadArchive,
@@ -90,7 +91,7 @@ class ServiceDiff:
 def is_same_definition(one: Service | None, other: Service | None) -> bool:
     if one is None or other is None:
         return one is other
-    return (one.spec, one.settings) == (other.spec, other.settings)
+    return one.spec == other.spec and is_same_settings(one.settings, other.settings)
 
 
 def services_by_name(view: View, stacks: Iterable[str]) -> dict[str, Service]:

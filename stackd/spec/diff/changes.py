@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from stackd.base.formatting import format_binary_size, format_short_duration
+from stackd.base.levels import without_notes
 from stackd.base.numbers import whole_number
 from stackd.base.records import Pairs
 from stackd.spec.env.commit_id import without_commit
@@ -214,6 +215,7 @@ def changed_fields(before: msgspec.Struct | None, after: msgspec.Struct | None) 
     """
     if isinstance(before, TaskSpec) and isinstance(after, TaskSpec):
         before, after = _without_incidental_commits(before, after)
+    before, after = (without_notes(side) if isinstance(side, ServiceSettings) else side for side in (before, after))
     found = _differences("", before or {}, after or {})
     pins = [change for change in found if change[0].startswith(_IMAGE_PIN_FIELDS)]
     if not pins:

@@ -3,7 +3,7 @@
 import enum
 from typing import Annotated, ClassVar
 
-from stackd.base.levels import LevelRequirement, downgrade, members_since, required_level, since
+from stackd.base.levels import LevelRequirement, downgrade, members_since, note_since, required_level, since, without_notes
 from stackd.base.records import Record
 
 
@@ -22,6 +22,7 @@ class Shaped(Record):
 class Part(Record):
     name: str
     colour: Annotated[str, since(2)] = ""
+    is_noted: Annotated[bool, note_since(3)] = False
 
 
 class Whole(Record):
@@ -76,3 +77,10 @@ def test_newer_enum_member_requires_a_newer_data_format_and_is_kept_when_downgra
     assert required_level(spiky) == LevelRequirement(3, "spiky")
     assert required_level(Shaped(shapes=(Shape.ROUND,))) == LevelRequirement(1)
     assert downgrade(spiky, 1) is spiky
+
+
+def test_notes_are_removed_at_any_depth_and_other_new_fields_stay():
+    noted = Whole(first=PLAIN, others=(Part(name="red", colour="red", is_noted=True),), weight=1)
+    assert without_notes(noted) == without_notes(noted, above=2) == Whole(first=PLAIN, others=(RED,), weight=1)
+    assert without_notes(noted, above=3) == noted
+    assert downgrade(noted, 2) == Whole(first=PLAIN, others=(RED,))

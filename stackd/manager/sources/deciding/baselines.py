@@ -41,7 +41,7 @@ class BaselineReader:
         """
         source = self._writer.view.sources.get(name)
         status = self._writer.view.source_statuses.get(name)
-        if (stored := stored_baseline(status)) is not None:
+        if (stored := stored_baseline(self._writer.view, status)) is not None:
             return stored
         if source is None or status is None:
             return NO_BASELINE

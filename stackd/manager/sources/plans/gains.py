@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from stackd.api.views import WarningView
+from stackd.base.levels import without_notes
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.manager.sources.commit import SourceCommit
 from stackd.spec.diff.changes import file_key
@@ -42,4 +43,5 @@ def _gained_keys(stack: StackSpec, deployed: StackManifest) -> Iterator[str]:
     settings = {service.name: service.settings for service in deployed.services}
     for service in stack.services:
         if service.name in settings:
-            yield from map(file_key, differing_fields(settings[service.name], service.settings))
+            fields = differing_fields(without_notes(settings[service.name]), without_notes(service.settings))
+            yield from map(file_key, fields)

@@ -81,15 +81,21 @@ def reading_of(stack: StackSpec, sealer: SecretSealer) -> str:
     return sealer.secret_digest(b"reading" + encode_for_digest(stack))[-_DIGEST_LENGTH:]
 
 
-def stored_baseline(status: SourceStatus | None) -> Baseline | None:
-    """Return a source's baseline, or None if the previous release has polled the source since one was taken."""
+def stored_baseline(view: View, status: SourceStatus | None) -> Baseline | None:
+    """Return a source's baseline, or None if it must be taken again.
+
+    That is so if the previous release has polled the source since, and once the feature level lets stacks have new notes.
+    """
     if status is None or not status.seen:
         return NO_BASELINE
     text = dict(status.earlier_readings or ()).get(_KEY)
     if text is None:
         return None
     baseline = msgspec.json.decode(text, type=Baseline)
-    return baseline if baseline.poll in ("", _identify_poll(status.seen, status.revision)) else None
+    if not baseline.poll:
+        return baseline
+    is_current = baseline.poll == _identify_poll(status.seen, status.revision) and not view.supports(FEATURE_LEVEL)
+    return baseline if is_current else None
 
 
 def with_baseline(view: View, report: ReportSource, baseline: Baseline) -> ReportSource:

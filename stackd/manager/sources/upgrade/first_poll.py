@@ -8,9 +8,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from stackd.base.levels import without_notes
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.model.manifest import Manifest, StackManifest
-from stackd.engine.state.releases.definitions import is_same_spec
+from stackd.engine.state.releases.definitions import is_same_settings, is_same_spec
 from stackd.engine.state.releases.history import current_release
 from stackd.engine.state.releases.holds import hold_of
 from stackd.engine.state.sources.progress import progress_of
@@ -74,7 +75,8 @@ def take_baseline(view: View, source: Source, status: SourceStatus, commits: Ear
         if commits.deployed is None and (draft is None or not _is_defined_as(view, draft, row.stack, with_gains=True)):
             continue  # without the earlier files, any other difference counts as a user's change
         settled[name] = reading_of(commit.stacks_as_read[name], sealer)
-        if draft is not None and _is_defined_as(view, draft, row.stack, with_gains=False):
+        is_as_read = draft is not None and _is_defined_as(view, draft, row.stack, with_gains=False)
+        if is_as_read and not _awaits_notes(view, stack.spec):
             continue
         deployed[name] = Deployed(_built_reading(commit, stack.spec, sealer), row.digest)
         if draft is not None and (changes := list(changed_variables(view, draft.spec, row.stack, stack.variables))):
@@ -114,9 +116,15 @@ def _is_defined_as(view: View, draft: StackDraft, stored: StackManifest, *, with
         row = view.specs.get(before.spec)
         if row is None or not is_same_spec(row.spec, without_gains(specs[wanted.spec], row.spec, filled)):
             return False
-        if without_gains(wanted.settings, before.settings, filled) != before.settings:
+        settings = without_gains(wanted.settings, before.settings, filled)
+        if settings != before.settings and not (with_gains and is_same_settings(settings, before.settings)):
             return False
     return True
+
+
+def _awaits_notes(view: View, stack: StackSpec) -> bool:
+    """Return True if a stack's draft will change with the feature level, which may even rise during this poll."""
+    return without_notes(stack, above=view.feature_level) != stack
 
 
 def _built_reading(commit: SourceCommit, stack: StackSpec, sealer: SecretSealer) -> str:

@@ -161,3 +161,16 @@ def test_service_with_data_prevents_the_return_of_its_stack_only_if_its_program_
     cluster.report(starting()[0], TaskState.FAILED, error="can't be started", never_ran=never_ran)
     cluster.rounds(60)
     assert cluster.images("shop_web") == cluster.images("shop_db") == [image]
+
+
+def test_service_that_has_only_gained_a_note_is_not_said_to_stay_on_a_later_version() -> None:
+    cluster = ToyCluster(1)
+    returning = settings(on_failure=OnFailure.REVERT_UNLESS_DATA)
+    cluster.deploy(("db", a_spec(), settings()), ("web", a_spec("v1"), returning))
+    cluster.settle()
+    database = cluster.live("shop_db")
+    cluster.deploy(("db", a_spec(), settings(has_compose_restart=True)), ("web", a_spec(BAD), returning))
+    cluster.until(lambda: bool(cluster.view.stored_releases("shop")[-1].restores))
+    cluster.settle()
+    assert cluster.view.stored_releases("shop")[-1].stayed == ()
+    assert (cluster.images("shop_web"), cluster.live("shop_db")) == (["v1"], database)

@@ -90,7 +90,7 @@ def limit_to_returning(view: View, failed: Revision, plan: RevertPlan, blamed: S
             continue
 
         mixed = keep_staying(view, present, target, staying)
-        if set(mixed.services) == set(present.services):  # every changed service stays
+        if mixed.versions == present.versions:  # every changed service stays
             continue
         if not is_whole:  # the new configs and secrets stay too, because other stacks may use them
             mixed = mix_stacks(present, target, mixed.services)
@@ -123,7 +123,7 @@ def leave_data_to_new_owners(view: View, plan: RevertPlan) -> RevertPlan:
             continue
         staying |= missing_dependencies(present, staying, target)
         mixed = keep_staying(view, present, target, staying)
-        if set(mixed.services) != set(present.services):
+        if mixed.versions != present.versions:
             targets[release] = mixed
             mixtures[target.name] = Mixture(origin=earlier.origin, stayed=tuple(sorted({*earlier.stayed, *staying})))
     if not targets and not plan.prune:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from unittest.mock import patch
 
@@ -44,12 +44,13 @@ class UpgradedSource(GatedSource):
         return snapshot if self.has_history else replace(snapshot, stacks_at=None)
 
     @contextmanager
-    def previous_release(self):
+    def previous_release(self, *, has_defaults=False):
         async def no_baseline(*_, **__):
             return NO_BASELINE
 
+        other_reading = patch("stackd.spec.defaults.with_chosen_defaults", lambda document, _around: document)
         with (
-            patch("stackd.spec.defaults.with_chosen_defaults", lambda document, _around: document),
+            nullcontext() if has_defaults else other_reading,
             patch("stackd.manager.sources.deciding.baselines.BaselineReader.baseline", no_baseline),
             patch("stackd.manager.sources.watching.watcher.with_baseline", lambda _view, report, _baseline: report),
         ):
