@@ -21,7 +21,7 @@ from stackd.agent.executor.host_folders import FoundFolder
 from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.log_files import LogFiles
 from stackd.agent.executor.pushed_images import PushedImages
-from stackd.agent.executor.storage import StorageBackend
+from stackd.agent.executor.storage import Layer, StorageBackend
 from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest
 from stackd.api.agent.logs import LogLine
 from stackd.api.agent.messages import Assignment
@@ -192,6 +192,18 @@ class Controller(Protocol):
     async def check_ports(self, others: LocalTasks) -> None:
         """Raise TaskFault if the task is sure not to get a published port. Those of `others` count as free, because the
         scheduler orders the tasks that need them.
+        """
+        ...
+
+    async def take_over(self, layer: Layer) -> str:
+        """Make the task use a container that was set aside. Return "", or else why it can't, such as `it no longer exists`.
+
+        The container was created for the same definition, and its last task has been removed. That may have had this task's ID.
+        This task has nothing else on the host. The call may be repeated until the task starts, and outlasts the daemon.
+
+        - `prepare` then creates no container. It sets up the task's own addresses, ports, configs and secrets for this one.
+        - Until `start`, `adopt` and `stop` treat it as one that has never run. The log has only the lines of this task.
+        - The layer stays where it is. `remove` lets go of it, and deletes all else.
         """
         ...
 

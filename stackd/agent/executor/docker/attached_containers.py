@@ -63,7 +63,15 @@ class AttachedContainers:
     loop.
     """
 
-    def __init__(self, containers: ForeignContainers, networks: ContainerNetworks, gates_dir: Path) -> None:
+    def __init__(
+        self,
+        containers: ForeignContainers,
+        networks: ContainerNetworks,
+        gates_dir: Path,
+        owner: Callable[[TaskId], TaskId] = TaskId,
+    ) -> None:
+        self._owner = owner
+        """Returns the task that now has the container with a task's labels."""
         self.report: Callable[[TaskStatus], None] = lambda _status: None
         self._containers = containers
         self._networks = networks
@@ -148,7 +156,7 @@ class AttachedContainers:
         """Return the Docker Engine's JSON for a container, from a list or an inspection, as Docker clients should see it."""
         labels = (container.get("Config") or container).get("Labels") or {}
         if (task := labels.get(TASK_LABEL, "")).isalnum():
-            record = self._networks.record_of(task)
+            record = self._networks.record_of(self._owner(task))
             return for_client(container, _task_endpoints(record) if record is not None else ())
         id = TaskId(container["Id"])
         return for_client(container, self.endpoints(id)) if id in self._desired or id in self._gated else container

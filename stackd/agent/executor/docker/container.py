@@ -14,6 +14,7 @@ from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.docker.engine.events import WatchedContainer
 from stackd.agent.executor.docker.engine.external_stop import was_stopped_unobserved
 from stackd.agent.executor.docker.engine.records import ContainerInfo
+from stackd.agent.executor.docker.handovers import Handover
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.exit_status import stop_signal
 from stackd.base.errors import Retry, TaskFault
@@ -46,6 +47,11 @@ class TaskContainer:
         return adopted is not None and adopted.released
 
     @property
+    def handover(self) -> Handover | None:
+        """Return the record of the container if the task has taken it over from an earlier one."""
+        return self._host.handovers.owned_by(self._task_id)
+
+    @property
     def is_changing(self) -> bool:
         """Return True while a Docker call that changes the container is in flight."""
         return self._pending is not None and not self._pending.done()
@@ -74,14 +80,17 @@ class TaskContainer:
 
     async def _inspect(self, container_id: str) -> ContainerInfo | None:
         try:
-            return await asyncio.wrap_future(self._host.engine.inspect(container_id))
+            container = await asyncio.wrap_future(self._host.engine.inspect(container_id))
         except DockerApiError as error:
             if error.status == 404:
                 return None
             raise TaskFault("agent.docker.inspect", error.message) from error
+        return self._host.handovers.as_seen_by(self._task_id, container)
 
     async def ids(self) -> tuple[str, ...]:
         """Return the IDs of the task's containers. There is more than one only if another container copied its labels."""
+        if handover := self._host.handovers.owned_by(self._task_id):
+            return (handover.container,)
         return tuple(found for found in await self._all_ids() if found not in self._host.kept)
 
     async def _all_ids(self) -> tuple[str, ...]:

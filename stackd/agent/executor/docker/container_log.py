@@ -35,6 +35,7 @@ class ContainerLog:
         spec = self._spec
         if spec.container.attached and spec.log is not None and spec.log.name == "none":
             return  # a command in a pipe has no log, which Docker would report as an error in its stack's logs
+        since = max(since, self._earlier_lines_until())
         if tail > 0 and not since and (lines := await self._log_after_exit()) is not None:
             if lines:
                 yield lines[-tail:]
@@ -51,6 +52,11 @@ class ContainerLog:
             async for block in blocks:
                 yield block
 
+    def _earlier_lines_until(self) -> Instant:
+        """Return the time up to which the container's log has the lines of earlier tasks, or 0."""
+        handover = self._container.handover
+        return Instant(0) if handover is None else handover.log_since
+
     async def _log_after_exit(self) -> list[LogLine] | None:
         """Read the log of a container that has just exited directly from its file.
 
@@ -62,6 +68,8 @@ class ContainerLog:
         return await asyncio.to_thread(read_short_log, files) if files is not None else None
 
     async def files(self) -> LogFiles | None:
+        if self._earlier_lines_until():
+            return None
         container = self._started or await self._container.find()
         if container is None or self._container.is_released or not os.access(container.json_log, os.R_OK):
             return None  # a released container goes on writing, and a remote engine's files are out of reach

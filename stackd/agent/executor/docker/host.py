@@ -11,6 +11,7 @@ from stackd.agent.executor.docker.adoption.swarm_migration import SwarmMigration
 from stackd.agent.executor.docker.confinement import CgroupLimits
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.events import ContainerWatch
+from stackd.agent.executor.docker.handovers import Handovers
 from stackd.agent.executor.docker.images import DockerImages
 from stackd.agent.executor.docker.log_limits import EngineLogDefaults
 from stackd.agent.executor.docker.network.bridges import BridgeNetworks
@@ -40,5 +41,6 @@ class DockerHost:
     data_id: str
     describe: Callable[[], NodeDescription]
     hidden: Path
+    handovers: Handovers
     kept: set[str] = field(default_factory=set)
-    """The IDs of the containers that are set aside for their files. They still have the labels of their tasks."""
+    """The IDs of the containers that are set aside. They still have the labels of the tasks that created them."""

@@ -7,7 +7,7 @@ import logging
 import os
 import tempfile
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
@@ -27,6 +27,7 @@ from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest
 from stackd.base.errors import StackdError, TaskFault
+from stackd.base.ids import TaskId
 from stackd.engine.state.values import PushedImage
 from stackd.images.model import ImageSettings, parse_platform
 from stackd.spec.stack import ContainerSpec
@@ -39,7 +40,14 @@ RECENT_BUILDS = 16
 class DockerImages:
     """The images of one Docker Engine. Pulls use the cluster's `logins`, or else the daemon user's Docker credentials."""
 
-    def __init__(self, engine: DockerEngine, logins: DockerLogins, list_file: Path, data_id: str) -> None:
+    def __init__(
+        self,
+        engine: DockerEngine,
+        logins: DockerLogins,
+        list_file: Path,
+        data_id: str,
+        owner: Callable[[TaskId], TaskId] = TaskId,
+    ) -> None:
         self.logins = logins
         self.pushed = PushedImages()
         self._engine = engine
@@ -48,7 +56,7 @@ class DockerImages:
         """The uploaded content and the ID of images that this node has built."""
         self._pulls = ImagePulls(self._start_pull, logins.find)
         self._cache = DockerImageCache(engine, logins, self.pushed, list_file)
-        self._local = DockerLocalImages(engine, data_id)
+        self._local = DockerLocalImages(engine, data_id, owner)
         self.collector = ImageCollector(self._cache, self._local.keep_only)
         self.added = self._cache.added
         self.adding = self._cache.adding

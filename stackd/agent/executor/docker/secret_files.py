@@ -26,10 +26,18 @@ from stackd.util.files import write_atomic
 class ContainerFiles:
     """The config and secret files of all tasks. Secrets are stored under `memory`, which is None if the host has no tmpfs.
 
-    `root_owner` returns the host's UID and GID of root in containers.
+    `root_owner` returns the host's UID and GID of root in containers, and `home` the task whose directory a task's container
+    mounts.
     """
 
-    def __init__(self, configs: Path, memory: Path | None, root_owner: Callable[[], tuple[int, int]] = lambda: (0, 0)) -> None:
+    def __init__(
+        self,
+        configs: Path,
+        memory: Path | None,
+        root_owner: Callable[[], tuple[int, int]] = lambda: (0, 0),
+        home: Callable[[TaskId], TaskId] = TaskId,
+    ) -> None:
+        self._home = home
         self._root_owner = root_owner
         self._configs = configs
         self._secrets = memory
@@ -69,13 +77,13 @@ class ContainerFiles:
         """Return the path of one config or secret, and write the file if its content is available."""
         content = render_file(context, ref, node)
         if content is None:
-            paths = (root / context.id / name for root in self._roots())
+            paths = (root / self._home(context.id) / name for root in self._roots())
             known = next((path for path in paths if path.exists()), None)
             if known is None:
                 text = f"the manager has not sent the content of {ref.source} yet"
                 raise TaskFault("agent.docker.content_missing", text, retry=Retry.LATER)
             return known
-        path = (self._memory() if content.secret else self._configs) / context.id / name
+        path = (self._memory() if content.secret else self._configs) / self._home(context.id) / name
         _write_once(path, content.data, ref, self._root_owner())
         return path
 

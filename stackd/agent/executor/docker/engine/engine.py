@@ -308,11 +308,11 @@ class DockerEngine:
 
         return self.submit(Lane.CONTROL, listing)
 
-    def labels(self, labels: Mapping[str, str]) -> Future[list[Mapping[str, str]]]:
-        """Return the labels of each container that matches `labels`, including stopped ones."""
+    def labels(self, labels: Mapping[str, str]) -> Future[dict[str, Mapping[str, str]]]:
+        """Return the labels of each container that matches `labels` by its ID, including stopped ones."""
         filters = _label_filters(labels)
         return self.submit(
-            Lane.CONTROL, lambda client: [item["Labels"] for item in client.containers(all=True, filters=filters)]
+            Lane.CONTROL, lambda client: {item["Id"]: item["Labels"] for item in client.containers(all=True, filters=filters)}
         )
 
     def labels_of_running(self, label: str) -> Future[list[Mapping[str, str]]]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from ipaddress import IPv6Network
 
 from stackd.agent.executor.base import TaskContext
@@ -39,12 +39,17 @@ _OVERLAY_OPTIONS = "com.docker.network.driver.overlay."
 
 class BridgeNetworks:
     """Creates and removes the Docker bridge networks of one stackd daemon. `unlabelled` maps each network to its tasks whose
-    containers were taken over from Compose or Swarm, and so have no stackd labels.
+    containers were taken over, and so don't have their labels. `kept` returns the containers whose labels no longer count.
     """
 
     def __init__(
-        self, engine: DockerEngine, data_id: str, unlabelled: Callable[[], Mapping[str, set[TaskId]]] = lambda: {}
+        self,
+        engine: DockerEngine,
+        data_id: str,
+        unlabelled: Callable[[], Mapping[str, set[TaskId]]] = lambda: {},
+        kept: Callable[[], Container[str]] = tuple,
     ) -> None:
+        self._kept = kept
         self._engine = engine
         self._data_id = data_id
         self._unlabelled = unlabelled
@@ -126,9 +131,10 @@ class BridgeNetworks:
 
     async def _listed(self, labels: Mapping[str, str]) -> list[Mapping[str, str]]:
         try:
-            return await asyncio.wrap_future(self._engine.labels(labels))
+            found = await asyncio.wrap_future(self._engine.labels(labels))
         except DockerApiError as error:
             raise TaskFault("agent.docker.list", error.message) from error
+        return [own for container, own in found.items() if container not in self._kept()]
 
     async def _existing(self) -> list[str]:
         """Return the Docker networks that this daemon has created, by their names in the stackd cluster."""

@@ -44,6 +44,13 @@ def rewrite_etc_files(context: TaskContext, container: ContainerInfo) -> tuple[s
     return upstream_servers(before, host_resolv_conf(reachable=False), context.spec.container.dns_servers)
 
 
+def forget_resolv_conf(container: ContainerInfo) -> None:
+    """Make Docker write a stopped container's resolv.conf anew. It would keep stackd's, which lacks dockerd's servers."""
+    if container.resolver_file:
+        Path(container.resolver_file).unlink(missing_ok=True)
+        Path(f"{container.resolver_file}.hash").unlink(missing_ok=True)
+
+
 def override_resolv_conf(container: ContainerInfo, backup: Path) -> tuple[str, ...]:
     """Point a running container's resolv.conf at stackd, and save the original at `backup`. Raises OSError.
 
