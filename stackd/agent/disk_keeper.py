@@ -18,6 +18,7 @@ from stackd.agent.executor.image_cache import CHECK_SECONDS, INTERVAL_SECONDS, P
 from stackd.agent.executor.storage import StorageBackend, measure_directory
 from stackd.agent.layers.records import LayerRecord
 from stackd.agent.node_describer import NodeDescriber
+from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND, Clock
@@ -65,9 +66,8 @@ class DiskKeeper:
     async def remove_layers_now(self, ended_seconds: float = 0.0) -> int:
         """Remove those layers whatever the last measurement said, as when a build has just filled a disk."""
         before = self._used_bytes()
-        layers = self._tasks.layers
         for runner in self._tasks.runners():
-            if layers is not None and await layers.has_data(runner.assignment.id):
+            if await self._is_kept(runner):
                 continue
             age_ns = self._clock.now() - runner.status.at  # negative if the clock was set back, which must not keep the layer
             if 0 <= age_ns < ended_seconds * SECOND:
@@ -77,6 +77,15 @@ class DiskKeeper:
             except (StackdError, OSError) as error:
                 log.info("failed to remove an ended task's layer: task=%s reason=%s", runner.assignment.name, error)
         return max(0, before - self._used_bytes())
+
+    async def _is_kept(self, runner: TaskRunner) -> bool:
+        """Return True if a task's container has a finding or is wanted. Only `_free_kept` may then remove it."""
+        layers = self._tasks.layers
+        if layers is None:
+            return False
+        has_data = await layers.has_data(runner.assignment.id)
+        record = layers.keeper.records.of_task(runner.assignment.id)
+        return has_data or (record is not None and layers.keeper.is_wanted(record))
 
     def _used_bytes(self) -> int:
         return sum(disk.used_bytes for disk in measure_disks(one.path for one in self._node.disks))
@@ -88,17 +97,23 @@ class DiskKeeper:
             await self._free_kept()
 
     async def _free_kept(self) -> None:
-        """Remove containers with data outside their volumes, the largest first, while nothing else relieves their disk."""
+        """Remove kept containers while nothing else relieves their disk: those without a finding first, and the largest.
+
+        One with a finding stays if a replica is to start in it again.
+        """
         layers = self._tasks.layers
-        if layers is None or not any(map(_is_on_full_disk, layers.keeper.kept())):
+        if layers is None or not any(map(_is_on_full_disk, layers.keeper.expendable())):
             return
         await self.remove_layers_now()
-        sizes = [(await _measure_kept(record), record) for record in layers.keeper.kept()]
-        for _, record in sorted(sizes, key=lambda pair: -pair[0].size_bytes):
-            if _is_on_full_disk(record):
+        sizes = [(await _measure_kept(record), record) for record in layers.keeper.expendable() if record.layer.overlays]
+        for _, record in sorted(sizes, key=lambda pair: (pair[1].has_finding, -pair[0].size_bytes)):
+            if _is_on_full_disk(record) and record in layers.keeper.expendable():
                 log.warning("removing a kept container, because its disk is nearly full: name=%s", record.report.name)
-                await layers.keeper.release([record.report.name])
-                if (runner := self._tasks.runner(record.task)) is not None and not record.is_set_aside:
+                runner = self._tasks.runner(record.task)
+                if runner is not None and record.is_lent:
+                    await runner.vacate()
+                await layers.keeper.discard([record.report.name])
+                if runner is not None and not record.is_set_aside:
                     await runner.remove_layer(self._storage)
 
     async def _measure(self) -> None:
@@ -117,7 +132,8 @@ class DiskKeeper:
                     size, name = sum(file.stat().st_size for file in files.newest_first()), runner.assignment.service
                     found.append(DiskConsumer(kind=ConsumerKind.SERVICE, path=str(files.path), size_bytes=size, name=name))
         if self._tasks.layers is not None:
-            found += [await _measure_kept(record) for record in self._tasks.layers.keeper.kept() if record.is_set_aside]
+            readable = (record for record in self._tasks.layers.keeper.kept() if record.layer.overlays)
+            found += [await _measure_kept(record) for record in readable if not record.has_task]
         for kind, path in self._directories.items():
             found.append(await asyncio.wrap_future(run_detached(partial(measure_directory, kind, path), "measure disk")))
         return found

@@ -9,6 +9,7 @@ NODE_FEATURES = ("specs-level-13",)
 """The flags that every node reports. A 2.0 leader would take a node without them for an older one."""
 
 CODE: tuple[str, ...] = (
+    "stackd.agent.layers.unnamed_predecessors",
     "stackd.engine.slots.volumes.container_records:_keeps_findings",
     "stackd.engine.state.volumes.outside_data:_unrecorded_containers",
 )

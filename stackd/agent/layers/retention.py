@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from stackd.base.time import Instant
 from stackd.engine.state.values.layers import KEEP_TIME, LayerReport
@@ -12,14 +12,14 @@ MAX_PER_SERVICE = 10
 MAX_PER_NODE = 100
 
 
-def surplus(layers: Iterable[LayerReport], now: Instant) -> list[str]:
+def surplus(layers: Iterable[LayerReport], now: Instant, held_until: Mapping[str, Instant] = {}) -> list[str]:
     """Return the names of the ended containers that are too old or too many.
 
     Those that served longest stay, so that a crash loop can't displace the one with a month's data. But one whose
-    data is all in a later container goes first.
+    data is all in a later container goes first. The age of one that was held counts from `held_until`.
     """
     ended = [layer for layer in layers if layer.ended_at]
-    young = (layer for layer in ended if now - layer.ended_at < KEEP_TIME)
+    young = (layer for layer in ended if now - max(layer.ended_at, held_until.get(layer.name, 0)) < KEEP_TIME)
     kept = {layer.name for layer in _within_limits(sorted(young, key=_rank))}
     return [layer.name for layer in ended if layer.name not in kept]
 

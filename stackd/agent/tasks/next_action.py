@@ -40,6 +40,7 @@ class Wait(enum.Enum):
     INPUTS = "waiting for {missing} from the manager"
     LEASE = "waiting for a lease from the manager"
     PREDECESSOR = "waiting for the previous task in this slot to stop"
+    CONTAINER = "waiting for another task's container"
     NETWORK_USERS = "waiting for other tasks in this task's network namespace to stop"
     DEPENDENTS = "waiting for the tasks that depend on this one to stop"
     VOLUME = "waiting for a volume backup or restore to finish"
@@ -51,7 +52,7 @@ class Presence(enum.Enum):
     UNKNOWN = enum.auto()
     AS_REPORTED = enum.auto()
     LOST = enum.auto()
-    """The task is READY, but its container disappeared while the agent was down."""
+    """The task is READY without a container: that disappeared while the agent was down, or is still its predecessor's."""
     REMOVED = enum.auto()
 
 
@@ -61,6 +62,8 @@ class LocalOrders:
 
     is_discarded: bool = False
     is_restarting: bool = False
+    is_vacating: bool = False
+    """A successor waits for the ended task's container."""
     is_fenced: bool = False
     """The node's lease has expired, so the task must not start."""
     is_fenced_off: bool = False
@@ -89,6 +92,8 @@ class Surroundings(NamedTuple):
     """Returns True while this node has an unfinished task in this task's slot."""
     has_stopping_dependents: Callable[[], bool] = bool
     """Returns True while a task on this node that `stops_before` this one is stopping."""
+    awaits_container: Callable[[], bool] = bool
+    """Returns True while the container that the task will take over, or whose network it will share, isn't available."""
 
 
 def next_action(
@@ -131,6 +136,8 @@ def next_action(
             return Wait.PREDECESSOR
         case Step.START if state < TaskState.STARTING and node.is_volume_locked():
             return Wait.VOLUME
+        case Step.HOLD_READY | Step.START if state is TaskState.READY and node.awaits_container():
+            return Wait.CONTAINER
         case Step.HOLD_READY | Step.START if presence is Presence.LOST:
             return Wait.INPUTS if node.missing_inputs() else Operation.PREPARE_AGAIN
         case Step.HOLD_READY if starts_soon:
@@ -144,7 +151,7 @@ def next_action(
         case Step.STOP:
             return Operation.STOP
         case Step.NOTHING:  # a finished task's container and logs are kept until the manager deletes the task
-            if (orders.is_restarting or desired == TaskState.REMOVE) and presence is not Presence.REMOVED:
+            if (orders.is_restarting or orders.is_vacating or desired == TaskState.REMOVE) and presence is not Presence.REMOVED:
                 return Operation.REMOVE
             if orders.is_discarded or orders.is_restarting:
                 return Operation.FORGET

@@ -72,6 +72,7 @@ class TaskRunner:
         self._removing = asyncio.Lock()
         """Keeps `remove_layer` away from a new container that gets this task's ID."""
         self._released = False
+        self._removed = asyncio.Event()
         self._running: Operation | Wait | None = None
         self._scope: asyncio.Timeout | None = None
 
@@ -113,6 +114,11 @@ class TaskRunner:
     def is_removed(self) -> bool:
         """Return True if the task's container or directory is gone from the host."""
         return self._operations.presence is Presence.REMOVED
+
+    @property
+    def lacks_container(self) -> bool:
+        """Return True if the task is READY, and has yet to get its container."""
+        return self.status.state is TaskState.READY and self._operations.presence is Presence.LOST
 
     @property
     def is_restarting(self) -> bool:
@@ -164,6 +170,12 @@ class TaskRunner:
         async with self._removing:
             if is_terminal(self.status.state) and not self.is_removed:
                 await storage.remove_layer(self.assignment.id, self._archive_log)
+
+    async def vacate(self) -> None:
+        """Remove the ended task from the host now, so that a successor can have its container."""
+        self._orders.is_vacating = True
+        self.reconsider()
+        await self._removed.wait()
 
     def set_restarting(self, is_restarting: bool) -> None:
         """If True, make `run()` return once the finished task is gone from the host, for a new runner to take its place."""
@@ -285,6 +297,7 @@ class TaskRunner:
             case Operation.REMOVE:
                 async with self._removing:
                     await self._operations.remove()
+                self._removed.set()
             case Operation.FORGET:
                 if not self.is_restarting:
                     self._task.forget()

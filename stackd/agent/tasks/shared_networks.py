@@ -36,9 +36,19 @@ class SharedNetworks:
             if (owner := self._runners.get(user.assignment.network_task)) is not None:
                 owner.reconsider()
 
+    def wake_users_of(self, owner: TaskId) -> None:
+        for user in self._users.values():
+            if user.assignment.network_task == owner:
+                user.reconsider()
+
     def is_in_use(self, owner: TaskId) -> bool:
         """Return True while another task runs in the network namespace of `owner`."""
         return any(user.is_started and user.assignment.network_task == owner for user in self._users.values())
+
+    def lacks_container(self, owner: TaskId) -> bool:
+        """Return True if the task `owner` has to get its container before another task can be tied to that."""
+        runner = self._runners.get(owner)
+        return runner is not None and (runner.status.state < TaskState.READY or runner.lacks_container)
 
     def is_lost(self, owner: TaskId) -> bool:
         """Return True if the task `owner` has ended or is about to. A task with its own network namespace has the owner ""."""

@@ -88,7 +88,7 @@ class Node:
         group.create_task(keeper.run())
 
     async def assign(self, task: str, desired: TaskState = TaskState.RUNNING) -> None:
-        assignment = self._assigned[task] = replace(an_assignment(task, desired=desired), layer_owner=1)
+        assignment = self._assigned[task] = replace(an_assignment(task, desired=desired), layer_owner=1, predecessor="")
         spec = SpecContent(digest=assignment.spec_digest, spec=a_spec())
         self.tasks.apply(Assignments(sequence=1, complete=True, tasks=tuple(self._assigned.values()), specs=(spec,)))
         await until(lambda: self.tasks.runner(task).status.state is min(desired, TaskState.SHUTDOWN), seconds=30)
@@ -187,21 +187,6 @@ def test_container_outlasts_a_crash_loop_but_not_a_week(tmp_path: Path) -> None:
     run(scenario())
 
 
-def test_each_container_of_a_task_that_restarts_without_a_leader_is_kept(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with a_node(tmp_path) as node:
-            await node.assign("t1")
-            for name in ("first.db", "second.db"):
-                node.write("t1", name)
-                await node.tasks.runner("t1").controller.stop()
-                await until(lambda: not node.tasks.started())
-                node.tasks.restart(node.tasks.runner("t1"))
-                await asyncio.sleep(30)
-            assert {file.name for file in node.storage.path.glob("layer-*/*")} == {"first.db", "second.db"}
-
-    run(scenario())
-
-
 @pytest.mark.parametrize("end", [TaskState.SHUTDOWN, TaskState.REMOVE])
 def test_containers_with_data_go_last_on_a_short_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: TaskState) -> None:
     async def scenario() -> None:
@@ -226,5 +211,5 @@ def test_process_layer_whose_record_was_lost_expires_too(tmp_path: Path) -> None
         (kept / name).mkdir(parents=True)
     for name in ("known", "old"):
         os.utime(kept / name, (0, 0))
-    ProcessStorage(SimpleNamespace(state_dir=tmp_path)).restore_kept([Layer(place=str(kept / "known"), overlays=())])
+    ProcessStorage(SimpleNamespace(kept=kept, task_ids=tuple)).restore_kept([Layer(place=str(kept / "known"), overlays=())])
     assert {path.name for path in kept.iterdir()} == {"known", "young"}

@@ -1,0 +1,36 @@
+"""Finds a replica's last container where release 2.0 keeps the leader from naming it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from stackd.agent.layers.records import LayerRecord, replica_of
+from stackd.api.agent.messages import Assignment
+from stackd.engine.state.values.layers import DataFolder
+from stackd.engine.state.volumes.outside_data import is_same_container
+from stackd.spec.stack import TaskSpec
+
+
+def unnamed_predecessor(records: Iterable[LayerRecord], task: Assignment, spec: TaskSpec) -> LayerRecord | None:
+    """Return the replica's last container with data, if the task can run in it and the leader knows nothing about it.
+
+    That is so under a 2.0 leader, and for a container that 2.0 has set aside, whose definition the node knows only in part.
+    """
+    replica = replica_of(task)
+    own = (record for record in records if replica and record.replica == replica and data_of(record))
+    last = max(own, key=lambda record: (not record.report.ended_at, record.report.ended_at), default=None)
+    if last is None or task.id in last.tasks:
+        return None
+    if last.spec is not None:
+        return last if task.predecessor is None and is_same_container(last.spec, spec) else None
+    mounted = tuple(mount.target for mount in spec.container.mounts)
+    return last if (last.image, last.mounted) == (spec.container.image, mounted) else None
+
+
+def data_of(record: LayerRecord) -> tuple[DataFolder, ...]:
+    """Return a container's databases and uploads. 2.0 stored them among its other folders, and marked those it passed on."""
+    if record.spec is not None:
+        return record.outside_data
+    return tuple(
+        folder for folder in record.report.folders if (folder.has_database or folder.has_uploads) and not folder.is_copied
+    )
