@@ -46,7 +46,7 @@ def container_body(view: View, reference: str, request: DockerApiRequest) -> Bod
         "RestartCount": 0,
         "Platform": "linux",
         "Config": {
-            "Hostname": container.hostname or own[:_SHORT_ID],
+            "Hostname": container.hostname or status.hostname or own[:_SHORT_ID],
             "User": container.user,
             "Tty": container.tty,
             "OpenStdin": container.stdin_open and bool(status.container_id),  # a process task's stdin isn't writable

@@ -57,6 +57,8 @@ class TaskContext:
     networks: Mapping[str, NetworkSpec] = field(default_factory=dict)
     variables: tuple[FileRef, ...] = ()
     """The secrets of encrypted variables, once their values are in `spec`."""
+    lasting_hostname: Callable[[], str] = field(default=str, compare=False)
+    """Returns the latest `Assignment.hostname`. A task gets one when its predecessor turns out to have left data."""
 
     @property
     def id(self) -> TaskId:
@@ -85,6 +87,7 @@ class TaskHandle:
     is_early: bool = False
     mismatched_volumes: tuple[str, ...] = ()
     unenforced_limits: tuple[str, ...] = ()
+    hostname: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ from stackd.engine.state.task_state import TaskState, fault_state, is_terminal, 
 from stackd.engine.state.values.write_checks import DataBaseline
 from stackd.images.rejected_login import NODE_CREDENTIALS
 from stackd.spec.stack import TaskSpec
+from stackd.spec.stack.hostnames import has_generated_hostname
 
 log = logging.getLogger(__name__)
 
@@ -152,6 +153,7 @@ class TaskProgress:
             exit_code=exit_code,
             container_id=handle.container_id if handle and handle.container_id else before.container_id,
             pid=0 if is_terminal(state) else handle.pid if handle and handle.pid else before.pid,
+            hostname=self._hostname_of(handle),
             running_at=before.running_at,
             ports=before.ports,
             data=before.data,
@@ -171,6 +173,14 @@ class TaskProgress:
             lacks_image=before.lacks_image and state is TaskState.SHUTDOWN,
             failed_check=before.failed_check if state in (TaskState.STARTING, TaskState.SHUTDOWN) else "",
         )
+
+    def report_hostname(self, handle: TaskHandle) -> None:
+        self.amend(msgspec.structs.replace(self.status, hostname=self._hostname_of(handle)))
+
+    def _hostname_of(self, handle: TaskHandle | None) -> str:
+        if handle is None or not has_generated_hostname(self.spec):
+            return self.status.hostname
+        return handle.hostname or self.status.hostname
 
     def _save_and_report(self, status: TaskStatus) -> None:
         """Save a new status to disk, then report it to the manager.

@@ -28,6 +28,7 @@ from stackd.engine.slots.replacement_order import task_starts_first
 from stackd.engine.slots.routes.request_draining import finish_time
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.volumes.container_handover import copy_source_of, held_containers, predecessor_of
+from stackd.engine.slots.volumes.hostnames import lasting_hostname
 from stackd.engine.slots.volumes.watched_data import watched_data
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.networks.properties import PREDEFINED
@@ -330,6 +331,7 @@ class NodeAssignments:
             awaited=self._awaited(service, task),
             ready=ready_request(self._view, service, task) if service else None,
             confirm_after_ns=self._confirmation_time(service, task),
+            hostname=lasting_hostname(self._view, service, task) if service else "",
             checks_host=checks_host,
             checks_program=checks_program,
             stops_before=tuple(f"{service.stack}_{name}" for name in service.settings.stops_before) if service else (),

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping, Set
 import msgspec
 
 from stackd.base.ids import NetworkId, NodeId, ServiceId, TaskId
+from stackd.engine.slots.volumes.hostnames import borrowed_hostname
 from stackd.engine.state.indexes.addresses import attachments_held
 from stackd.engine.state.model import AttachedContainer, Cluster, Service, Task
 from stackd.engine.state.networks.blocked_paths import is_blocked, network_path
@@ -368,7 +369,7 @@ def _hostname(view: View, task: Task) -> str:
     if row is None:
         return ""
     if "{{" not in (name := row.spec.container.hostname):
-        return name
+        return name or borrowed_hostname(view, task)
     if service is None or node is None:
         return ""
     labels, ports = (earlier_version(service, task) or service).settings.labels, row.spec.ports

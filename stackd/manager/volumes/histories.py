@@ -37,6 +37,7 @@ from stackd.engine.state.volumes.restore_history import (
     data_history,
     undecided_volumes,
 )
+from stackd.manager.volumes.hostname_tags import hostname_tags
 from stackd.manager.volumes.owners import is_trial, owner_digests
 
 FOREIGN_MAX = 1000
@@ -73,7 +74,7 @@ def snapshot_tags(view: View, copy: Volume, *, is_counted: bool = True) -> tuple
     identity = identity_of(copy)
     number = [f"{NUMBER_TAG_PREFIX}{identity.backups + 1}"] if is_counted and copy.identity is not None else []
     kinds = [*([TRIAL_TAG] if is_trial(view, copy.name) else ()), *(() if is_counted else [MOVE_TAG])]
-    return (*_identity_tags(view, copy), *number, *kinds)
+    return (*_identity_tags(view, copy), *number, *kinds, *hostname_tags(view, copy))
 
 
 def _identity_tags(view: View, copy: Volume) -> tuple[str, ...]:

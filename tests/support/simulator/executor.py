@@ -122,7 +122,9 @@ class FakeController:
             self._host.volumes.setdefault(name, FakeVolume())
         volumes = names if assignment.slot else ()
         slot = assignment.name.removesuffix(f".{assignment.id}")
-        return _handle(self._host.create(assignment.id, self._fenced(), slot, volumes))
+        container = self._host.create(assignment.id, self._fenced(), slot, volumes)
+        container.hostname = container.hostname or self._context.lasting_hostname()
+        return _handle(container)
 
     async def prestart(self, *, starts_soon: bool = False) -> None:
         """Do nothing. A real runtime does part of a container's start in advance here, but simulated hosts don't."""
@@ -471,7 +473,7 @@ class FakeImages:
 
 
 def _handle(container: Container) -> TaskHandle:
-    return TaskHandle(container_id=f"c-{container.task_id}", pid=container.pid)
+    return TaskHandle(container_id=f"c-{container.task_id}", pid=container.pid, hostname=container.hostname)
 
 
 def _exit(container: Container) -> ExitStatus | None:

@@ -118,6 +118,7 @@ class Container:
     lines: list[tuple[Instant, bytes]] = field(default_factory=list)
     files: dict[str, str] = field(default_factory=dict)
     kept_as: str = ""
+    hostname: str = ""
 
 
 class MemoryTaskStates:

@@ -133,7 +133,9 @@ class ProcessController:
         return AdoptedTask(self._handle(pid), running=state == "running")
 
     def _handle(self, pid: int = 0) -> TaskHandle:
-        return TaskHandle(pid=pid, unenforced_limits=self._host.unenforced_limits(self._context.spec.limits))
+        record = self._directory.record()
+        hostname = (record.hostname or self._context.id[:12]) if record is not None and self._host.isolated else ""
+        return TaskHandle(pid=pid, unenforced_limits=self._host.unenforced_limits(self._context.spec.limits), hostname=hostname)
 
     async def check_ports(self, others: LocalTasks) -> None:
         if unusable := await asyncio.to_thread(find_unusable_port, self._context.spec.ports, others):
@@ -162,7 +164,7 @@ class ProcessController:
         if rootless:
             context = with_host_network(context, image_support_error(self._host.state_dir))
         check_supported(context, node, isolated=self._host.isolated or rootless, has_assigned_port=bool(assigned_port))
-        context = with_hostname(context, self._files.hostname)
+        context = with_hostname(context, context.lasting_hostname() or self._files.hostname)
         image = await self._image(context) if runs_image(context.spec) else None
         if image is not None:
             context = with_container(context, with_image_defaults(context.spec.container, image.settings))

@@ -6,7 +6,7 @@ from typing import Literal
 
 from stackd.base.ids import NodeId
 from stackd.base.records import Record
-from stackd.engine.state.status import VolumeBackup
+from stackd.engine.state.status import Holder, VolumeBackup
 from stackd.engine.state.values import BackupTarget, Principal
 
 
@@ -36,7 +36,7 @@ class RecordRestore(Record):
     `created` names the volumes that the restore creates, some only temporarily. They are recorded when it has started.
     `is_move` means that the data is the volume's latest, so the snapshot needs no protection and backups go on.
     `lineage` and `generation` are those of the snapshot, if it has any. `is_borrowed` means that another cluster made it.
-    `replaces_lost_data` marks the automatic restore of `when_lost: restore`.
+    `replaces_lost_data` marks the automatic restore of `when_lost: restore`. `hostnames` are those that its replicas had.
     """
 
     name: str
@@ -51,6 +51,7 @@ class RecordRestore(Record):
     generation: int = 0
     is_borrowed: bool = False
     replaces_lost_data: bool = False
+    hostnames: tuple[tuple[Holder, str], ...] = ()
 
 
 class ResumeBackups(Record):

@@ -8,6 +8,7 @@ from stackd.engine.state.model.containers import ReplicaContainers
 from stackd.engine.state.model.data_writers import DataWriters
 from stackd.engine.state.model.events import AuditEntry, AuditQueue, Event
 from stackd.engine.state.model.files import Blob, Config, Secret
+from stackd.engine.state.model.hostnames import ReplicaHostname
 from stackd.engine.state.model.ingress import Certificate, CertificateOrder
 from stackd.engine.state.model.manifest import Manifest
 from stackd.engine.state.model.networks import AttachedContainer, Network
@@ -55,5 +56,6 @@ Row = (
     | Build
     | DataWriters
     | ReplicaContainers
+    | ReplicaHostname
 )
 """Union of all stored record types."""

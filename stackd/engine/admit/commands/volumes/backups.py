@@ -24,6 +24,7 @@ from stackd.engine.slots.rollout_state import active_rollout
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.volumes.data_users import DataUser, find_data_users
 from stackd.engine.slots.volumes.data_writers import record_restored_copy
+from stackd.engine.slots.volumes.hostnames import restore_hostnames
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.limited_access import limit_of
@@ -49,7 +50,7 @@ from stackd.engine.state.volumes.restore_history import (
     record_decision,
     update_data_history,
 )
-from stackd.engine.state.volumes.task_data import users_of
+from stackd.engine.state.volumes.task_data import holder_of, users_of
 from stackd.engine.update.containment import for_successor
 
 TARGETS_MAX = 64
@@ -131,6 +132,7 @@ def record_restore(draft: Draft, dirty: Dirty, given: RecordRestore) -> Applied:
         return Applied(changed=True, version=draft.next_version)
     _record_restored_data(draft, given)
     _record_missing_writes(draft, given)
+    _restore_hostnames(draft, dirty, given)
     record_restored_copy(draft, given.name, given.node, draft.now if given.is_move else given.backup.at)
     dirty.capacity_changed = True
     before = f"; the previous data is in {given.kept}" if given.kept else ""
@@ -164,6 +166,14 @@ def _record_restored_data(draft: Draft, given: RecordRestore) -> None:
             candidacy=None if copy.holders or given.is_move else Candidacy.RESTORED,
         )
     )
+
+
+def _restore_hostnames(draft: Draft, dirty: Dirty, given: RecordRestore) -> None:
+    """Return to the host names of a backup. The tasks that have waited for the data were created with other names."""
+    renamed = restore_hostnames(draft, copy_on(draft, given.name, given.node), given.hostnames)
+    users = [user for user in find_data_users(draft, given.node, [given.name]) if holder_of(user.service, user.task) in renamed]
+    settled = [user for user in users if active_rollout(draft, user.service) is None]
+    _restart(draft, dirty, settled, "its data was backed up under another host name")
 
 
 def _record_missing_writes(draft: Draft, given: RecordRestore) -> None:
