@@ -40,6 +40,8 @@ class Layer(Record):
     """The volumes that can't be deleted while it is set aside."""
     temporary: tuple[str, ...] = ()
     """The host's directories outside `overlays` that the task sees as its /tmp or /run."""
+    home: str = ""
+    """The working directory of a plain process, which has no `overlays`. It belongs to the task, but isn't scanned."""
 
 
 class StorageBackend(Protocol):

@@ -50,7 +50,7 @@ def delete_pid_files(layer: Layer, limits: Limits = QUICK) -> None:
     """Delete a layer's small `*.pid` files, those in the usual places and near the top first. It blocks."""
     deadline = time.monotonic() + limits.seconds
     left = limits.entries
-    roots = (*layer.temporary, *(overlay.upper for overlay in layer.overlays))
+    roots = (*layer.temporary, *filter(None, [layer.home]), *(overlay.upper for overlay in layer.overlays))
     usual: deque[_Folder] = deque((root, ()) for root in roots)
     others: deque[_Folder] = deque()
     while (usual or others) and left > 0 and time.monotonic() < deadline:

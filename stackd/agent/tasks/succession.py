@@ -163,7 +163,7 @@ class Succession:
         trouble = _trouble_of(record)
         if trouble:
             log.warning("emptying a container's /tmp and /run: task=%s reason=%s", self._task.assignment.name, trouble)
-        if record.layer.overlays:
+        if record.layer.overlays or record.layer.home:
             await in_thread(partial(_delete_stale_files, record.layer, is_thorough=bool(trouble)))
         status = replace(self._task.status, outside_data=data_of(record), has_other_files=record.has_other_files)
         self._task.amend(replace(status, container_from=named))

@@ -65,7 +65,7 @@ class ProcessStorage:
             return None
         place, uppers = str(container.upper), container.targets()
         if not uppers:  # a plain process
-            return Layer(place=place, overlays=())
+            return Layer(place=place, overlays=(), home=str(container.part("home")))
         if (image := self._host.images.claimed(directory.path)) is not None:
             lowers = tuple(self._host.images.store.layer_dirs(image))
             return Layer(place=place, overlays=(Overlay(target="/", upper=str(uppers["/"]), lowers=lowers),))
@@ -84,7 +84,8 @@ class ProcessStorage:
         place = await in_thread(lambda: self._move(layer, self._kept / name))
         overlays = tuple(replace(overlay, upper=str(place / Path(overlay.upper).name)) for overlay in layer.overlays)
         temporary = tuple(str(place / Path(path).name) for path in layer.temporary)
-        return replace(layer, place=str(place), overlays=overlays, temporary=temporary)
+        home = str(place / "home") if layer.home else ""
+        return replace(layer, place=str(place), overlays=overlays, temporary=temporary, home=home)
 
     def _move(self, layer: Layer, place: Path) -> Path:
         container = TaskContainer(TaskDirectory(Path(layer.place).parent))
