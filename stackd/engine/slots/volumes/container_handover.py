@@ -9,6 +9,7 @@ from stackd.base.ids import NodeId, TaskId
 from stackd.engine.slots.replacement_order import task_starts_first
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.started_tasks import has_run
+from stackd.engine.slots.volumes.hostnames import predates_restored_name
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.containers import ReplicaContainer, ReplicaContainers
@@ -26,6 +27,8 @@ def container_for(view: View, service: Service, task: Task) -> ReplicaContainer 
         return None
     container = container_to_restart(view, service, spec_of(view, task.spec), slot_key(task))
     if container is None or _starts_beside(view, service, task, container):
+        return None
+    if not container.folders and predates_restored_name(view, service, slot_key(task), container.task_version):
         return None
     return container
 

@@ -147,6 +147,8 @@ def restore_hostnames(draft: Draft, copy: Volume, hostnames: Iterable[tuple[Hold
     for holder, hostname in hostnames:
         if copy.holders and holder not in copy.holders:
             continue  # that replica has other data
+        if present.get(holder) == hostname:
+            continue
         slot, node_id = _key_of(holder, copy.node_id)
         record = ReplicaHostname(
             service=holder.service,
@@ -157,9 +159,15 @@ def restore_hostnames(draft: Draft, copy: Volume, hostnames: Iterable[tuple[Hold
             restored=copy.name,
         )
         draft.put(record)
-        if present.get(holder, hostname) != hostname:
+        if holder in present:
             changed.add(holder)
     return changed
+
+
+def predates_restored_name(view: View, service: Service, key: SlotKey, task_version: int) -> bool:
+    """Return True if a restore has changed a replica's name since a task was created. A container can't change its own."""
+    saved = view.hostnames.get(hostname_key(service.name, *key))
+    return saved is not None and bool(saved.restored) and task_version < saved.version
 
 
 def _key_of(holder: Holder, node_id: NodeId) -> SlotKey:

@@ -9,7 +9,8 @@ from stackd.backup.snapshots import Snapshot
 from stackd.base.ids import NodeId
 from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.base.time import Instant
-from stackd.engine.admit.inputs import RaiseLevel, RecordRestore, RemoveStack, SetStopped
+from stackd.engine.admit.inputs import RaiseLevel, RecordRestore, RemoveStack, RestartVolumeUsers, SetStopped
+from stackd.engine.slots.volumes.container_handover import predecessor_of
 from stackd.engine.slots.volumes.hostnames import borrowed_hostname, derived_hostname, lasting_hostname
 from stackd.engine.state.status import Holder, VolumeBackup
 from stackd.engine.state.task_state import TaskState
@@ -175,6 +176,17 @@ def test_backup_brings_its_name_to_a_cluster_that_has_no_service_yet_or_runs_it_
     running.restore_volume(*tags)
     running.settle()
     assert running.names == lost.names
+
+
+@pytest.mark.parametrize(("name", "keeps_container"), [(FIRST, True), ("earlier", False)])
+def test_restore_gives_up_a_container_only_if_that_has_another_name(name, keeps_container):
+    broker = Broker()
+    broker.release("v1", VOLUME, wanted=settings(has_compose_restart=True))
+    (first,) = broker.running()
+    broker.submit(RestartVolumeUsers(name="data", node=first.node_id, reason="restoring", principal=TEST_USER))
+    broker.restore_volume(f"hostname:shop_web.1={name}")
+    broker.until(lambda: broker.state(first) is TaskState.SHUTDOWN)
+    assert predecessor_of(broker.view, broker.live()[0]) == (first.id if keeps_container else "")
 
 
 @pytest.mark.parametrize("tags", [(), (f"hostname:shop_web.1={FIRST}",), ("hostname:other_web.1=other",)])
