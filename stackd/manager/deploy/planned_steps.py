@@ -23,7 +23,6 @@ from stackd.manager.deploy.orphaned_volumes import repository_of
 from stackd.manager.views.hazards.dropped_files import Step, find_dropped_files
 from stackd.spec.builds.recipe import is_built_name, unbuilt_inputs
 from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
-from stackd.spec.stack.digest import without_placement
 
 Contents = Mapping[tuple[ExternalKind, str], BlobDigest]
 """The new content of configs and secrets, by kind and name."""
@@ -150,7 +149,7 @@ def _with_shared_networks(view: View, steps: list[Step]) -> list[Step]:
 
 def _needs_new_container(view: View, step: Step) -> bool:
     present = spec_of(view, step.service.submitted.spec)
-    return step.is_recreated or not is_same_container(without_placement(present), without_placement(step.spec))
+    return step.is_recreated or not is_same_container(present, step.spec)
 
 
 def _dropped_services(view: View, stacks: Sequence[StackManifest], removed: Collection[str]) -> list[Service]:

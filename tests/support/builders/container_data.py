@@ -6,7 +6,9 @@ import asyncio
 
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import ReportTasks
+from stackd.base.levels import FEATURE_LEVEL
+from stackd.engine.admit.inputs import RaiseLevel, ReportTasks
+from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.layers import DataFolder
 from tests.support.builders.live_manager import NODE, LiveManager
@@ -16,6 +18,13 @@ DATABASE = DataFolder(path="/var/shop", has_database=True, database="/var/shop/o
 BESIDE_CODE = DataFolder(path="/app", has_database=True, has_program=True, database="/app/shop.db")
 
 QUESTION = "volume.files_dropped"
+
+
+async def upgrade_node(manager: LiveManager, *features: str) -> None:
+    """Give the cluster and its node this release's features, so that a finding can also end."""
+    registration = manager.registration()
+    description = replace(registration.description, features=(*SPEC_FEATURES.values(), *features))
+    await manager.submit(RaiseLevel(level=FEATURE_LEVEL), replace(registration, description=description))
 
 
 async def report_running(manager: LiveManager, name: str = "shop_web", **fields: object) -> None:

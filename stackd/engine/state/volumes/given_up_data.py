@@ -15,7 +15,6 @@ from stackd.engine.state.values.layers import DataFolder, is_in_any, without_dis
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.outside_data import ContainerData, containers_with_data, is_same_container, mount_for
 from stackd.spec.stack import ServiceSettings, TaskSpec
-from stackd.spec.stack.digest import without_placement
 
 
 def needed_data(view: View, service: Service, settings: ServiceSettings) -> Iterator[tuple[ContainerData, DataFolder]]:
@@ -47,7 +46,7 @@ def given_up_folders(
         if not _may_stay_on_node(view, container, row.spec, spec):
             yield folder  # only the container's own node can copy from it
             continue
-        if not is_recreated and is_same_container(without_placement(row.spec), without_placement(spec)):
+        if not is_recreated and is_same_container(row.spec, spec):
             continue
         if mount_for(folder, spec, {mount.target for mount in row.spec.container.mounts}) is None:
             yield folder

@@ -48,18 +48,6 @@ def commands_to_keep(service: Service, folder: DataFolder, *, is_from_source: bo
     return f"{keep}, and stackd copies it into the volume", f"if it may be lost, first run `{update} {options}`"
 
 
-def describe_data(folder: DataFolder) -> str:
-    """Name a folder's data, as the object of "keeps"."""
-    if not folder.has_database:
-        return f"uploads in {folder.path}"
-    database = f"a database in {folder.database or folder.path}"
-    if folder.other_databases:
-        database = f"databases in {', '.join(folder.databases)}"
-    if folder.has_uploads:
-        return f"{database} and uploads in {folder.path}"
-    return database
-
-
 def _disposable_paths(folder: DataFolder) -> tuple[str, ...]:
     """Return the narrowest paths that cover a folder's data. A wider one would also give up what is written there later."""
     if folder.database and not folder.has_uploads:

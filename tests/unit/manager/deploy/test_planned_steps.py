@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 
 import pytest
@@ -15,18 +16,21 @@ from stackd.api.control.service import (
     PLAN,
     ROLLBACK,
     SCALE,
+    SET_STOPPED,
     UPDATE,
     ApplyRequest,
     NameRequest,
     PlanRequest,
     ScaleRequest,
+    SetStoppedRequest,
     UpdateRequest,
 )
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import ExternalKind
-from tests.support.builders.container_data import BESIDE_CODE, DATABASE, QUESTION, UPLOADS, write_data
+from tests.support.builders.container_data import BESIDE_CODE, DATABASE, QUESTION, UPLOADS, report_running, write_data
 from tests.support.builders.live_manager import ANN, NODE, play
 from tests.support.builders.spec import load
 from tests.unit.manager.control.docker_api_support import docker_request
@@ -124,7 +128,7 @@ def test_apply_asks_before_a_step_that_gives_up_data(change):
 
     async def story(manager):
         question = await apply(manager, stack)
-        assert question.message == f"shop_web keeps a database in /var/shop/orders.db, outside its volumes, which {effect}"
+        assert question.message == f"shop_web keeps the database /var/shop/orders.db, outside its volumes, which {effect}"
 
     with_data(story)
 
@@ -187,6 +191,33 @@ def test_return_to_the_running_container_after_a_release_that_never_started_pass
     play(main)
 
 
+async def stop(manager):
+    await manager.calls.call(SET_STOPPED, SetStoppedRequest(stopped=True, services=("shop_web",)), ANN)
+
+
+async def scale_to_zero(manager):
+    await manager.calls.call(SCALE, ScaleRequest(name="shop_web", replicas=0), ANN)
+
+
+async def crash_for_good(manager):
+    manager.node_works = False
+    await report_running(manager, state=TaskState.FAILED, exit_code=1)
+
+
+@pytest.mark.parametrize("end", [stop, scale_to_zero, crash_for_good])
+def test_service_without_a_running_task_is_asked_too(end):
+    async def story(manager):
+        await end(manager)
+        await asyncio.sleep(600)
+        assert not manager.running_tasks()
+        assert await apply(manager, shop(image="shop:2"))
+        assert await apply(manager, shop("deploy: {replicas: 2}"))
+        assert await apply(manager, shop()) is None
+        assert await apply(manager, with_volume("/var/shop", image="shop:2")) is None
+
+    with_data(story)
+
+
 def test_release_of_a_service_asks_about_the_one_that_shares_its_network():
     def stack(image):
         return shop("network_mode: 'service:vpn'", others=f"vpn: {{image: '{image}'}}")
@@ -237,16 +268,18 @@ def test_disposable_answer_has_only_the_file_and_the_paths_that_were_disposable_
 
 def test_disposable_database_does_not_release_another_in_its_folder():
     async def story(manager):
-        assert "databases in /app/shop.db, /app/cache.db," in (await apply(manager, shop(image="shop:2"))).message
+        assert (
+            "the database /app/shop.db and the database /app/cache.db," in (await apply(manager, shop(image="shop:2"))).message
+        )
         question = await apply(manager, shop(disposable("/app/cache.db"), image="shop:2"))
-        assert "a database in /app/shop.db," in question.message
+        assert "keeps the database /app/shop.db," in question.message
 
     with_data(story, replace(BESIDE_CODE, other_databases=("/app/cache.db",)))
 
 
 def test_finding_without_a_file_names_the_folder_and_accepts_a_path_inside_it():
     async def story(manager):
-        assert "a database in /app," in (await apply(manager, shop(image="shop:2"))).message
+        assert "the database in /app," in (await apply(manager, shop(image="shop:2"))).message
         assert await apply(manager, shop(disposable("/app/shop.db"), image="shop:2")) is None
 
     with_data(story, replace(BESIDE_CODE, database=""))
@@ -354,5 +387,17 @@ def test_update_through_dockers_api_is_refused_with_the_way_out():
         assert status == 400
         assert "/var/shop/orders.db" in body["message"]
         assert "`stackd service update shop_web --disposable-add /var/shop/orders.db`" in body["message"]
+
+    with_data(story)
+
+
+def test_service_that_was_created_through_dockers_api_is_never_asked():
+    async def story(manager):
+        spec = {"Name": "cart", "TaskTemplate": {"ContainerSpec": {"Image": "shop:1"}}}
+        assert (await docker_request(manager, "POST", "services/create", spec))[0] == 201
+        await write_data(manager, name="cart")
+        assert (await update_through_docker(manager, "cart"))[0] == 200
+        await write_data(manager, name="cart")
+        await manager.calls.call(SCALE, ScaleRequest(name="cart", replicas=2), ANN)
 
     with_data(story)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.api.agent.layers import LOOKS_ON_REQUEST_FEATURE, LookReport, TaskFinding
 from stackd.api.agent.messages import LOOK_AT_TASKS
@@ -13,12 +12,10 @@ from stackd.api.control.plans import PLAN_NODE_LOSS, PlanNodeLossRequest
 from stackd.api.control.releases import PREVIEW_STACK_ROLLBACK, ROLLBACK_STACK, RollbackStackRequest
 from stackd.api.control.service import ROLLBACK, SCALE, UPDATE, NameRequest, ScaleRequest, UpdateRequest
 from stackd.base.errors import StackdError, Unavailable
-from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.deploy.data_paths.inspector import PathInspector
 from stackd.manager.dispatcher.fresh_look import LIMIT_SECONDS
 from stackd.manager.sources.deciding.deployer import SourceDeployer
-from tests.support.builders.container_data import DATABASE, report_running, write_data
+from tests.support.builders.container_data import DATABASE, report_running, upgrade_node, write_data
 from tests.support.builders.gated_source import GatedSource
 from tests.support.builders.live_manager import ANN, FakeAgentSession, LiveManager, at_once, play
 from tests.support.builders.planned_source import app
@@ -71,9 +68,7 @@ def with_node(story, *, is_old=False):
     manager.logs = node = LookingNode(manager)
 
     async def main(manager):
-        registration = manager.registration()
-        description = replace(registration.description, features=() if is_old else (LOOKS_ON_REQUEST_FEATURE,))
-        await manager.submit(RaiseLevel(level=FEATURE_LEVEL), replace(registration, description=description))
+        await upgrade_node(manager, *([] if is_old else [LOOKS_ON_REQUEST_FEATURE]))
         await story(manager, node)
 
     play(main, manager)
@@ -98,7 +93,7 @@ async def deploy_twice(manager, node):
 def test_step_asks_about_a_write_that_no_routine_scan_has_seen(step):
     async def story(manager, node):
         await deploy_twice(manager, node)
-        with pytest.raises(StackdError, match="keeps a database"):
+        with pytest.raises(StackdError, match="keeps the database"):
             await step(manager)
         assert node.looked_at == ["shop_web"]
 
@@ -152,7 +147,7 @@ def test_silent_or_old_node_neither_asks_nor_blocks_but_its_last_finding_counts(
         assert (await manager.apply(shop("shop:2"))).changed
         assert asyncio.get_running_loop().time() - began < (0 if is_old else LIMIT_SECONDS) + 0.5
         await write_data(manager)
-        with pytest.raises(StackdError, match="keeps a database"):
+        with pytest.raises(StackdError, match="keeps the database"):
             await manager.apply(shop("shop:3"))
 
     with_node(story, is_old=is_old)
@@ -165,7 +160,7 @@ def test_source_looks_once_for_a_commit_and_not_for_later_polls():
         assert not node.looked_at
         node.written = (DATABASE,)
         await source.change(shop=app("v2"))
-        assert "keeps a database" in source.status.error
+        assert "keeps the database" in source.status.error
         await source.poll()
         assert node.looked_at == ["shop_web"]
 
@@ -180,7 +175,7 @@ def test_stack_that_waits_for_its_window_is_looked_at_when_that_opens():
         node.written = (DATABASE,)
         await asyncio.sleep(3600)
         await source.poll()
-        assert "keeps a database" in source.status.error
+        assert "keeps the database" in source.status.error
         assert source.images()["shop"] == "v1"
 
     with_node(story)

@@ -6,7 +6,7 @@ import pytest
 
 from stackd.api.control.service import UPDATE, UpdateRequest
 from stackd.base.errors import StackdError
-from tests.support.builders.container_data import QUESTION, report_running, write_data
+from tests.support.builders.container_data import QUESTION, report_running, upgrade_node, write_data
 from tests.support.builders.gated_source import GatedSource
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import app
@@ -36,7 +36,7 @@ def test_only_the_stack_with_the_data_waits_for_an_answer(change):
     async def story(source):
         before = source.manager.service()
         await source.change(shop=change, blog=app("v2"))
-        assert "shop.yaml:2:3: shop_web keeps a database in /var/shop/orders.db" in source.status.error
+        assert "shop.yaml:2:3: shop_web keeps the database /var/shop/orders.db" in source.status.error
         assert source.manager.service() == before
         assert source.images()["blog"] == "v2"
         await source.change(shop=change.replace("{image", f"{{{DISPOSABLE}, image"))
@@ -68,6 +68,7 @@ def test_plan_of_a_commit_asks_too():
 def test_commit_goes_on_once_the_data_has_gone():
     async def story(source):
         await source.change(shop=app("v2"))
+        await upgrade_node(source.manager)
         await report_running(source.manager, outside_data=())
         await source.poll()
         assert source.images()["shop"] == "v2"
@@ -110,7 +111,7 @@ def test_sync_asks_before_it_undoes_a_change_by_hand_and_a_commit_to_another_sta
         source = await changed_by_hand(manager)
         await source.change(blog=app("v2"))
         assert not source.status.error
-        with pytest.raises(StackdError, match="keeps a database"):
+        with pytest.raises(StackdError, match="keeps the database"):
             await source.sync()
         assert variables(manager) == ("LOG=debug",)
 
