@@ -34,6 +34,7 @@ from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.agent.tasks.status_reporter import StatusReporter
 from stackd.agent.tasks.task_set import TaskSet
+from stackd.agent.volume_copy.copier import VolumeCopier
 from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.api.agent.messages import (
@@ -240,6 +241,7 @@ class Agent:
             files=self._host.files,
             archive_log=self._archive.add if self._archive else None,
             layers=self._start_layer_watcher(group),
+            copier=None if self._host.data_dir is None else VolumeCopier(self._host.data_dir / "agent" / "copies"),
             mounts=KnownMounts(self._host.data_dir / "agent" / "mounts") if self._host.data_dir else None,
         )
         lease = LeaseKeeper(self._node_id, self._state, self._clock, tasks)

@@ -12,5 +12,8 @@ CODE: tuple[str, ...] = (
     "stackd.agent.layers.unnamed_predecessors",
     "stackd.engine.slots.volumes.container_records:_keeps_findings",
     "stackd.engine.state.volumes.outside_data:_unrecorded_containers",
+    "stackd.agent.tasks.added_volumes:AddedVolumes._is_settled_by_previous_release",
+    "stackd.agent.tasks.added_volumes:AddedVolumes._unnamed_source",
+    "stackd.agent.layers.watcher:LayerWatcher.predecessor_of",
 )
 """The modules and functions that serve only the step from 2.0. They stay in the layers whose records they need."""

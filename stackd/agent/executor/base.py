@@ -412,6 +412,10 @@ class VolumeBackend(Protocol):
         """
         ...
 
+    async def mounted_folder(self, name: str) -> Path | None:
+        """Return the directory at which a volume with a driver or options is mounted now, or None. Raises TaskFault."""
+        ...
+
     async def find_volumes(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
         """Describe the volumes `names`, also the absent ones, sorted by name. `with_marked` adds all others that have a mark.
 

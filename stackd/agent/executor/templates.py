@@ -60,6 +60,11 @@ def expand_templates(context: TaskContext, node: NodeDescription, *, port: int =
     return with_container(context, with_secret_variables(filled, context.files))
 
 
+def expand_mount(mount: Mount, context: TaskContext, node: NodeDescription) -> Mount:
+    """Return one mount of a task with its templates expanded. Raises TaskFault if a template is invalid."""
+    return _mount(mount, _values(context, node))
+
+
 def render_file(context: TaskContext, ref: FileRef, node: NodeDescription) -> RenderedFile | None:
     """Return the content of a config or secret for a task, with the file's template rendered if it has one. Return None if the
     manager hasn't sent all the files that this needs yet.

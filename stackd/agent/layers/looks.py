@@ -7,6 +7,8 @@ import logging
 import time
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from stackd.agent.layers.records import LayerRecord
 from stackd.agent.layers.scan import MAX_ENTRIES, MAX_SECONDS, Budget, Criteria, find_data
 from stackd.api.agent.messages import Assignment
@@ -40,6 +42,13 @@ class Look(NamedTuple):
 def is_checked(assignment: Assignment, status: TaskStatus) -> bool:
     """Return True if a task becomes RUNNING only when something has checked that it serves."""
     return bool(status.check_interval_ns or assignment.awaited or assignment.ready)
+
+
+def latest_serving_time(assignment: Assignment, status: TaskStatus) -> Instant:
+    """Return the time by which a task serves, going by its status alone."""
+    if status.state is not TaskState.RUNNING:
+        return _NEVER
+    return status.at if is_checked(assignment, status) else after(status.at, SETTLING_TIME)
 
 
 class LayerLooks:
@@ -98,5 +107,5 @@ class LayerLooks:
         if record.layer.foreign_since and not status.container_from:
             serving_at = Instant(0)  # nobody saw it get ready, and it may have had many starts
         found = record.report.folders if self.found is None else self.found
-        known = tuple(dict.fromkeys((*found, *status.outside_data)))
+        known = tuple(dict.fromkeys(replace(folder, is_copied=False) for folder in (*found, *status.outside_data)))
         return Criteria(ready_at, settled_at, serving_at, task.disposable_paths, known)

@@ -443,6 +443,9 @@ class FakeVolumes:
     async def mark_volume(self, name: str, mark: DataIdentity) -> None:
         self.volumes[name].mark = mark
 
+    async def mounted_folder(self, name: str) -> Path | None:
+        return None  # no volume has a driver
+
     async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
         return None
 

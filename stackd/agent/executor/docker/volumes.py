@@ -13,7 +13,7 @@ from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.engine import DockerEngine
 from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.file_changes import find_writes, take_baseline
-from stackd.agent.executor.host_folders import FoundFolder, find_folder, has_files_at
+from stackd.agent.executor.host_folders import FoundFolder, filesystem_types, find_folder, has_files_at
 from stackd.agent.executor.volume_marks import has_mark, inspect_folder, write_mark
 from stackd.base.errors import TaskFault
 from stackd.engine.state.values.data_identity import (
@@ -53,6 +53,15 @@ class DockerVolumes:
         if volume["Driver"] != "local" or volume.get("Options") or not folder.is_dir():
             raise TaskFault("agent.docker.volume_elsewhere", f"cannot access the files of volume {name} on this host")
         return folder
+
+    async def mounted_folder(self, name: str) -> Path | None:
+        with translate_errors("agent.docker.volume"):
+            volume = await asyncio.wrap_future(self._engine.volume(name, make=False))
+        if volume is None or not volume.get("Mountpoint"):
+            return None
+        folder = os.path.realpath(volume["Mountpoint"])
+        is_mounted = folder in filesystem_types() if volume["Driver"] == "local" else os.path.isdir(folder)
+        return Path(folder) if is_mounted else None
 
     async def find_volumes(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
         with translate_errors("agent.docker.volume"):

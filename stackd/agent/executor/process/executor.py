@@ -122,6 +122,9 @@ class ProcessVolumes:
     async def remove_volume(self, name: str) -> None:
         await asyncio.to_thread(self._host.remove_volume, name)
 
+    async def mounted_folder(self, name: str) -> Path | None:
+        return None  # no volume has a driver
+
     async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
         return await asyncio.to_thread(self._host.volume_folder, name, make=make)
 
