@@ -7,10 +7,12 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import islice
 from pathlib import Path
 
 PROC = Path("/proc")
 
+_MAX_IDLE_THREADS = 100
 _TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 _COLUMNS = (
@@ -49,6 +51,22 @@ class ResourceUsage:
 def proportional_memory(process: Path, _resident: int = 0) -> int:
     """Return the proportional set size (PSS) of a process in bytes."""
     return read_sizes(process / "smaps_rollup").get("Pss", 0)
+
+
+def is_idle(pid: int) -> bool:
+    """Return True if a process and its descendants are all asleep, of which it reads a limited number of threads."""
+    processes = [str(pid)]
+    threads_left = _MAX_IDLE_THREADS
+    try:
+        for process in processes:
+            for thread in islice((PROC / process / "task").iterdir(), threads_left):
+                threads_left -= 1
+                if (thread / "stat").read_bytes().rpartition(b")")[2].split()[0] in (b"R", b"D"):
+                    return False
+                processes += (thread / "children").read_text().split()
+    except (OSError, IndexError):
+        return False  # one has just ended
+    return True
 
 
 class ProcessTable:

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import time
 
 from msgspec.structs import replace
 
 from stackd.agent.executor.base import Controller
-from stackd.agent.layers.looks import SETTLING_TIME, is_checked, latest_serving_time
+from stackd.agent.layers.looks import is_checked, latest_serving_time
 from stackd.agent.layers.scan import MAX_ENTRIES
 from stackd.agent.layers.watcher import LayerWatcher
 from stackd.agent.tasks.progress import TaskProgress
-from stackd.base.time import SECOND, Instant
-from stackd.engine.state.routes.listening import reachable_ports
+from stackd.agent.tasks.start_end import until_started
+from stackd.base.time import Instant
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.layers import DataFolder, without_disposable
 from stackd.spec.volumes.anonymous_volumes import is_cache_server
@@ -25,7 +24,6 @@ REST_FACTOR = 1000
 """A large layer is read less often, so that the looks take this fraction of a processor at most."""
 
 QUICK_LOOK_ENTRIES = 2_000
-LISTEN_POLL_SECONDS = 0.1
 
 
 class OutsideData:
@@ -66,18 +64,12 @@ class OutsideData:
     async def until_serving(self, early_at: Instant) -> Instant:
         """Wait for the moment from which a running task's writes are no longer part of its start, and return it.
 
-        A task without a check serves once it listens. Until then, it may be building a scratch database. `early_at`
-        is the moment from which the task got requests before it was RUNNING, or 0.
+        `early_at` is the moment from which the task got requests before it was RUNNING, or 0.
         """
         status = self._task.status
         moment = early_at or latest_serving_time(self._task.assignment, status)
         if not is_checked(self._task.assignment, status):
-            waited = 0.0
-            while waited < SETTLING_TIME / SECOND and not reachable_ports(self._controller.listeners(status.pid)):
-                pause = max(LISTEN_POLL_SECONDS, waited / 5)
-                await asyncio.sleep(pause)
-                waited += pause
-            moment = min(Instant(time.time_ns()), moment)
+            moment = await until_started(self._controller, status.pid, moment)
         self._layers.note_serving(status.id, moment)
         return moment
 

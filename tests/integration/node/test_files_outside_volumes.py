@@ -1,7 +1,8 @@
-"""Files outside volumes on both executors: the copy into the next task, the hold, the kept container, and the hint's steps."""
+"""Files outside volumes on both executors: the copy into a new volume, the hold, the kept container, and the hint's steps."""
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import secrets
@@ -9,6 +10,7 @@ import shlex
 import signal
 import subprocess
 import tarfile
+import time
 from pathlib import Path
 from typing import Any
 
@@ -38,6 +40,7 @@ class Shop:
     def __init__(self, node: RunningNode, **service: Any) -> None:
         self.node = node
         self.volume = f"data-{secrets.token_hex(4)}"  # the tests share a Docker Engine
+        self.declared: dict[str, Any] = {self.volume: {}}
         self.file = node.home / "shop.yaml"
         deploy = {"update_config": {"monitor": "1s"}, "restart_policy": {"delay": "100ms"}}
         self._service = {"deploy": deploy, "x-stackd": {"executor": "container"}, **service}
@@ -48,12 +51,12 @@ class Shop:
         assert done.code == code, done.out + done.err
         return done.out + done.err
 
-    def apply(self, code: int = 0, **changes: Any) -> str:
+    def apply(self, *options: str, code: int = 0, **changes: Any) -> str:
         self._service |= changes
         self.file.with_name("key").write_text("open sesame")
-        objects = {"volumes": {self.volume: {}}, "secrets": {"key": {"file": "./key"}}}
+        objects = {"volumes": self.declared, "secrets": {"key": {"file": "./key"}}}
         self.file.write_bytes(as_yaml({"name": "shop", "services": {"web": self._service}, **objects}))
-        return self.run("apply", "--yes", self.file, code=code)
+        return self.run("apply", "--yes", *options, self.file, code=code)
 
     def shell(self, script: str) -> str:
         return self.run("exec", "shop_web", "sh", "-c", script).strip()
@@ -221,9 +224,8 @@ def check_life_of_data(node: RunningNode) -> None:
 
 
 @pytest.mark.long
-def test_data_follows_the_same_image_and_neither_a_rollback_nor_a_disposable_folder_is_held(node: RunningNode) -> None:
+def test_data_stays_in_its_container_and_neither_a_rollback_nor_a_disposable_folder_is_held(node: RunningNode) -> None:
     shop = a_shop(node)
-    shop.apply(hostname="second")
     shop.run("restart", "shop_web")
     assert shop.shell("cd /app; cat shop.db-wal uploads/receipt") == "tea\npaid"
     shop.apply(image="shop:2", **{"x-stackd": {"volumes": {"disposable": ["/app/shop.db", "/app/uploads"]}}})
@@ -235,13 +237,65 @@ def test_data_follows_the_same_image_and_neither_a_rollback_nor_a_disposable_fol
     assert shop.shell("cat /app/main.py") == "1"
 
 
+def waiting_error(node: RunningNode) -> str:
+    def find() -> list[str]:
+        return [line for line in node.cli("ps", "shop_web", "--json").out.splitlines() if "have different data" in line]
+
+    (line,) = node.eventually(find, "the new task waits")
+    return json.loads(f"{{{line.rstrip(',')}}}")["error"]
+
+
 @pytest.mark.long
-def test_database_in_a_volume_is_never_overwritten(node: RunningNode) -> None:
+@pytest.mark.parametrize("choice", ["container", "folder"])
+def test_task_waits_until_the_user_has_chosen_between_two_databases(node: RunningNode, choice: str) -> None:
     shop = a_shop(node)
     (node.home / "shop.db").write_text("older")
-    shop.apply(volumes=[f"{node.home}:/srv/data"])
+    shop.apply("--detach", volumes=[f"{shop.volume}:/app/uploads", f"{node.home}:/srv/data"], command=IDLE)
+    path, command = re.search(r"list (\S+) in .* run `([^`]+)`", waiting_error(node)).groups()
     assert (node.home / "shop.db").read_text() == "older"
-    assert any("left a database behind" in problem.what for problem in shop.warnings())
+    if choice == "container":
+        subprocess.run(["bash", "-c", command], check=True)
+    else:
+        shop.silence(path)
+    node.converged("shop_web")
+    assert shop.shell("head -c 6 /srv/data/shop.db") == ("SQLite" if choice == "container" else "older")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["volume", "folder"])
+def test_copy_outlasts_a_killed_daemon_and_a_failed_release(node: RunningNode, kind: str) -> None:
+    shop = a_shop(node)
+    size = 200 << 20
+    shop.shell(f"head -c {size} /dev/zero >> /app/shop.db")
+    store = str(node.home / "store") if kind == "folder" else f"{shop.volume}-db"
+    volumes = [f"{shop.volume}:/app/uploads", f"{store}:/srv/data"]
+    shop.declared[f"{shop.volume}-db"] = {}
+    shop.apply("--detach", volumes=volumes, command=["sh", "-c", "exit 1"])
+    deadline = time.monotonic() + WAIT_SECONDS
+    while not any(node.data.glob("agent/copies/*.copy")):  # `eventually` pauses for longer than the copy takes
+        assert time.monotonic() < deadline
+        time.sleep(0.005)
+    node.kill()
+    node.start()
+    node.eventually(lambda: "exit" in node.cli("ps", "shop_web", "--all").out, "the release has failed")
+    node.cli("rollback", "--yes", "--to", "1", "shop")  # it may have been reverted
+    node.converged("shop_web")
+    shop.shell("cd /app; echo cake >> shop.db-wal; mv uploads/receipt uploads/invoice")
+    shop.apply(command=IDLE)
+    found = shop.shell("cd /srv/data; touch new; wc -c < shop.db; cat shop.db-wal; ls /app/uploads")
+    assert found.split() == [str(size + 16), "tea", "cake", "invoice"]
+    shop.shell("rm /app/uploads/invoice")
+    crash(node)
+    assert shop.shell("ls /app/uploads") == ""
+
+
+@pytest.mark.long
+def test_copy_reaches_a_volume_that_docker_mounts_only_on_demand(docker_node: RunningNode) -> None:
+    shop = a_shop(docker_node)
+    (store := docker_node.home / "store").mkdir()
+    shop.declared[f"{shop.volume}-db"] = {"driver_opts": {"type": "none", "o": "bind", "device": str(store)}}
+    shop.apply(volumes=[f"{shop.volume}:/app/uploads", f"{shop.volume}-db:/srv/data"], command=IDLE)
+    assert sorted(os.listdir(store)) == ["shop.db", "shop.db-wal"]
 
 
 @pytest.mark.long
