@@ -26,7 +26,7 @@ from stackd.engine.slots.releases.failed_preparation import has_failed_before_st
 from stackd.engine.slots.rollout_state import active_rollout, current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet, task_name
 from stackd.engine.slots.slots import is_live, is_unplaceable, slots_of, spec_of
-from stackd.engine.slots.volumes.data_guard import later_writes
+from stackd.engine.slots.volumes.data_guard import data_left_in_containers, later_writes
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.images.local_builds import before_rollback
@@ -205,6 +205,8 @@ def failure_action_yields(view: View, service: Service) -> bool:
     if service.previous is None or service.settings.update.failure_action is not FailureAction.ROLLBACK:
         return False
     previous = spec_of(view, service.previous.spec)
+    if yields_to_data and data_left_in_containers(view, service, previous):
+        return True
     # A rollback on data that the failed version mounts too is no default, so the file has asked for it.
     dropped = ServiceData.of(view, service, previous).exclusive.apart_from(data)
     return bool(dropped) and dropped.overlaps(write.data for write in later_writes(view, service, previous))

@@ -1,4 +1,7 @@
-"""Warns that a rollback by hand starts older code on later data. The user has asked, so nothing is refused. No I/O."""
+"""Warns that a rollback by hand starts older code on later data, or leaves data behind in a container. No I/O.
+
+The user has asked, so nothing is refused.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from stackd.base.errors import Refused
 from stackd.base.ids import SpecDigest
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.slots.volumes.data_guard import later_writes, returning_service
+from stackd.engine.slots.volumes.data_guard import data_left_in_containers, later_writes, returning_service
 from stackd.engine.slots.volumes.data_writers import program_of
 from stackd.engine.state.dirty import JOB_MODES
 from stackd.engine.state.model import Service
@@ -15,6 +18,7 @@ from stackd.engine.state.model.data_writers import Program
 from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.releases.records import content_of
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.outside_data import describe_folders
 from stackd.engine.state.volumes.stack_data import stack_data
 
 _DATA_STAYS = "the data is not rolled back"
@@ -31,11 +35,33 @@ def later_data_warnings(view: View, stacks: Iterable[StackManifest], find_snapsh
                 yield f"{warning}; {_describe_snapshots(find_snapshots)}"
 
 
+def left_data_warnings(view: View, stacks: Iterable[StackManifest]) -> Iterator[str]:
+    """Yield a warning for each service that the return to `stacks` would separate from the data in its containers."""
+    for stack in stacks:
+        earlier = {view.full_service_name(stack.name, old.name): old.spec for old in stack.services}
+        for service in sorted(view.services_of_stack(stack.name), key=lambda service: service.name):
+            if not service.removing and (warning := _describe_left_data(view, service, earlier.get(service.name))):
+                yield warning
+
+
+def _describe_left_data(view: View, service: Service, spec: SpecDigest | None) -> str:
+    left = data_left_in_containers(view, service, None if spec is None else spec_of(view, spec))
+    if not left:
+        return ""
+    data = describe_folders(folder for container in left for folder in container.folders)
+    return f"{service.name} leaves {data} behind in its present container, which is kept; `stackd status` shows how to get it"
+
+
 def service_rollback_warning(view: View, service: Service) -> str:
     """Return the warning for `service rollback`, or "" if the previous version finds its data as it has left it."""
     if service.previous is None or service.next is not None:  # a rollback only cancels a queued version
         return ""
-    warning = _describe_later_data(view, service, service.previous.spec)
+    spec = service.previous.spec
+    return "; ".join(filter(None, (_later_data_warning(view, service, spec), _describe_left_data(view, service, spec))))
+
+
+def _later_data_warning(view: View, service: Service, spec: SpecDigest) -> str:
+    warning = _describe_later_data(view, service, spec)
     if not warning:
         return ""
     if any(checkpoint.saved for checkpoint in stack_data(view, service.stack).checkpoints):

@@ -19,6 +19,7 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.values import NodeState, Role, SourceKind
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.disposable import is_disposable
+from stackd.engine.state.volumes.outside_data import containers_with_data, describe_folders
 from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.engine.state.volumes.task_data import copies_of_service, describe_data, users_of
 from stackd.manager.core.lookup import node_name
@@ -144,6 +145,23 @@ def _spreading_remedy(view: View, groups: HostGroups, service: Service) -> str:
 
 
 def _data_costs(view: View) -> Iterator[NodeCost]:
+    return chain(_volume_costs(view), _container_costs(view))
+
+
+def _container_costs(view: View) -> Iterator[NodeCost]:
+    recorded = {record.service_id for record in view.replica_containers.values()}
+    for service in filter(None, map(view.services.get, sorted(recorded))):
+        if service.removing or not _needs_data(service):
+            continue
+        for data in containers_with_data(view, service):
+            if data.node_id not in view.nodes:
+                continue
+            effect = f"{service.name} loses {describe_folders(data.folders)}, outside its volumes"
+            remedy = "give that data a volume, as `stackd status` shows, and set `x-stackd.backup`"
+            yield NodeCost(data.node_id, LossCostView(kind="data", subject=service.name, effect=effect, remedy=remedy))
+
+
+def _volume_costs(view: View) -> Iterator[NodeCost]:
     for copy in view.volumes.values():
         if not copy.since or copy.removing or copy.node_id not in view.nodes or is_disposable(view, copy):
             continue

@@ -15,7 +15,7 @@ from stackd.api.views import ACT, KNOW, ProblemView, ServiceResultView, describe
 from stackd.base.ids import SpecDigest
 from stackd.base.remedies import Remedy, RemedyKind
 from stackd.engine.outcome.service_outcomes import outcome_of
-from stackd.engine.outcome.staying_services import has_opened_data
+from stackd.engine.outcome.staying_services import has_data_in_container, has_opened_volumes
 from stackd.engine.outcome.write_checks import explain_verdict
 from stackd.engine.slots.readiness import is_running_and_healthy
 from stackd.engine.slots.slots import is_live
@@ -86,7 +86,7 @@ def remains_of(view: View, stack: str, *, described: str = "") -> RemainsView | 
         services=tuple(holdover.service.name for holdover in holdovers),
         message="; ".join(notes),
         rollback=f"stackd rollback {stack}" if can_return else "",
-        has_newer_data=any(has_opened_data(view, *holdover) for holdover in holdovers if holdover.old is not None),
+        has_newer_data=any(has_opened_volumes(view, *holdover) for holdover in holdovers if holdover.old is not None),
         advice=advice,
     )
 
@@ -120,17 +120,21 @@ def _describe_holdovers(
     view: View, failed: Release, holdovers: Sequence[_Holdover], results: Sequence[ServiceResultView]
 ) -> Iterator[str]:
     """Name the services that have the failed release, in all replicas or in some."""
-    with_data = [holdover.service.name for holdover in holdovers if has_opened_data(view, *holdover)]
+    with_data = [holdover.service.name for holdover in holdovers if has_opened_volumes(view, *holdover)]
+    in_containers = [holdover.service.name for holdover in holdovers if has_data_in_container(view, *holdover)]
     elsewhere = {result.service for result in results if result.runs != "new" or result.is_changing}
-    others = [holdover.service.name for holdover in holdovers if holdover.service.name not in {*with_data, *elsewhere}]
+    named = {*with_data, *in_containers}
+    others = [holdover.service.name for holdover in holdovers if holdover.service.name not in {*named, *elsewhere}]
     if others:
         yield f"still on release {failed.number}: {', '.join(others)}"
     if with_data:
         yield f"still on release {failed.number}, which may have changed their volumes: {', '.join(with_data)}"
+    if in_containers:
+        yield f"still on release {failed.number}, because their new containers have data: {', '.join(in_containers)}"
     for service, _ in holdovers:
         if service.write_check is not None and service.write_check.verdict is not None:
             yield explain_verdict(service, service.write_check.verdict)
-    unnamed = [result for result in results if result.service not in {*with_data, *others}]
+    unnamed = [result for result in results if result.service not in {*named, *others}]
     yield from describe_versions(unnamed, ["new"])
     yield from describe_versions(results, ["both"])
 
