@@ -237,7 +237,7 @@ class LayerKeeper:
             self._report()
 
     def _report(self) -> None:
-        report = to_report(record.report for record in self.records.all())
+        report = to_report(replace(record.report, task_id=record.task) for record in self.records.all())
         if report != self._published:
             self._published = report
             self._publish(report)

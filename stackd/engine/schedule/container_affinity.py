@@ -61,18 +61,18 @@ class ContainerAffinities:
             return None
         view = self._view
         data = describe_folders(data_in(container, self._service))
-        is_member = container.node_id in view.nodes
-        node = node_argument(view, container.node_id) if is_member else container.node_id
+        way_out = self._way_out(container)
+        if container.node_id not in view.nodes:
+            message = f"the container with {data} is on a node that was removed from the cluster; {way_out}"
+            return PlacementFailure(VOLUME_ELSEWHERE, message, lacks_room=False)
+        node = node_argument(view, container.node_id)
         where = f"the container with {data} is on {node}"
         if failure is _STILL_STOPPING:
             return replace(failure, message=f"{where}, where {failure.message}")
-        way_out = self._way_out(container)
-        away = why_unavailable(view, container.node_id)
-        if not away:
-            return replace(failure, message=f"{where}: {failure.message}; {way_out}")
-        if is_member:
-            way_out = f"bring {node} back, or {way_out}"
-        return PlacementFailure(VOLUME_ELSEWHERE, f"{where}, which {away}; {way_out}", lacks_room=False)
+        if away := why_unavailable(view, container.node_id):
+            message = f"{where}, which {away}; bring {node} back, or {way_out}"
+            return PlacementFailure(VOLUME_ELSEWHERE, message, lacks_room=False)
+        return replace(failure, message=f"{where}: {failure.message}; {way_out}")
 
     def _way_out(self, container: ReplicaContainer) -> str:
         user = self._view.tasks.get(container.task_id)

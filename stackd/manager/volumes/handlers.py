@@ -22,6 +22,7 @@ from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
 from stackd.engine.admit.policy.effects import check_volume_change
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
+from stackd.manager.auth.scope_check import outside_limit
 from stackd.manager.core.lookup import find_node
 from stackd.manager.volumes.copy_lookup import only_copy
 
@@ -46,7 +47,13 @@ class VolumeHandlers:
         to = find_node(self._view(), request.to).id if request.to else NodeId("")
         if to:  # the services would run on other data, or on another node
             check_volume_change(self._view(), caller.principal, caller.role, request.name, "switch the copy of")
-        node = self._node_of(request) if request.node else NodeId("")
+        service = service_to_release(self._view(), request.name)
+        if service is None:
+            node = self._copy(request.name, request.node).node_id if request.node else NodeId("")
+        else:
+            if caller.limit is not None and not caller.limit.covers(service.stack):  # the scope has taken it for a volume
+                raise outside_limit(caller.principal.name, caller.limit, f'access the service "{service.name}"')
+            node = find_node(self._view(), request.node).id if request.node else NodeId("")
         await self._command(ReleaseVolume(name=request.name, principal=caller.principal, to=to, node=node))
         return Empty()
 
@@ -55,11 +62,6 @@ class VolumeHandlers:
         copy = self._copy(request.name, request.node)
         await self._command(RemoveVolume(name=copy.name, node=copy.node_id, principal=caller.principal))
         return Empty()
-
-    def _node_of(self, request: ReleaseVolumeRequest) -> NodeId:
-        if service_to_release(self._view(), request.name) is not None:
-            return find_node(self._view(), request.node).id
-        return self._copy(request.name, request.node).node_id
 
     def _copy(self, name: str, node: str) -> Volume:
         """Return a volume's copy on a node. The node is looked up in the volume's records, because it may have left."""

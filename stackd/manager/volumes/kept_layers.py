@@ -1,4 +1,7 @@
-"""Tells nodes when an ended container's files need no longer be kept. Nodes apply the limits of age and space themselves."""
+"""Tells nodes when an ended container's files need no longer be kept. Nodes apply the limits of age and space themselves.
+
+A container that a replica may start again stays in any case (`Assignments.held_containers`), and only its warning ends.
+"""
 
 from __future__ import annotations
 

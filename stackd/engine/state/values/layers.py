@@ -7,6 +7,7 @@ from typing import Annotated
 
 from msgspec.structs import replace
 
+from stackd.base.ids import TaskId
 from stackd.base.levels import since
 from stackd.base.records import Record
 from stackd.base.time import DAY, Duration, Instant
@@ -53,6 +54,8 @@ class LayerReport(Record):
     ready_at: Instant
     ended_at: Instant = Instant(0)
     folders: tuple[DataFolder, ...] = ()
+    task_id: Annotated[TaskId, since(14)] = TaskId("")
+    """The last task that has had the container."""
 
     @property
     def served_ns(self) -> int:

@@ -64,12 +64,8 @@ def mount_for(folder: DataFolder, spec: TaskSpec, earlier_targets: Container[str
 
 def containers_with_data(view: View, service: Service) -> list[ContainerData]:
     """Return the containers whose databases or uploads the replicas of a service use now, or will when they start again."""
-    if view.supports(ReplicaContainers.needs_level):
-        keys = {record.slot_key for record in view.containers_of_service(service.id)}
-    else:
-        keys = {slot_key(task) for task in view.each_task_of_service(service.id) if view.status_of(task.id).outside_data}
     found: list[ContainerData] = []
-    for number, node_id in sorted(keys):
+    for number, node_id in replicas_with_containers(view, service):
         if node_id and not _is_meant_for(view, service, node_id):
             continue
         for container in containers_of(view, service, (number, node_id)):
@@ -77,6 +73,13 @@ def containers_with_data(view: View, service: Service) -> list[ContainerData]:
             if folders and not container.is_earlier:
                 found.append(ContainerData(container.task_id, number, container.node_id, container.spec, folders))
     return found
+
+
+def replicas_with_containers(view: View, service: Service) -> list[SlotKey]:
+    """Return the slots of a service for which `containers_of` may find any."""
+    if view.supports(ReplicaContainers.needs_level):
+        return sorted(record.slot_key for record in view.containers_of_service(service.id))
+    return sorted({slot_key(task) for task in view.each_task_of_service(service.id) if view.status_of(task.id).outside_data})
 
 
 def _is_meant_for(view: View, service: Service, node_id: NodeId) -> bool:

@@ -1,6 +1,6 @@
 """Warnings about files that services keep outside their volumes, with the steps that rescue them. Read-only.
 
-They are guesses, so they are never notified, and they name only folders.
+They are guesses, so they are never notified.
 """
 
 from __future__ import annotations
@@ -12,35 +12,86 @@ from typing import NamedTuple
 
 from stackd.api.views import KNOW, ProblemView, WarningView, rfc3339
 from stackd.api.views.problems import OUTSIDE_VOLUMES
+from stackd.base.ids import NodeId
 from stackd.base.time import DAY, after
-from stackd.engine.slots.slots import is_live
+from stackd.engine.state.model import Service
+from stackd.engine.state.model.containers import ReplicaContainer
 from stackd.engine.state.values.layers import KEEP_TIME, DataFolder, LayerReport, is_in_any
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.layers import mounted_paths, wanted_folders
-from stackd.engine.state.volumes.outside_data import NEW_FOLDER
-from stackd.manager.views.hazards.data_choices import ways_to_keep
+from stackd.engine.state.volumes.layers import is_single, mounted_paths, wanted_folders
+from stackd.engine.state.volumes.outside_data import NEW_FOLDER, containers_of, data_in, replicas_with_containers
+from stackd.manager.core.lookup import node_name
+from stackd.manager.views.hazards.data_choices import describe_data, ways_to_keep
+from stackd.spec.stack import ServiceMode, WhenLost
 
 MAX_NAMES_SHOWN = 10
 
 
 class _Copy(NamedTuple):
-    """A folder as one container has it."""
+    """A folder as one container has it. `container` is set if a replica uses that container, or will start it again."""
 
     layer: LayerReport
     folder: DataFolder
+    container: ReplicaContainer | None
+
+    @property
+    def is_left_behind(self) -> bool:
+        return bool(self.layer.ended_at) and self.container is None
 
 
 def layer_problems(view: View) -> Iterator[ProblemView]:
-    """Yield one warning for each folder of a service, however many containers have it."""
-    found: defaultdict[tuple[str, str], list[_Copy]] = defaultdict(list)
+    """Yield a warning for each folder of a service, however many containers have it, and one more if it also has data there."""
+    protected: defaultdict[tuple[str, str], list[_Copy]] = defaultdict(list)
+    others: defaultdict[tuple[str, str], list[_Copy]] = defaultdict(list)
+    for copy in _find_copies(view):
+        found = protected if _is_protected(view, copy) else others
+        found[copy.layer.service, copy.folder.path].append(copy)
+    for key in sorted({*protected, *others}):
+        service = view.service_named(key[0])
+        if service is not None and key in protected:
+            yield _data_problem(view, service, protected[key])
+        left = sorted(_not_rescued(others[key]), key=lambda copy: copy.layer.ready_at)
+        if key in protected:
+            left = [copy for copy in left if copy.is_left_behind]
+        if left:
+            yield _files_problem(view, left, has_other_data=key in protected)
+
+
+def _find_copies(view: View) -> Iterator[_Copy]:
     for status in view.node_statuses.values():
         for layer in status.description.layers:
-            for folder in wanted_folders(view, layer):
-                found[layer.service, folder.path].append(_Copy(layer, folder))
-    for (service, path), copies in sorted(found.items()):
-        if left := _not_rescued(copies):
-            is_mounted = is_in_any(path, mounted_paths(view, service))
-            yield _problem(view, sorted(left, key=lambda copy: copy.layer.ready_at), is_mounted=is_mounted)
+            container = _current_container(view, status.id, layer)
+            # A container may stay much longer for a rollback, which is no reason to go on warning.
+            if container is None and layer.ended_at and _is_held_too_long(view, status.id, layer):
+                continue
+            yield from (_Copy(layer, folder, container) for folder in wanted_folders(view, layer))
+
+
+def _is_held_too_long(view: View, node_id: NodeId, layer: LayerReport) -> bool:
+    held = (container.task_id for record in view.containers_on(node_id) for container in record.containers)
+    return layer.task_id in held and view.has_passed(after(layer.ended_at, KEEP_TIME))
+
+
+def _current_container(view: View, node_id: NodeId, layer: LayerReport) -> ReplicaContainer | None:
+    service = view.service_named(layer.service)
+    if service is None:
+        return None
+    for key in replicas_with_containers(view, service):
+        for container in containers_of(view, service, key):
+            if container.is_earlier or container.node_id != node_id:
+                continue
+            # A node of 2.0 names no task.
+            if layer.task_id == container.task_id or not (layer.task_id or layer.ended_at):
+                return container
+    return None
+
+
+def _is_protected(view: View, copy: _Copy) -> bool:
+    """Return True for a database or uploads that no step gives up unasked."""
+    service = view.service_named(copy.layer.service)
+    if service is None or copy.container is None:
+        return False
+    return any(folder.path == copy.folder.path for folder in data_in(copy.container, service))
 
 
 def layer_warnings(view: View, stacks: Collection[str]) -> Iterator[WarningView]:
@@ -53,32 +104,53 @@ def layer_warnings(view: View, stacks: Collection[str]) -> Iterator[WarningView]
 def _not_rescued(copies: Sequence[_Copy]) -> list[_Copy]:
     """Leave out what a user has copied. Databases can't be merged, so the choice of one settles all that have ended."""
     if any(copy.folder.is_copied and copy.folder.has_database for copy in copies):
-        return [copy for copy in copies if not copy.layer.ended_at]
+        return [copy for copy in copies if not copy.is_left_behind]
     return [copy for copy in copies if not copy.folder.is_copied]
 
 
-def _problem(view: View, copies: Sequence[_Copy], *, is_mounted: bool) -> ProblemView:
-    layer, folder = copies[0]
+def _data_problem(view: View, service: Service, copies: Sequence[_Copy]) -> ProblemView:
+    containers = [copy.container for copy in copies if copy.container is not None]
+    folder = next(folder for folder in data_in(containers[0], service) if folder.path == copies[0].folder.path)
+    nodes = " or ".join(sorted({node_name(view, container.node_id) for container in containers})[:MAX_NAMES_SHOWN])
+    if service.settings.when_lost is WhenLost.EMPTY:
+        without_node = f"it is left behind if {nodes} is drained or lost"
+    elif is_single(view, service) or service.settings.mode is ServiceMode.GLOBAL:
+        without_node = f"the service waits if {nodes} is drained or lost"
+    else:
+        without_node = f"a replica waits if {nodes} is drained, and starts without its part if that node is lost"
+    return _problem(
+        copies[0].layer,
+        what=f"{service.name} keeps {describe_data(folder)}, outside its volumes",
+        why=f"that data survives a restart, but has no backup; a release that would drop it asks first, and {without_node}",
+        hint="; or ".join(ways_to_keep(service, folder, service.settings.disposable_paths)),
+    )
+
+
+def _files_problem(view: View, copies: Sequence[_Copy], *, has_other_data: bool) -> ProblemView:
+    """Describe files that the next task may lack. With `has_other_data`, a volume would get the present container's."""
+    layer, folder, _ = copies[0]
     content = "a database" if any(copy.folder.has_database for copy in copies) else "files"
-    ends = [copy.layer.ended_at for copy in copies if copy.layer.ended_at]
-    is_passed_on = not ends and _is_passed_on(view, layer.service, folder.path)
-    if ends:
+    kept = f"keeps the old container for at least {KEEP_TIME // DAY} days"
+    what = f"{layer.service} keeps {content} in {folder.path}, outside its volumes"
+    if ends := [copy.layer.ended_at for copy in copies if copy.is_left_behind]:
         what = f"{layer.service} has left {content} behind in {folder.path}, outside its volumes"
-        why = f"new tasks lack that data, and the ended container is kept until {rfc3339(after(min(ends), KEEP_TIME))}"
-    elif is_passed_on:
-        what = f"{layer.service} keeps {content} in {folder.path}, outside its volumes"
-        why = "that data survives a restart, but has no backup, stays behind on its node, and makes a new image wait"
+        until = rfc3339(after(min(ends), KEEP_TIME))
+        why = f"new tasks lack that data, and the ended container is kept at least until {until}"
+    elif all(copy.container is not None for copy in copies):
+        why = f"that data survives a restart, but a release or a move to another node starts without it, and {kept}"
     else:
-        what = f"{layer.service} keeps {content} in {folder.path}, outside its volumes"
-        why = f"a release or restart starts without that data, and keeps the old container for {KEEP_TIME // DAY} days"
-    service = view.service_named(layer.service)
-    if service is None:
-        downloads = [f"stackd cp {_source(copy)} {copy.layer.name}" for copy in copies[:MAX_NAMES_SHOWN]]
-        hint = f"the service is gone; to download the data, an admin runs `{' && '.join(downloads)}`"
-    elif is_passed_on:
-        hint = "; or ".join(ways_to_keep(service, folder, service.settings.disposable_paths))
+        why = f"a release or restart starts without that data, and {kept}"
+    downloads = " && ".join(f"stackd cp {_source(copy)} {copy.layer.name}" for copy in copies[:MAX_NAMES_SHOWN])
+    if view.service_named(layer.service) is None:
+        hint = f"the service is gone; to download the data, an admin runs `{downloads}`"
+    elif has_other_data:
+        hint = f"the service has other data there now; to download what was left, an admin runs `{downloads}`"
     else:
-        hint = _rescue_steps(copies, is_mounted=is_mounted)
+        hint = _rescue_steps(copies, is_mounted=is_in_any(folder.path, mounted_paths(view, layer.service)))
+    return _problem(layer, what=what, why=why, hint=hint)
+
+
+def _problem(layer: LayerReport, *, what: str, why: str, hint: str) -> ProblemView:
     return ProblemView(
         level=KNOW,
         kind=OUTSIDE_VOLUMES,
@@ -90,13 +162,6 @@ def _problem(view: View, copies: Sequence[_Copy], *, is_mounted: bool) -> Proble
         next=hint,
         expected=True,
     )
-
-
-def _is_passed_on(view: View, service_name: str, path: str) -> bool:
-    """Return True if nodes copy a folder of a service into its next task."""
-    service = view.service_named(service_name)
-    tasks = () if service is None else view.each_task_of_service(service.id)
-    return any(folder.path == path for task in tasks if is_live(task) for folder in view.status_of(task.id).outside_data)
 
 
 def _rescue_steps(copies: Sequence[_Copy], *, is_mounted: bool) -> str:

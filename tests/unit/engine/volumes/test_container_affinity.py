@@ -67,7 +67,7 @@ def test_hint_releases_a_waiting_replica_for_good(is_removed):
     home = cluster.lose_home()
     if is_removed:
         cluster.remove_node(number_of(home))
-        assert "which was removed from the cluster; start without" in pending_reason(cluster)[1]
+        assert "that was removed from the cluster; start without" in pending_reason(cluster)[1]
     assert abandon(cluster, hinted_name(cluster)).changed
     cluster.recover(number_of(home))
     cluster.wait()

@@ -9,15 +9,19 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.errors import SpecErrors
+from stackd.base.time import DAY
 from stackd.engine.admit.inputs import RemoveStack, SetStopped, StartOneOff
+from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.layers import DataFolder, LayerReport
 from stackd.engine.state.volumes.layers import layer_owner, rescuable_folders
 from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.volumes.layer_files import layer_problems
-from stackd.spec.stack import Mount, MountType, ServiceMode, TaskSpec
+from stackd.spec.stack import Mount, MountType, ServiceMode, ServiceSettings, TaskSpec, WhenLost
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.extension_keys import merged
+from tests.unit.engine.volumes.containers_support import DATABASE, ContainerCluster, of_a_file
+from tests.unit.engine.volumes.volumes_support import number_of
 
 
 def a_cluster(**options: Any) -> ToyCluster:
@@ -105,3 +109,59 @@ def test_service_starts_on_the_node_where_a_command_has_filled_its_new_volume() 
 def test_disposable_path_must_be_absolute() -> None:
     with pytest.raises(SpecErrors, match="no absolute path"):
         merged(b"services: {web: {image: app, x-stackd: {volumes: {disposable: [uploads]}}}}")
+
+
+def report_layers(cluster: ContainerCluster, *tasks: Task, folder: DataFolder = DATABASE) -> None:
+    """Report the containers of tasks that are all on one node."""
+    layers = []
+    for task in tasks:
+        ended_at = 0 if task in cluster.running() else cluster.now
+        layers.append(replace(a_layer(cluster, f"layer-{task.id}", ended_at), task_id=task.id, folders=(folder,)))
+    cluster.describe_node(number_of(tasks[0].node_id), layers=tuple(layers))
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+@pytest.mark.parametrize(
+    ("wanted", "effect"),
+    [
+        (of_a_file(), "the service waits if host1 is drained or lost"),
+        (of_a_file(when_lost=WhenLost.EMPTY), "it is left behind if host1 is drained or lost"),
+        (of_a_file(2), "a replica waits if host1 is drained, and starts without its part if that node is lost"),
+    ],
+)
+def test_warning_about_data_says_beforehand_what_happens_without_its_node(
+    wanted: ServiceSettings, effect: str, *, is_stopped: bool
+) -> None:
+    cluster = ContainerCluster(wanted, nodes=1)
+    task = cluster.running()[0]
+    cluster.write("order", DATABASE, task=task)
+    cluster.set_stopped(stopped=is_stopped)
+    report_layers(cluster, task)
+    (problem,) = layer_problems(cluster.view)
+    assert problem.what == "shop_web keeps a database in /data/shop.db, outside its volumes"
+    assert problem.why.endswith(effect)
+
+
+@pytest.mark.parametrize("has_restart", [False, True])
+def test_warning_about_other_files_says_whether_a_restart_keeps_them(*, has_restart: bool) -> None:
+    cluster = ContainerCluster(of_a_file(has_compose_restart=has_restart))
+    cluster.write("note")
+    report_layers(cluster, cluster.task, folder=DataFolder(path="/data"))
+    (problem,) = layer_problems(cluster.view)
+    assert ("survives a restart" in problem.why) is has_restart
+
+
+def test_data_that_a_rollback_has_left_is_offered_for_a_week() -> None:
+    cluster = ContainerCluster(nodes=1)
+    cluster.write("order", DATABASE)
+    cluster.release(a_spec("v2"))
+    left = cluster.task
+    cluster.write("later", DATABASE)
+    cluster.release(a_spec(), back_from="v2")
+    report_layers(cluster, left, cluster.task)
+    _, problem = layer_problems(cluster.view)
+    assert "has left a database behind" in problem.what
+    assert f"`stackd cp layer-{left.id}:/data/. layer-{left.id}`" in problem.next
+    cluster.round(8 * DAY)
+    cluster.join(2)
+    assert len(list(layer_problems(cluster.view))) == 1
