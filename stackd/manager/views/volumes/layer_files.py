@@ -19,9 +19,15 @@ from stackd.engine.state.model.containers import ReplicaContainer
 from stackd.engine.state.values.layers import KEEP_TIME, DataFolder, LayerReport, is_in_any
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.layers import is_single, mounted_paths, wanted_folders
-from stackd.engine.state.volumes.outside_data import NEW_FOLDER, containers_of, data_in, replicas_with_containers
+from stackd.engine.state.volumes.outside_data import (
+    NEW_FOLDER,
+    containers_of,
+    data_in,
+    describe_folders,
+    replicas_with_containers,
+)
 from stackd.manager.core.lookup import node_name
-from stackd.manager.views.hazards.data_choices import describe_data, ways_to_keep
+from stackd.manager.views.hazards.data_choices import ways_to_keep
 from stackd.spec.stack import ServiceMode, WhenLost
 
 MAX_NAMES_SHOWN = 10
@@ -120,7 +126,7 @@ def _data_problem(view: View, service: Service, copies: Sequence[_Copy]) -> Prob
         without_node = f"a replica waits if {nodes} is drained, and starts without its part if that node is lost"
     return _problem(
         copies[0].layer,
-        what=f"{service.name} keeps {describe_data(folder)}, outside its volumes",
+        what=f"{service.name} keeps {describe_folders([folder])}, outside its volumes",
         why=f"that data survives a restart, but has no backup; a release that would drop it asks first, and {without_node}",
         hint="; or ".join(ways_to_keep(service, folder, service.settings.disposable_paths)),
     )

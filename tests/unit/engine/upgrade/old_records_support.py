@@ -23,7 +23,7 @@ def age(cluster: ToyCluster, level: int) -> None:
     puts, deletes = [], []
     for name in TABLE_OF.values():
         for row in cluster.view.tables[name].values():
-            if level < FIRST_LEVEL_OF.get(type(row), 1):
+            if level < FIRST_LEVEL_OF.get(type(row), row.needs_level):
                 deletes.append((name, row.key))
             elif (old := _old_form(downgrade(_with_flags(row), level), level)) != row:
                 puts.append(old)

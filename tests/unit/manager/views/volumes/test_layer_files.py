@@ -138,7 +138,7 @@ def test_warning_about_data_says_beforehand_what_happens_without_its_node(
     cluster.set_stopped(stopped=is_stopped)
     report_layers(cluster, task)
     (problem,) = layer_problems(cluster.view)
-    assert problem.what == "shop_web keeps a database in /data/shop.db, outside its volumes"
+    assert problem.what == "shop_web keeps the database /data/shop.db, outside its volumes"
     assert problem.why.endswith(effect)
 
 
