@@ -1,4 +1,4 @@
-"""Compare this checkout with an earlier commit: `make bench NAME=against ARGS='2133f70 cluster --ours-only'`.
+"""Compare this checkout with an earlier commit: `make bench NAME=against ARGS='1f6b34c cluster --ours-only'`.
 
 Each runs its own copy of the benchmark, with the same interpreter and libraries. They take turns at going first, so that a
 change in the machine's speed affects both. A figure is this checkout's median over the commit's.

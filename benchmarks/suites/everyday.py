@@ -20,12 +20,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from benchmarks.peers.bare_docker import BareDocker
 from benchmarks.peers.kubernetes import DAEMONS, kubernetes_on
 from benchmarks.peers.nomad import nomad_on
-from benchmarks.suites.against import PROJECT, compile_sources, export, has_ready_key
+from benchmarks.suites.against import PROJECT, compile_sources, export
 from benchmarks.support.example_application import ExampleApplication
 from benchmarks.support.figures import figure, ratio
 from benchmarks.support.samples import Samples
@@ -98,19 +98,11 @@ USUAL_EXTRA_SECONDS = 0.5
 _versions = map(str, itertools.count(1))
 
 
-class Stackd(NamedTuple):
-    """A version of stackd: the `defaults` line that it needs, if any, and its source tree unless it is this checkout."""
-
-    defaults: str = ""
-    tree: Path | None = None
-
-
 class Shop:
     """The stack file of the releases, for stackd or Compose. `keys` are those that its service has in every release."""
 
-    def __init__(self, home: Path, defaults: str, keys: dict[str, Any]) -> None:
+    def __init__(self, home: Path, keys: dict[str, Any]) -> None:
         self.file = home / "shop.yaml"
-        self._defaults = defaults
         self._keys = keys
 
     def write(self, keys: dict[str, Any], version: str = "") -> str:
@@ -118,43 +110,37 @@ class Shop:
         version = version or next(_versions)
         web = {"image": IMAGE, "environment": [f"RELEASE={version}"], **self._keys, **keys}
         stack = {"name": "shop", "services": {"web": web}, "volumes": {"data": {}}}
-        if self._defaults:
-            stack["x-stackd"] = {"defaults": self._defaults}
         self.file.write_text(json.dumps(stack))
         return version
 
 
-def measure_stackd(samples: Samples, network: Network, home: Path, *, on_docker: bool, stackd: Stackd) -> None:
+def measure_stackd(samples: Samples, network: Network, home: Path, *, on_docker: bool, tree: Path | None = None) -> None:
+    """Measure this checkout, or the version of stackd in `tree`."""
     with (
         _engine(network.hosts[0]) if on_docker else contextlib.nullcontext() as engine,
         cluster_of(1, engines=[engine], network=network, home=home, started=False) as cluster,
     ):
         node = cluster[0]
-        if stackd.tree is not None:
-            node.program = ("env", f"PYTHONPATH={stackd.tree}", *node.program)
+        if tree is not None:
+            node.program = ("env", f"PYTHONPATH={tree}", *node.program)
         cluster.start()
         cluster.form(1)
         if engine is None:
             node.load_image(_image())
         if not REPLICA_PARTS.isdisjoint(samples.parts):
-            _measure_replicas(samples, node, Shop(home, stackd.defaults, {"ports": [f"{PORT}:8000"]}))
+            _measure_replicas(samples, node, Shop(home, {"ports": [f"{PORT}:8000"]}))
         _stackd(node, "node", "update", "--entry", "on", "self")
         site = Site(node.host_of, 80)
-        extension: dict[str, Any] = {"route": {"host": SITE, "port": 8000, "tls": "off"}}
-        knows_ready = has_ready_key(stackd.tree or PROJECT)
-        if knows_ready:
-            extension["ready"] = "/"
-        shop = Shop(home, stackd.defaults, {"x-stackd": extension})
+        extension = {"route": {"host": SITE, "port": 8000, "tls": "off"}, "ready": "/"}
+        shop = Shop(home, {"x-stackd": extension})
         apply = partial(_stackd, node, "apply", "-f", shop.file, "--yes")
         _measure_usual(samples, site, shop, apply)
         if "rollback" in samples.parts:
             roll_back = partial(_stackd, node, "rollback", "shop", "--yes")
             _measure_rollback(samples, site, shop, apply, partial(apply, code=FAILED_EXIT_CODE), roll_back)
-        if "application" in samples.parts and knows_ready:
+        if "application" in samples.parts:
             _remove_stack(node)
             application = ExampleApplication(home, node.load_image)
-            if stackd.defaults:
-                application.edit("x-app: ", f'x-stackd: {{defaults: "{stackd.defaults}"}}\nx-app: ')
             application.measure(samples, site, partial(_stackd, node, "apply", "-f", application.folder, "--yes"))
 
 
@@ -241,7 +227,7 @@ def measure_compose(samples: Samples, network: Network, home: Path) -> None:
             subprocess.run(command, env=os.environ | {"DOCKER_HOST": engine.url}, check=True, timeout=TIMEOUT_SECONDS)
 
         site = Site(host, PORT)
-        shop = Shop(home, Stackd().defaults, {"ports": [f"{PORT}:8000"]})
+        shop = Shop(home, {"ports": [f"{PORT}:8000"]})
         up = partial(compose, shop.file, "up", "--wait")
         _measure_usual(samples, site, shop, up)
         if "rollback" in samples.parts:
@@ -401,8 +387,8 @@ def _remove_stack(node: ClusterNode) -> None:
 Measure = Callable[[Samples, Network, Path], None]
 
 SYSTEMS: dict[str, tuple[Measure, tuple[str, ...]]] = {
-    "stackd-builtin": (partial(measure_stackd, on_docker=False, stackd=Stackd()), ("haproxy",)),
-    "stackd-docker": (partial(measure_stackd, on_docker=True, stackd=Stackd()), ("haproxy", "dockerd")),
+    "stackd-builtin": (partial(measure_stackd, on_docker=False), ("haproxy",)),
+    "stackd-docker": (partial(measure_stackd, on_docker=True), ("haproxy", "dockerd")),
     "kubernetes": (measure_kubernetes, (*DAEMONS, "kubectl", "containerd", "openssl", "/usr/lib/cni/bridge")),
     "compose": (measure_compose, ("docker-compose", "dockerd")),
     "bare-docker": (measure_bare_docker, ("dockerd",)),
@@ -464,10 +450,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--timer-rounds", type=int, default=1, help="the same for Swarm and Nomad (default: %(default)s)")
     parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=list(SYSTEMS))
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
-    parser.add_argument("--base", metavar="COMMIT", help="also measure this commit's stackd (the application needs 1.4)")
-    parser.add_argument(
-        "--base-defaults", default="1.3", help="its `defaults` line, which commits before 2.0 need (default: %(default)s)"
-    )
+    parser.add_argument("--base", metavar="COMMIT", help="also measure this commit's stackd (2.0 or later)")
     options = parser.parse_args(arguments)
     if missing := {program for name in options.systems for program in SYSTEMS[name][1] if not shutil.which(program, path=PATH)}:
         parser.error(f"not installed: {', '.join(sorted(missing))}")
@@ -477,7 +460,6 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
 def main(arguments: Sequence[str] = ()) -> int:
     options = _parse(arguments)
     with tempfile.TemporaryDirectory(prefix="stackd-bench-") as directory:
-        base = Stackd(options.base_defaults, Path(directory))
         compile_sources(PROJECT)
         if options.base:
             export(options.base, Path(directory))
@@ -485,7 +467,7 @@ def main(arguments: Sequence[str] = ()) -> int:
         for name in options.systems:
             measures[name] = SYSTEMS[name][0]
             if options.base and name.startswith("stackd"):
-                measures[_base_of(name)] = partial(measure_stackd, on_docker=name == "stackd-docker", stackd=base)
+                measures[_base_of(name)] = partial(measure_stackd, on_docker=name == "stackd-docker", tree=Path(directory))
         return _run_all(measures, options)
 
 
