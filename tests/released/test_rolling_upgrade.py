@@ -57,12 +57,12 @@ class Stacks:
         return {f"{stack}.yaml": json.dumps({"services": services, **line})}
 
     def shop(self, version):
-        """Return a stack without the `defaults` line, in which only `web` depends on the version."""
+        """Return a stack in which only `web` depends on the version."""
         check = {"test": ["CMD", "true"], "interval": "2s"}
         web = self.service("shop_web", version, SERVE, ports=["8080:8000"], tmpfs=["/mnt"], healthcheck=check)
         web["deploy"] |= {"replicas": 2, "placement": {"constraints": ["node.hostname != node1"]}}
         web["x-stackd"] = {"route": {"host": "shop.test", "port": 8000, "tls": "off"}}
-        db = self.service("shop_db", 1, volumes=["data:/mnt"], healthcheck=check)
+        db = self.service("shop_db", 1, volumes=["data:/mnt"], healthcheck=check, restart="always")
         migrate = self.service("shop_migrate", 1, "echo run >> /mnt/runs", volumes=["log:/mnt"])
         migrate["deploy"] = {"mode": "replicated-job"}
         stack = {"services": {"web": web, "db": db, "migrate": migrate}, "volumes": {"data": {}, "log": {}}}
@@ -70,7 +70,7 @@ class Stacks:
 
 
 class Site:
-    """A cluster with two git sources. `ops` skips a stack with an error, and `strict` has no settings."""
+    """A cluster with two git sources. `ops` skips a stack with an error, and `strict` refuses the whole commit."""
 
     def __init__(self, mixed, home):
         self._cluster = mixed.cluster
@@ -87,7 +87,7 @@ class Site:
         for stack in ("held", "broken", "gated", "skipped"):
             files |= self.stacks.simple(stack, 1)
         self.ops.commit(files)
-        self.strict.commit(self.stacks.simple("refused", 1))
+        self.strict.commit({".stackd.yaml": "on_error: stop", **self.stacks.simple("refused", 1)})
         for repository in (self.ops, self.strict):
             # Only the test and a new leader poll, so that nothing depends on when a timer fires.
             run(self._node, "source", "add", repository.path.name, "--git", repository.path, "--interval", "1h", "--detach")
@@ -103,8 +103,8 @@ class Site:
         run(self._node, "rollback", "held", "--yes")
         self.ops.commit({".stackd.yaml": "{on_error: skip-stack, stacks: {gated: {approval: manual}}}"})
         self.poll()
-        self.ops.commit(self.stacks.simple("gated", 2) | self.stacks.simple("skipped", 2, defaults="1.6"))
-        self.strict.commit(self.stacks.simple("refused", 2, defaults="1.6"))
+        self.ops.commit(self.stacks.simple("gated", 2) | self.stacks.simple("skipped", 2, imgae=IMAGE))
+        self.strict.commit(self.stacks.simple("refused", 2, imgae=IMAGE))
         self.poll()
 
     def poll(self):
@@ -208,7 +208,7 @@ def test_three_managers_roll_under_traffic_and_replace_only_what_a_commit_change
             mixed.restart(two, STACKD)
             site.assert_unchanged(running)
 
-            # A new leader beside an old manager. It deploys a stack with the line, which both versions read alike.
+            # A new leader beside an old manager.
             mixed.lead_with(STACKD, one)
             site.assert_unchanged(running)
             site.ops.commit(site.stacks.simple("blog", 2, defaults="1.3"))
@@ -221,16 +221,16 @@ def test_three_managers_roll_under_traffic_and_replace_only_what_a_commit_change
             site.assert_unchanged(running)
             assert mixed.level() == OLDEST_LEVEL
 
-            # A stack without the line waits, because an old leader could still return and read it the old way.
+            # No commit waits for the last manager.
             mixed.lead_with(STACKD, two)
             site.ops.commit(site.stacks.shop(2))
-            site.assert_unchanged(running)
+            site.poll()
+            running = site.assert_replaced(running, "shop_web 1", "shop_web 2")
             assert mixed.level() == OLDEST_LEVEL
 
-            # The last manager. Nobody asks for a poll until the commit has been deployed.
             mixed.restart(three, STACKD)
-            running = site.assert_replaced(running, "shop_web 1", "shop_web 2")
-            assert mixed.level() == FEATURE_LEVEL
+            cluster.eventually(lambda: mixed.level() == FEATURE_LEVEL, "the feature level has been raised")
+            site.assert_unchanged(running)
             assert site.resolve_from(database) == "shop"
 
             # The next commits change other stacks than those that were held, refused or waiting.

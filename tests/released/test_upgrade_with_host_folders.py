@@ -48,7 +48,7 @@ def test_upgrade_keeps_tasks_with_their_host_folders_and_anonymous_volumes(relea
             node.start()
             cluster.until_ready(1)
         cluster.eventually(lambda: manager.cli("volume", "ls").out.count("current") == 3, "all data is recorded")
-        run(manager, "apply", "-f", file)  # the file gains the new defaults, which alone replace no task
+        run(manager, "apply", "-f", file)  # the file gains the new notes, which alone replace no task
         assert tasks() == before
         assert [one.code for one in manager.status().problems if one.code.startswith("volume.")] == []
 

@@ -23,6 +23,7 @@ from tests.support.images.archives import docker_archive, entry, layer
 pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(600)]
 
 LINE = 'defaults: "1.3"\n'
+"""It has no effect, but many repositories have it, and it is part of what was approved."""
 
 GATED = ("early", "late", "unapproved")
 """Stacks that are approved under the old leader, under the new one, and never."""
@@ -33,7 +34,6 @@ def a_stack(version):
 
 
 def settings(window):
-    """Return settings with the `defaults` line, without which a new leader deploys nothing while an old manager remains."""
     return LINE + "stacks:\n" + "".join(f"  {stack}: {{approval: manual, {window}}}\n" for stack in GATED)
 
 

@@ -6,14 +6,11 @@ from stackd.base.time import SECOND
 from stackd.spec.stack import ContainerSpec, FailureAction, Healthcheck, TaskSpec, UpdateConfig, UpdateOrder
 from tests.support.builders.engine import ToyCluster, settings
 
-FEATURES = ("specs-level-7",)
-"""What a node of version 1.6 advertises to get early health checks."""
-
 
 def print_snapshots(executor, order, image):
     update = UpdateConfig(order=UpdateOrder(order), monitor_ns=2 * SECOND, failure_action=FailureAction.ROLLBACK)
     cluster = ToyCluster(checked=False)
-    cluster.describe_node(1, executors=(executor,), features=FEATURES)
+    cluster.describe_node(1, executors=(executor,))
     for name in ("v1", image):
         cluster.settle()
         container = ContainerSpec(image=name, healthcheck=Healthcheck(test=("CMD", "true")))

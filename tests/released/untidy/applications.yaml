@@ -5,9 +5,6 @@
 #   url        where visitors go
 #   nodes      the number of servers, if there are several
 #   commits    its history, from commits.yaml. `revert` undoes the commit before it
-#
-# Both copies start on 1.6. With `defaults`, which its `launch` writes too, it behaves as the checkout does. `without-defaults`
-# shows that a plain file fares no worse after the upgrade.
 
 launched:
   compose:
@@ -24,7 +21,7 @@ launched:
     [code, variable, readme, new-service, added-mount, database-tag, crash, revert, late-crash, revert, replicas, public-ports, later-port]
 
 routed:
-  settings: &with-defaults {defaults: "1.3", dialect: compose, build: true}
+  settings: &compose {dialect: compose, build: true}
   compose:
     services:
       web:
@@ -46,7 +43,7 @@ routed:
 
 # As many Compose files do, it has no `depends_on`.
 frontend-and-api:
-  settings: *with-defaults
+  settings: *compose
   compose:
     services:
       web: {build: ., restart: always, environment: {API: api}, volumes: ["uploads:/uploads"], x-stackd: *route}
@@ -57,8 +54,8 @@ frontend-and-api:
   commits:
     [code, api-crash, revert, variable, new-service, crash, revert, major-database-tag, revert, public-image, slow-stop, longer-grace]
 
-without-defaults:
-  settings: {dialect: compose, build: true}
+files-in-the-container:
+  settings: *compose
   compose:
     services:
       web:
