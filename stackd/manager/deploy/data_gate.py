@@ -9,11 +9,11 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from stackd.base.errors import Refused
 from stackd.base.ids import SpecDigest
 from stackd.engine.admit.inputs import (
     ForceUpdate,
     Input,
+    PauseService,
     RepairStacks,
     RestoreStacks,
     RollbackService,
@@ -29,10 +29,16 @@ from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
-from stackd.manager.deploy.planned_steps import affected_tasks, command_steps, content_steps, deployment_steps
+from stackd.manager.deploy.planned_steps import (
+    affected_tasks,
+    command_steps,
+    content_steps,
+    data_question,
+    deployment_steps,
+    retry_step,
+)
 from stackd.manager.dispatcher.fresh_look import FreshLook
-from stackd.manager.views.hazards.dropped_files import FILES_DROPPED, Step, find_dropped_files
-from stackd.spec.hazards import distinct
+from stackd.manager.views.hazards.dropped_files import Step
 
 
 class DataGate:
@@ -52,13 +58,12 @@ class DataGate:
         view = self._writer.view
         await self.look.at((*affected_tasks(view, _steps(view, commands)), *_replaced_unasked(view, commands)))
         view = self._writer.view
-        hazards = distinct(hazard for step in _steps(view, commands) for hazard in find_dropped_files(view, step))
-        if not hazards:
+        question = data_question(view, _steps(view, commands))
+        if question is None:
             return
         for reply in forecast(self._writer.store.fork(), commands, view.now, ahead=False).replies:
             accepted(reply)  # nobody should move data for a command that is refused anyway
-        message = "; ".join(hazard.message for hazard in hazards)
-        raise Refused(FILES_DROPPED, message, hint="; and ".join(hazard.hint for hazard in hazards))
+        raise question
 
 
 def _steps(view: View, commands: Sequence[Input]) -> Iterator[Step]:
@@ -73,6 +78,8 @@ def _steps(view: View, commands: Sequence[Input]) -> Iterator[Step]:
             case ScaleService() if (service := view.service_named(command.name)) is not None:
                 if (row := view.specs.get(service.submitted.spec)) is not None:
                     yield Step(service, row.spec, replace(service.submitted.settings, replicas=command.replicas))
+            case PauseService(resume=True) if (service := view.service_named(command.name)) is not None:
+                yield retry_step(view, service)
             case RepairStacks():
                 yield from deployment_steps(view, command.stacks, ())
             case UpdateFile():

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from msgspec.structs import replace
-
+from stackd.base.errors import Refused
 from stackd.base.ids import BlobDigest
 from stackd.engine.admit.commands.services.content_updates import follows_contents, with_new_contents
 from stackd.engine.admit.commands.services.stack_objects import with_contents
@@ -20,8 +19,9 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.outside_data import is_same_container
 from stackd.manager.deploy.hazard_gate import violations_of
 from stackd.manager.deploy.orphaned_volumes import repository_of
-from stackd.manager.views.hazards.dropped_files import Step, find_dropped_files
+from stackd.manager.views.hazards.dropped_files import FILES_DROPPED, Step, affects_containers, find_dropped_files
 from stackd.spec.builds.recipe import is_built_name, unbuilt_inputs
+from stackd.spec.hazards import distinct
 from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
 
 Contents = Mapping[tuple[ExternalKind, str], BlobDigest]
@@ -35,13 +35,15 @@ def deployment_steps(
     *,
     removed: Collection[str] = (),
     recreated: Collection[str] = (),
+    renewed: Contents | None = None,
 ) -> list[Step]:
     """Return the steps of deploying `stacks`, whose tags are resolved. The cluster may not have their `specs` yet.
 
     The stacks `removed` go in the same change, and the services `recreated` get new containers in any case.
+    `renewed` has the configs and secrets that a cluster file changes along with them.
     """
     unstored = {row.digest: row for row in specs}
-    contents = _renewed_contents(view, stacks)
+    contents = {**_contents_renewed_by(view, stacks), **(renewed or {})}
     dropped = _dropped_services(view, stacks, removed)
     steps: list[Step] = []
     for stack in stacks:
@@ -62,7 +64,7 @@ def deployment_steps(
         steps += _with_shared_networks(view, own)
     deployed = {*removed, *(stack.name for stack in stacks)}
     for name, content in contents.items():
-        owner = next(stack.name for stack in stacks if name in dict(_contents_of(stack)))
+        owner = next((stack.name for stack in stacks if name in dict(_contents_of(stack))), "")
         others = (step for step in content_steps(view, {name: content}) if step.service.stack not in deployed)
         steps += (step._replace(stack=owner) for step in others)
     return steps
@@ -78,6 +80,11 @@ def command_steps(view: View, service: Service, spec: TaskSpec, settings: Servic
     return _with_shared_networks(view, steps)
 
 
+def retry_step(view: View, service: Service) -> Step:
+    """Return the step of going on with a service's update. Its old containers may have got their data since it began."""
+    return Step(service, spec_of(view, service.submitted.spec), service.submitted.settings, is_retry=True)
+
+
 def content_steps(view: View, contents: Contents) -> Iterator[Step]:
     """Yield the steps of the services that follow the new content of configs and secrets."""
     for service in view.services.values():
@@ -89,11 +96,22 @@ def content_steps(view: View, contents: Contents) -> Iterator[Step]:
             yield from command_steps(view, service, spec, service.submitted.settings)
 
 
+def renewed_contents(before: View, after: View) -> Contents:
+    """Return the configs and secrets whose content differs between two states."""
+    renewed = {}
+    for config in after.configs.values():
+        if (old_config := before.configs.get(config.name)) is not None and old_config.digest != config.digest:
+            renewed[ExternalKind.CONFIG, config.name] = config.digest
+    for secret in after.secrets.values():
+        if (old_secret := before.secrets.get(secret.name)) is not None and old_secret.digest != secret.digest:
+            renewed[ExternalKind.SECRET, secret.name] = secret.digest
+    return renewed
+
+
 def affected_tasks(view: View, steps: Iterable[Step]) -> Iterator[Task]:
     """Yield the tasks that the steps may replace, or to which they add a second replica."""
     for step in steps:
-        is_certain = step.successor or step.is_recreated or step.adds_second_replica
-        if is_certain or _changes_spec(view, step):
+        if affects_containers(view, step):
             yield from view.each_task_of_service(step.service.id)
 
 
@@ -102,9 +120,13 @@ def data_violations(view: View, steps: Iterable[Step]) -> list[Violation]:
     return [violation for step in steps for violation in violations_of(step.stack, find_dropped_files(view, step))]
 
 
-def _changes_spec(view: View, step: Step) -> bool:
-    row = view.specs.get(step.service.submitted.spec)
-    return row is not None and replace(row.spec, force=step.spec.force) != step.spec
+def data_question(view: View, steps: Iterable[Step]) -> Refused | None:
+    """Return the questions that a command's steps raise, as one error."""
+    hazards = distinct(hazard for step in steps for hazard in find_dropped_files(view, step))
+    if not hazards:
+        return None
+    message = "; ".join(hazard.message for hazard in hazards)
+    return Refused(FILES_DROPPED, message, hint="; and ".join(hazard.hint for hazard in hazards))
 
 
 def _service_of(view: View, stack: str, key: str) -> Service | None:
@@ -127,7 +149,7 @@ def _contents_of(stack: StackManifest) -> Iterator[tuple[tuple[ExternalKind, str
     yield from (((ExternalKind.SECRET, file.name), file.digest) for file in stack.secrets)
 
 
-def _renewed_contents(view: View, stacks: Iterable[StackManifest]) -> Contents:
+def _contents_renewed_by(view: View, stacks: Iterable[StackManifest]) -> Contents:
     renewed = {}
     for stack in stacks:
         for (kind, name), digest in _contents_of(stack):

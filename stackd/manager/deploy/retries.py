@@ -13,6 +13,7 @@ from stackd.engine.state.sources.previews import is_selected
 from stackd.engine.state.values import Principal
 from stackd.engine.state.view import View
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.planned_steps import data_question, retry_step
 
 
 def failed_services(view: View, stacks: Container[str], *, even_if_started: bool) -> list[Service]:
@@ -25,8 +26,11 @@ def failed_services(view: View, stacks: Container[str], *, even_if_started: bool
 async def retry_stacks(
     writer: Writer, stacks: Container[str], principal: Principal, *, even_if_started: bool = False
 ) -> tuple[str, ...]:
-    """Retry the failed services of `stacks`, and return their names."""
-    names = tuple(sorted(service.name for service in failed_services(writer.view, stacks, even_if_started=even_if_started)))
+    """Retry the failed services of `stacks`, and return their names. Raises Refused if that would give up data."""
+    failed = failed_services(writer.view, stacks, even_if_started=even_if_started)
+    if (question := data_question(writer.view, (retry_step(writer.view, service) for service in failed))) is not None:
+        raise question
+    names = tuple(sorted(service.name for service in failed))
     if names:
         await writer.execute(RetryServices(names=names, principal=principal, even_if_started=even_if_started))
     return names

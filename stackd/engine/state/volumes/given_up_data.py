@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from msgspec.structs import replace
-
 from stackd.engine.state.model import Service
 from stackd.engine.state.nodes.constraints import matches
 from stackd.engine.state.values.layers import DataFolder, is_in_any, without_disposable
@@ -35,9 +33,6 @@ def given_up_folders(
 
     `spec` has its tag resolved. With `is_recreated`, the containers are replaced even if their spec stays.
     """
-    submitted = view.specs.get(service.submitted.spec)
-    if not is_recreated and submitted is not None and replace(submitted.spec, force=spec.force) == spec:
-        return  # whatever is under way was decided earlier
     for container, folder in needed_data(view, service, settings):
         row = view.specs.get(container.spec)
         if row is None:

@@ -13,6 +13,7 @@ from stackd.api.control.objects import CREATE_SECRET, UPDATE_CONTENT, ContentReq
 from stackd.api.control.releases import ROLLBACK_STACK, RollbackStackRequest
 from stackd.api.control.service import (
     APPLY,
+    PAUSE,
     PLAN,
     ROLLBACK,
     SCALE,
@@ -20,6 +21,7 @@ from stackd.api.control.service import (
     UPDATE,
     ApplyRequest,
     NameRequest,
+    PauseRequest,
     PlanRequest,
     ScaleRequest,
     SetStoppedRequest,
@@ -27,8 +29,9 @@ from stackd.api.control.service import (
 )
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
-from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.admit.inputs import RaiseLevel, ReportTasks
 from stackd.engine.state.task_state import TaskState
+from stackd.manager.deploy.retries import retry_stacks
 from stackd.spec.stack import ExternalKind
 from tests.support.builders.container_data import BESIDE_CODE, DATABASE, QUESTION, UPLOADS, report_running, write_data
 from tests.support.builders.live_manager import ANN, NODE, play
@@ -187,6 +190,27 @@ def test_return_to_the_running_container_after_a_release_that_never_started_pass
         await write_data(manager)
         assert await apply(manager, shop(start_first, image="shop:3"))
         assert await apply(manager, shop(start_first)) is None
+
+    play(main)
+
+
+def test_retry_asks_if_the_old_container_has_got_data_since_the_release_failed():
+    start_first = "deploy: {update_config: {order: start-first, failure_action: pause}}"
+
+    async def main(manager):
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await manager.apply(shop(start_first))
+        await manager.settle()
+        manager.node_works = False
+        await manager.apply(shop(start_first, image="shop:2"))
+        new = max(manager.tasks(), key=lambda task: task.version)
+        rejected = replace(manager.view.status_of(new.id), state=TaskState.REJECTED, error="no such image")
+        await manager.submit(ReportTasks(node_id=NODE, statuses=(rejected,)))
+        await write_data(manager)
+        assert await apply(manager, shop(start_first, image="shop:2"))
+        assert await question_of(retry_stacks(manager.writer, {"shop"}, ANN.principal))
+        assert await question_of(manager.calls.call(PAUSE, PauseRequest(name="shop_web", resume=True), ANN))
+        assert await apply(manager, with_volume("/var/shop", start_first, image="shop:2")) is None
 
     play(main)
 

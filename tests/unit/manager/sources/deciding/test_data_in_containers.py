@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 import pytest
 
 from stackd.api.control.service import UPDATE, UpdateRequest
@@ -9,9 +11,12 @@ from stackd.base.errors import StackdError
 from tests.support.builders.container_data import QUESTION, report_running, upgrade_node, write_data
 from tests.support.builders.gated_source import GatedSource
 from tests.support.builders.live_manager import ANN, play
-from tests.support.builders.planned_source import app
+from tests.support.builders.managed_cluster import play_managed
+from tests.support.builders.planned_source import PlannedSource, app
+from tests.unit.manager.sources.builds.builds_support import Project
 from tests.unit.manager.sources.watching.test_self_healing import HEALS, HealingSource
 
+READS_MOTD = app("v1", "configs: [motd]") + "configs: {motd: {external: true}}"
 DISPOSABLE = "x-stackd: {volumes: {disposable: [/var/shop/orders.db]}}"
 
 
@@ -97,6 +102,48 @@ def test_commits_that_keep_the_container_pass_although_its_tag_has_moved():
         assert source.manager.tasks() == tasks
 
     with_data(story)
+
+
+@pytest.mark.parametrize(("content", "is_asked"), [("1", False), ("2", True)])
+def test_commit_that_needs_a_build_asks_only_if_that_gives_another_image(content, is_asked):
+    async def main(manager):
+        project = await Project(manager).start()
+        await write_data(manager)
+        tasks = manager.tasks()
+        await project.push({"shop/src/README": "news"})
+        assert project.wanted()
+        with pytest.raises(StackdError, match="keeps the database") if is_asked else nullcontext():
+            await project.build(content)
+        assert manager.tasks() == tasks
+
+    play(main)
+
+
+def test_new_content_of_a_config_asks_about_the_other_stacks_that_use_it():
+    async def story(source):
+        source.commit({"motd": "hello"})
+        await source.change(texts=app() + "configs: {motd: {file: ./motd, name: motd}}", cart=READS_MOTD)
+        await write_data(source.manager, name="cart_web")
+        tasks = source.manager.tasks("cart_web")
+        source.commit({"motd": "goodbye"})
+        await source.poll()
+        assert "cart_web keeps the database" in source.status.error
+        assert source.manager.tasks("cart_web") == tasks
+
+    with_data(story)
+
+
+def test_cluster_file_asks_before_its_new_config_replaces_a_container():
+    async def story(cluster):
+        declared = "configs: {motd: {file: ./motd}}"
+        await cluster.declare(declared, {"motd": "hello"})
+        stacks = await PlannedSource(cluster.manager).add()
+        await stacks.push({"shop.yaml": READS_MOTD})
+        await write_data(cluster.manager)
+        with pytest.raises(StackdError, match="shop_web keeps the database"):
+            await cluster.declare(declared, {"motd": "goodbye"})
+
+    play_managed(story)
 
 
 async def changed_by_hand(manager, settings=""):
