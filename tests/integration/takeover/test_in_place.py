@@ -14,7 +14,7 @@ from tests.support.builders.spec import as_yaml
 from tests.support.clients.steady_requests import Requests
 from tests.support.hosts.compose_project import ComposeProject
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
-from tests.support.hosts.node import RunningNode, free_port, running_node
+from tests.support.hosts.node import RunningNode, free_port, http, running_node
 from tests.support.images.rootfs import busybox_archive
 
 pytestmark = pytest.mark.needs("root", "docker")
@@ -126,6 +126,32 @@ def test_container_taken_over_from_compose_is_restarted_updated_and_removed_like
     assert node.cli("apply", "-f", file).code == 0
     assert node.cli("stack", "rm", "shop").code == 0
     node.eventually(lambda: not node.containers(), "no containers")
+
+
+@pytest.mark.long
+def test_container_from_compose_survives_crashes_and_can_still_be_handed_back(
+    engine: PrivateDockerd, node: RunningNode, project: ComposeProject, file: Path, port: int
+) -> None:
+    container = engine.inspect("shop-web-1")["Id"]
+    engine.docker("exec", container, "sh", "-c", "echo paid > /orders")
+    file.write_text(file.read_text().replace("    ports:", "    restart: unless-stopped\n    ports:"))
+    assert node.cli("apply", "-f", file, "--in-place", "--yes").code == 0
+    for _ in range(2):
+        (crashed,) = node.tasks("shop_web")
+        engine.docker("kill", container)
+        node.eventually(lambda crashed=crashed: [one for one in node.tasks("shop_web") if one.id != crashed.id], "another task")
+        node.converged("shop_web")
+        node.kill()
+        node.start()
+    assert [task.container_id for task in node.tasks("shop_web")] == [container]
+    assert "hello" in http(port)
+    before = pid(engine, container)
+    released = node.cli("stack", "hand-back", "shop")
+    assert released.code == 0, f"{released.err}\n{node.report()}"
+    node.eventually(lambda: not list(node.data.glob("agent/layers/*")), "the node has let go of the container")
+    assert pid(engine, "shop-web-1") == before
+    assert engine.inspect("shop-web-1")["HostConfig"]["RestartPolicy"]["Name"] == "unless-stopped"
+    assert engine.docker("exec", container, "cat", "/orders").strip() == "paid"
 
 
 @pytest.mark.parametrize("is_container_kept", [False, pytest.param(True, marks=pytest.mark.long)])

@@ -16,12 +16,14 @@ from stackd.util.files import sync_directory, write_atomic
 class Handover(msgspec.Struct, frozen=True, kw_only=True):
     """The task `owner` has a container that the task `creator` has created, or Compose or Swarm if that is "".
 
-    `last_start` is that of the run before `owner`'s. The log has lines of earlier runs up to `log_since`, or none if that is 0.
+    `kept_name` is its name while it has no task. `last_start` is that of the run before `owner`'s. The log has lines of
+    earlier runs up to `log_since`, or none if that is 0.
     """
 
     container: str
     creator: TaskId
     owner: TaskId
+    kept_name: str
     last_start: Instant
     log_since: Instant = Instant(0)
     networks: tuple[str, ...] = ()

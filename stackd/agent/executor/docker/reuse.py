@@ -50,15 +50,18 @@ class ContainerReuse:
         container = parse_container(found)
         if container.has_start_gate:
             forget_resolv_conf(container)
+        earlier = self._container.handover
         handover = Handover(
             container=container_id,
             creator=container.task_id,
             owner=task.id,
+            kept_name=found["Name"].removeprefix("/") if earlier is None else earlier.kept_name,
             last_start=container.started_at,
             log_since=Instant(0) if _delete_log(container) else container.finished_at,
             networks=tuple(attachment.network for attachment in self._context.spec.networks),
         )
         self._host.handovers.put(handover)
+        self._host.adoption.store.pass_on(container_id, task.id)
         self._host.watch.forget(container_id)
         self._host.networks.register(self._context)
         self._container.id = container_id
@@ -68,6 +71,23 @@ class ContainerReuse:
                     self._host.engine.submit, Lane.CONTROL, lambda client: client.rename(container_id, task.name)
                 )
         return ""
+
+    async def give_back(self, handover: Handover) -> None:
+        """Leave a container as the task has found it: not even running at its start gate, and without the task's name."""
+
+        def retire(client: DockerApiClient) -> None:
+            found = client.inspect_container(handover.container)
+            if found["State"]["Running"]:
+                client.stop(handover.container, timeout=0)
+            if found["Name"] != f"/{handover.kept_name}":
+                client.rename(handover.container, handover.kept_name)
+
+        try:
+            await self._container.call(self._host.engine.submit, Lane.CONTROL, retire)
+        except DockerApiError as error:
+            if error.status != 404:
+                raise TaskFault("agent.docker.remove", error.message) from error
+        self._host.adoption.store.set_aside(handover.container)
 
     async def _has_its_network(self, found: Body) -> bool:
         """Return False if a container is tied to another container's network namespace than the one that the task shares."""

@@ -65,6 +65,8 @@ class _AdoptionRecords(msgspec.Struct, frozen=True, kw_only=True):
     offers: dict[str, ContainerOffer] = {}
     taken: dict[str, AdoptedContainer] = {}
     replaced: tuple[ReplacedContainer, ...] = ()
+    aside: dict[str, AdoptedContainer] = {}
+    """Those that have outlasted their tasks, by container. They can be handed back again once a task has taken them over."""
 
 
 class AdoptionStore:
@@ -102,7 +104,7 @@ class AdoptionStore:
     @property
     def containers(self) -> frozenset[str]:
         """Return the IDs of all Compose and Swarm containers that tasks have taken over or replaced."""
-        return frozenset(one.container for one in self.adopted) | {one.container for one in self._records.replaced}
+        return frozenset(one.container for one in (*self.adopted, *self._records.replaced)) | self._records.aside.keys()
 
     def record_adopted(self, slot: str, taken: AdoptedContainer) -> None:
         """Record that the task in `slot` has taken over the running Compose or Swarm container that was reserved for it."""
@@ -115,6 +117,22 @@ class AdoptionStore:
         """
         records = msgspec.structs.replace(self._records, replaced=(*self._records.replaced, replaced))
         self._write(_without_offer(records, slot))
+
+    def set_aside(self, container: str) -> None:
+        """Record that a container, if it was taken over from Compose or Swarm, no longer has a task."""
+        for task, adopted in self._records.taken.items():
+            if adopted.container == container:
+                taken = {other: one for other, one in self._records.taken.items() if other != task}
+                aside = {**self._records.aside, container: adopted}
+                self._write(msgspec.structs.replace(self._records, taken=taken, aside=aside))
+                return
+
+    def pass_on(self, container: str, task: TaskId) -> None:
+        """Undo `set_aside` in favour of another task."""
+        aside = dict(self._records.aside)
+        if (adopted := aside.pop(container, None)) is not None:
+            taken = {**self._records.taken, task: msgspec.structs.replace(adopted, task=task)}
+            self._write(msgspec.structs.replace(self._records, taken=taken, aside=aside))
 
     def release(self, stack: str, released: bool) -> None:
         """Set whether the containers that the stack took over from Compose or Swarm keep running when their tasks end, as a
@@ -130,7 +148,8 @@ class AdoptionStore:
         if container in self.containers:
             taken = {task: one for task, one in self._records.taken.items() if one.container != container}
             replaced = tuple(one for one in self._records.replaced if one.container != container)
-            self._write(msgspec.structs.replace(self._records, taken=taken, replaced=replaced))
+            aside = {other: one for other, one in self._records.aside.items() if other != container}
+            self._write(msgspec.structs.replace(self._records, taken=taken, replaced=replaced, aside=aside))
 
     def _write(self, records: _AdoptionRecords) -> None:
         write_atomic(self._path, msgspec.json.encode(records), durable=True)
