@@ -144,14 +144,14 @@ class Succession:
     async def _reason_for_new(self, record: LayerRecord) -> str:
         """Return why a container is replaced although its replica keeps containers, or "". Only these cases wait for a look."""
         trouble = _trouble_of(record)
-        is_for_one_task = _names_its_task(self._task.spec.container)
+        is_for_one_task = _names_its_task(self._task.spec.container) or record.generic != self._task.assignment.generic
         if data_of(record) or not (trouble or is_for_one_task):
             return ""
         if not await self._layers.is_searched(record.report.name):
             return ""
         record = self._keeper.records.get(record.report.name) or record
         if is_for_one_task and not any(folder.has_database or folder.has_uploads for folder in record.report.folders):
-            return "its definition has the task's ID"
+            return "it has another task's ID or resources"
         return "" if record.has_finding else trouble
 
     async def _move_in(self, record: LayerRecord, named: TaskId) -> None:
