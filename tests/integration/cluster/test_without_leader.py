@@ -25,7 +25,10 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
         if self.path == "/crash":
+            open("/crashed", "w").close()
             os._exit(1)
+        if self.path == "/crashed":
+            os.stat("/crashed")
         socket.create_connection(("db", 8000), 1).close()
         self.send_response(200)
         self.end_headers()
@@ -42,7 +45,12 @@ x-task: &task
   deploy: {{placement: {{constraints: [node.role == worker]}}, restart_policy: {{delay: 1s}}, update_config: {{monitor: 1s}}}}
 services:
   web: {{<<: *task, ports: ["8080:8000"], deploy: {{mode: global}}}}
-  db: {{<<: *task, volumes: ["data:/mnt"], x-stackd: {{route: [{{host: db.test, port: 8000, tls: "off"}}]}}}}
+  db:
+    <<: *task
+    restart: always
+    deploy: {{placement: {{constraints: [node.role == worker]}}, update_config: {{monitor: 1s}}}}
+    volumes: ["data:/mnt"]
+    x-stackd: {{route: [{{host: db.test, port: 8000, tls: "off"}}]}}
   vault: {{<<: *task, secrets: [key]}}
 volumes: {{data: {{}}}}
 configs: {{greeting: {{content: hello}}}}
@@ -83,18 +91,22 @@ def test_worker_keeps_serving_and_says_what_waits(executor: str, tmp_path) -> No
         network.disconnect(manager.host_of)
         assert not serves("/crash")
         cluster.eventually(serves, "the crashed task is restarted", 90)
+        assert serves("/crashed"), "it has its own container again"
         cluster.eventually(lambda: serves(":8080", 20), "the dead host gets no connections")
         ps = worker.cli("ps")
         assert (ps.code, "shop_db.1" in ps.out, "No leader" in ps.err) == (3, True, True)
         assert worker.cli("ps", "-o", "json").out == ""
         assert "GET /" in worker.cli("logs", "--local", "shop_db").err
 
-        worker.clear()
+        worker.power_off()
+        if engine is not None:
+            engine.start()
         saved = worker.data / "offline"
         assert b"hunter2" not in saved.read_bytes()
         saved.write_bytes(encode(replace(load_state(saved), boot="earlier")))
         worker.start()
         cluster.eventually(lambda: serves() and serves(":8080", 20), "the proxy and the tasks start after a reboot", 90)
+        assert serves("/crashed"), "it still has its own container"
         assert "shop_vault.1 waits for a leader: it needs secrets" in worker.cli("doctor").out
         assert json.loads(worker.cli("status", "--local", "-o", "json").out)["connected"] is False
 
