@@ -91,7 +91,9 @@ class NodeLogs:
         present = {log_task(runner.assignment): runner for runner in self._tasks.runners()}
         removed = await self._archived(request.selector) if request.removed else []
         removed = [one for one in removed if one.task.id not in skip and one.first_at <= matcher.until]
-        skip.update(one.task.id for one in removed)
+        # A task that has restarted without a leader keeps its ID, so the archive has only its earlier runs.
+        running = {task.id for task, runner in present.items() if runner.is_started}
+        skip.update(one.task.id for one in removed if one.task.id not in running)
         streams = [
             (0, _labelled(task, self._read_present(runner, matcher, tail, request.removed)))
             for task, runner in present.items()
