@@ -104,7 +104,8 @@ class AdoptionStore:
     @property
     def containers(self) -> frozenset[str]:
         """Return the IDs of all Compose and Swarm containers that tasks have taken over or replaced."""
-        return frozenset(one.container for one in (*self.adopted, *self._records.replaced)) | self._records.aside.keys()
+        adopted = (*self.adopted, *self._records.aside.values())
+        return frozenset(one.container for one in adopted) | {one.container for one in self._records.replaced}
 
     def record_adopted(self, slot: str, taken: AdoptedContainer) -> None:
         """Record that the task in `slot` has taken over the running Compose or Swarm container that was reserved for it."""
