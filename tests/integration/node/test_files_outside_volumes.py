@@ -249,10 +249,11 @@ def waiting_error(node: RunningNode) -> str:
 @pytest.mark.parametrize("choice", ["container", "folder"])
 def test_task_waits_until_the_user_has_chosen_between_two_databases(node: RunningNode, choice: str) -> None:
     shop = a_shop(node)
-    (node.home / "shop.db").write_text("older")
-    shop.apply("--detach", volumes=[f"{shop.volume}:/app/uploads", f"{node.home}:/srv/data"], command=IDLE)
+    (store := node.home / "store").mkdir()
+    (store / "shop.db").write_text("older")
+    shop.apply("--detach", volumes=[f"{shop.volume}:/app/uploads", f"{store}:/srv/data"], command=IDLE)
     path, command = re.search(r"list (\S+) in .* run `([^`]+)`", waiting_error(node)).groups()
-    assert (node.home / "shop.db").read_text() == "older"
+    assert (store / "shop.db").read_text() == "older"
     if choice == "container":
         subprocess.run(["bash", "-c", command], check=True)
     else:
@@ -267,6 +268,7 @@ def test_copy_outlasts_a_killed_daemon_and_a_failed_release(node: RunningNode, k
     shop = a_shop(node)
     size = 200 << 20
     shop.shell(f"head -c {size} /dev/zero >> /app/shop.db")
+    (node.home / "store").mkdir()
     store = str(node.home / "store") if kind == "folder" else f"{shop.volume}-db"
     volumes = [f"{shop.volume}:/app/uploads", f"{store}:/srv/data"]
     shop.declared[f"{shop.volume}-db"] = {}
