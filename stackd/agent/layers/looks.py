@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from stackd.agent.layers.records import LayerRecord
 from stackd.agent.layers.scan import MAX_ENTRIES, MAX_SECONDS, Budget, Criteria, find_data
+from stackd.agent.layers.start_logs import StartLogs
 from stackd.api.agent.messages import Assignment
 from stackd.base.time import SECOND, Duration, Instant, after
 from stackd.engine.state.status import TaskStatus
@@ -57,6 +58,7 @@ class LayerLooks:
     def __init__(self) -> None:
         self._ready_at = _NEVER
         self._serving_at = _NEVER
+        self._start_logs = StartLogs()
         self.found: tuple[DataFolder, ...] | None = None
         """The result of the last look, or None before the first."""
 
@@ -108,4 +110,4 @@ class LayerLooks:
             serving_at = Instant(0)  # nobody saw it get ready, and it may have had many starts
         found = record.report.folders if self.found is None else self.found
         known = tuple(dict.fromkeys(replace(folder, is_copied=False) for folder in (*found, *status.outside_data)))
-        return Criteria(ready_at, settled_at, serving_at, task.disposable_paths, known)
+        return Criteria(ready_at, settled_at, serving_at, task.disposable_paths, known, self._start_logs)

@@ -18,6 +18,7 @@ from stackd.agent.executor.storage import Overlay
 from stackd.agent.layers import scan
 from stackd.agent.layers.rules import MAX_DATABASES, MAX_FOLDERS
 from stackd.agent.layers.scan import MAX_FOLDER_ENTRIES, Budget, Criteria, find_data
+from stackd.agent.layers.start_logs import StartLogs
 from stackd.base.time import Instant
 from stackd.engine.state.values.layers import DataFolder, without_disposable
 
@@ -180,6 +181,20 @@ def test_database_of_the_image_is_no_data_while_it_is_only_opened(container: Con
         connection.execute("update prices set price = 12")
         assert container.look() == (databases("/state", "/state/main.db"),)
     assert container.look() == (databases("/state", "/state/main.db"),)
+
+
+@pytest.mark.parametrize("written", ["never", "before", "after"])
+def test_closing_a_scratch_database_is_no_write(container: Container, written: str) -> None:
+    path = container.upper / "app/index.db"
+    with connect(path, "pragma journal_mode=wal; create table words (word)") as connection:
+        ready = become_ready(container)._replace(start_logs=StartLogs())
+        assert container.look(ready) == ()
+        if written == "before":
+            connection.execute("insert into words values ('tea')")
+    become_ready(container)
+    if written == "after":
+        connect(path, "insert into words values ('tea')").thing.close()
+    assert bool(container.look(ready)) == (written != "never")
 
 
 def test_directory_of_a_server_is_one_database_that_any_write_makes_data(container: Container) -> None:
