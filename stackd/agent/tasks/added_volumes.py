@@ -8,7 +8,8 @@ import logging
 import os
 import posixpath
 import shlex
-from collections.abc import AsyncIterator
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -21,7 +22,7 @@ from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.volume_copy.copier import VolumeCopier
 from stackd.agent.volume_copy.marks import CopyMark, Step
 from stackd.agent.volume_copy.routes import STORAGE, Route, routes_of
-from stackd.agent.volume_copy.transfer import ConflictError, Order, finish_interrupted, note_start
+from stackd.agent.volume_copy.transfer import ConflictError, NoRoomError, Order, check_copy, finish_interrupted, note_start
 from stackd.api.agent.task_request import TaskRequest
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.time import Instant
@@ -58,12 +59,24 @@ class AddedVolumes:
             return
         for route in self._routes(source):
             try:
-                await self._copy(source, route)
+                await self._copy(source, route, self._carry_out)
             except OSError as error:
-                paths = ", ".join(route.folder.databases if route.takes_only_databases else ()) or route.folder.path
-                message = f"cannot copy {route.origin} from the previous task's container to {route.mount.source}: {error}"
-                message += f"; to start without it, list {paths} in `x-stackd.volumes.disposable`"
-                raise TaskFault("agent.layer.copy", message, retry=Retry.LATER) from error
+                raise _cannot_copy(route, error) from error
+
+    async def check_early(self) -> None:
+        """Raise TaskFault if a copy is sure to wait. The old task stops only for a prepared one, so it serves meanwhile."""
+        copies_from = self._task.assignment.copies_from
+        source = self._layers.keeper.records.of_task(copies_from) if copies_from else None
+        if source is None or source.report.ended_at:
+            return
+        self._prepared_at = self._prepared_at or Instant(time.time_ns())
+        for route in self._routes(source):
+            try:
+                await self._copy(source, route, self._check)
+            except NoRoomError as error:
+                raise _cannot_copy(route, error) from error
+            except OSError as error:  # the old task may be changing its files
+                log.info("failed to check a copy in advance: task=%s error=%s", self._task.assignment.name, error)
 
     def note_running(self) -> None:
         """End the warning about the old container, now that its data is in use."""
@@ -113,7 +126,7 @@ class AddedVolumes:
                 routes += routes_of(folder, self._task.spec, source.mounted, disposable)
         return routes
 
-    async def _copy(self, source: LayerRecord, route: Route) -> None:
+    async def _copy(self, source: LayerRecord, route: Route, act: Callable[[Order], Awaitable[None]]) -> None:
         task = self._task.assignment
         overlays = [overlay for overlay in source.layer.overlays if is_in_any(route.origin, [overlay.target])]
         overlay = max(overlays, key=lambda overlay: len(overlay.target), default=None)
@@ -137,17 +150,23 @@ class AddedVolumes:
                 receiver=task.id,
             )
             is_new = mount.source in self._task.status.new_volumes
-            self._copier.forget_others({record.report.name for record in self._layers.keeper.records.all()})
-            if not self._task.status.error:
-                self._task.set_message(f"copying {route.origin} from the previous task's container")
             try:
-                await self._copier.copy(Order(route, overlay, mark, self._prepared_at if is_new else Instant(0)))
+                await act(Order(route, overlay, mark, self._prepared_at if is_new else Instant(0)))
             except ConflictError as conflict:
                 if task.predecessor is None and self._is_settled_by_previous_release(mark):
                     return
                 is_reachable = mount.type is MountType.BIND or workspace != root
                 message = _describe_conflict(route, mark, conflict, is_reachable=is_reachable)
                 raise TaskFault("agent.layer.two_databases", message, retry=Retry.LATER) from None
+
+    async def _check(self, order: Order) -> None:
+        await self._copier.run(order.mark.storage, partial(check_copy, order, self._copier.marks))
+
+    async def _carry_out(self, order: Order) -> None:
+        self._copier.forget_others({record.report.name for record in self._layers.keeper.records.all()})
+        if not self._task.status.error:
+            self._task.set_message(f"copying {order.route.origin} from the previous task's container")
+        await self._copier.copy(order)
 
     def _is_settled_by_previous_release(self, mark: CopyMark) -> bool:
         """Return True if the mount's database is none of our copies. That release has then served it, and may have for days."""
@@ -225,6 +244,13 @@ def _inside(volume: Path, mount: Mount) -> Path:
     if folder.resolve() != folder:
         raise OSError(f"{mount.subpath} in volume {mount.source} leads through a link")
     return folder
+
+
+def _cannot_copy(route: Route, error: OSError) -> TaskFault:
+    paths = ", ".join(route.folder.databases if route.takes_only_databases else ()) or route.folder.path
+    message = f"cannot copy {route.origin} from the previous task's container to {route.mount.source}: {error}"
+    message += f"; to start without it, list {paths} in `x-stackd.volumes.disposable`"
+    return TaskFault("agent.layer.copy", message, retry=Retry.LATER)
 
 
 def _describe_conflict(route: Route, mark: CopyMark, conflict: ConflictError, *, is_reachable: bool) -> str:

@@ -42,6 +42,11 @@ class TaskFiles:
         """Return True if the task must be prepared again, because its predecessor has left data since. Raises TaskFault."""
         return await self._volumes.before_start()
 
+    async def check_copy(self) -> None:
+        """Raise TaskFault if it is known before the old task's stop that `receive` would wait."""
+        if self._added is not None:
+            await self._added.check_early()
+
     async def receive(self) -> None:
         """Copy the data of the replica's last container into the volumes that the task adds for it. Raises TaskFault."""
         if self._added is not None:

@@ -13,8 +13,8 @@ import posixpath
 import shutil
 import stat
 import time
-from collections.abc import Callable, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
@@ -55,6 +55,10 @@ class ConflictError(Exception):
         self.files = files
 
 
+class NoRoomError(OSError):
+    pass
+
+
 def copy_once(order: Order, marks: CopyMarks, check: Callable[[], None]) -> None:
     """Give a mount the data of a container, unless it has got it. `check` may raise to cancel. Raises ConflictError too."""
     wanted = order.mark
@@ -63,25 +67,53 @@ def copy_once(order: Order, marks: CopyMarks, check: Callable[[], None]) -> None
     if earlier.source == wanted.source and earlier.has_served:
         marks.put(replace(earlier, receiver=wanted.receiver, is_untouched=False))
         return
-    with ExitStack() as stack:
-        upper = stack.enter_context(Directory.at(order.overlay.upper))
-        origin = posixpath.relpath(order.route.origin, order.overlay.target)
-        if upper.find(origin) is None:
-            return  # the program has deleted it, or nothing was ever written below an inner mount
-        source = read_source(stack.enter_context(upper.below(origin)), order.route)
-        root = stack.enter_context(Directory.at(wanted.root))
-        present, databases = read_mount(root, source, is_repeated=bool(earlier.placed))
-        seeded = stamps({path: found for path, found in present.items() if _is_seeded(order, path, found, databases)})
-        mark = replace(earlier, root=wanted.root, workspace=wanted.workspace, replaceable=earlier.replaceable | seeded)
-        if earlier.source != wanted.source or stamps(present) <= seeded - mark.placed:  # the volume may have been deleted
-            plan = plan_copy(source.files, present, databases, mark)
-            if plan.conflicts:
-                raise ConflictError(plan.conflicts[0], list(plan.conflicts[0].files_among(present)))
-            _check_room(source, plan, wanted.workspace)
+    with _opened(order) as opened:
+        if opened is None:
+            return
+        source, root = opened
+        mark, plan = _plan(order, earlier, source, root)
+        if plan is not None:
             mark = _stage_and_commit(order, marks, mark, _Work(source, root, plan), check)
         databases = _databases_of(mark)
         written = written_databases(databases, read_databases(root, databases), mark.placed | mark.replaceable)
         marks.put(replace(mark, receiver=wanted.receiver, is_untouched=not written))
+
+
+def check_copy(order: Order, marks: CopyMarks) -> None:
+    """Raise ConflictError or NoRoomError if a copy would, and change nothing. The container may still run."""
+    earlier = marks.get(order.mark.key) or replace(order.mark, source=TaskId(""))
+    if earlier.step is Step.SETTLED:
+        with _opened(order) as opened:
+            if opened is not None:
+                _plan(order, earlier, *opened)
+
+
+@contextmanager
+def _opened(order: Order) -> Iterator[tuple[Source, Directory] | None]:
+    """Yield the files to copy and the mount, or None if the container doesn't have the folder."""
+    with Directory.at(order.overlay.upper) as upper, Directory.at(order.mark.root) as root:
+        origin = posixpath.relpath(order.route.origin, order.overlay.target)
+        if upper.find(origin) is None:
+            yield None
+            return
+        with upper.below(origin) as directory:
+            yield read_source(directory, order.route), root
+
+
+def _plan(order: Order, earlier: CopyMark, source: Source, root: Directory) -> tuple[CopyMark, Plan | None]:
+    """Return the mark to go on with, and a plan that can be carried out, or None if the mount has got this copy."""
+    wanted = order.mark
+    present, databases = read_mount(root, source, is_repeated=bool(earlier.placed))
+    seeded = stamps({path: found for path, found in present.items() if _is_seeded(order, path, found, databases)})
+    mark = replace(earlier, root=wanted.root, workspace=wanted.workspace, replaceable=earlier.replaceable | seeded)
+    is_blank = stamps(present) <= seeded - mark.placed  # somebody may have deleted the volume
+    if earlier.source == wanted.source and not is_blank:
+        return mark, None
+    plan = plan_copy(source.files, present, databases, mark)
+    if plan.conflicts:
+        raise ConflictError(plan.conflicts[0], list(plan.conflicts[0].files_among(present)))
+    _check_room(source, plan, wanted.workspace)
+    return mark, plan
 
 
 class _Work(NamedTuple):
@@ -252,4 +284,4 @@ def _check_room(source: Source, plan: Plan, workspace: str) -> None:
     if os.stat(workspace).st_dev == os.fstat(source.directory.descriptor).st_dev:
         room = (disk.used + disk.free) * NEARLY_FULL_PERCENT // 100 - disk.used
     if size > max(room, SMALL_COPY_BYTES):
-        raise OSError(errno.ENOSPC, f"the disk of {workspace} has no room for another {size >> 20} MiB")
+        raise NoRoomError(f"the disk of {workspace} has no room for another {size >> 20} MiB")

@@ -254,12 +254,14 @@ def test_task_waits_until_the_user_has_chosen_between_two_databases(node: Runnin
     shop.apply("--detach", volumes=[f"{shop.volume}:/app/uploads", f"{store}:/srv/data"], command=IDLE)
     path, command = re.search(r"list (\S+) in .* run `([^`]+)`", waiting_error(node)).groups()
     assert (store / "shop.db").read_text() == "older"
+    shop.shell("echo cake >> /app/shop.db-wal")  # the old task still serves
     if choice == "container":
         subprocess.run(["bash", "-c", command], check=True)
     else:
         shop.silence(path)
     node.converged("shop_web")
     assert shop.shell("head -c 6 /srv/data/shop.db") == ("SQLite" if choice == "container" else "older")
+    assert choice == "folder" or (store / "shop.db-wal").read_text() == "tea\ncake\n"
 
 
 @pytest.mark.long
