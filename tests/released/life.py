@@ -67,7 +67,10 @@ services:
 """
 
 ON_HOST = "x-stackd: {executor: process}\n"
-"""The session has no images. The pages get the files without this line, as they did when earlier releases were recorded."""
+"""The session has no images."""
+
+ON_HOST_LEVEL = 13
+"""Releases from below this feature level were recorded without that line, so the files of their pages lack it too."""
 
 PAGES: Mapping[str, Sequence[str]] = {
     "status": ("status",),
@@ -135,9 +138,10 @@ def run_session(node: ClusterNode) -> None:
     run(node, "cluster", "backup", node.home / "shop.backup")
 
 
-def command_outputs(node: ClusterNode, names: Iterable[str] = PAGES) -> dict[str, Any]:
-    """Run the named commands of `PAGES`, and return the JSON output and exit code of each."""
-    files = {name: node.write(name, text) for name, text in FILES.items()}
+def command_outputs(node: ClusterNode, level: int, names: Iterable[str] = PAGES) -> dict[str, Any]:
+    """Run the named commands of `PAGES` on the data of a release of this level. Return each one's JSON and exit code."""
+    line = ON_HOST if level >= ON_HOST_LEVEL else ""
+    files = {name: node.write(name, text + line) for name, text in FILES.items()}
     outputs = {}
     for name in names:
         done = node.cli(*(files.get(word, word) for word in PAGES[name]), "-o", "json")

@@ -54,7 +54,7 @@ def record(commit: str, parent: Path) -> Path:
         node.wait_started()
         node.program = release.program
         run_session(node)
-        (folder / "pages.json").write_text(json.dumps(command_outputs(node), indent=1) + "\n")
+        (folder / "pages.json").write_text(json.dumps(command_outputs(node, release.feature_level), indent=1) + "\n")
         assert node.stop() == 0
         _archive(node, folder / "data.tar.gz")
     return folder

@@ -15,7 +15,7 @@ from stackd.api.control.service import NODES
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from tests.released.life import command_outputs, run
-from tests.released.releases import RECORDED, RELEASES
+from tests.released.releases import RECORDED, RELEASES, recorded_level
 from tests.released.samples import read_sample
 from tests.support.hosts.cluster import ClusterNode, cluster_of
 
@@ -120,6 +120,11 @@ def recorded(node: ClusterNode, request: pytest.FixtureRequest) -> dict[str, Any
     return found
 
 
+@pytest.fixture
+def level(request: pytest.FixtureRequest) -> int:
+    return recorded_level(request.node.callspec.params["node"])
+
+
 def start(node: ClusterNode) -> None:
     node.start_soon()
     node.wait_started()
@@ -134,25 +139,26 @@ def _is_ready(node: ClusterNode) -> bool:
 
 @pytest.mark.needs("root", "net")
 def test_daemon_opens_the_data_directory_of_an_earlier_release_and_prints_the_same_json(
-    node: ClusterNode, recorded: dict[str, Any]
+    node: ClusterNode, recorded: dict[str, Any], level: int
 ) -> None:
     start(node)
     context = ("--context", str(node.home / "ann.json"))
     remote_output = json.loads(node.host_of.run(*node.program, "service", "ls", "-o", "json", *context))
     assert_output_preserved({"services": recorded["services"]["items"]}, {"services": remote_output["items"]})
-    assert_output_preserved(recorded, command_outputs(node))  # last, because its `apply` gives the stack the current defaults
+    # Last, because its `apply` gives the stack the current defaults.
+    assert_output_preserved(recorded, command_outputs(node, level))
 
 
 @pytest.mark.needs("root", "net")
 def test_cluster_restored_from_a_backup_of_an_earlier_release_prints_the_same_json(
-    node: ClusterNode, recorded: dict[str, Any]
+    node: ClusterNode, recorded: dict[str, Any], level: int
 ) -> None:
     node.data = node.home / "restored"
     address = ("--listen-addr", node.address, "--advertise-addr", node.address)
     run(node, "cluster", "restore", "--data-dir", node.data, "--executor", "process", *address, node.home / "shop.backup")
     start(node)
     assert_output_preserved(
-        {name: recorded[name] for name in COMPARED_AFTER_RESTORE}, command_outputs(node, COMPARED_AFTER_RESTORE)
+        {name: recorded[name] for name in COMPARED_AFTER_RESTORE}, command_outputs(node, level, COMPARED_AFTER_RESTORE)
     )
 
 
