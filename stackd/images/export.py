@@ -74,7 +74,7 @@ def _pack(tree: str, file: BinaryIO) -> None:
                     layer.addfile(entry, content)
             else:
                 layer.addfile(entry)
-            if entry.isdir() and any(_read_xattr(path, name) for name in _OPAQUE):
+            if entry.isdir() and is_opaque(path):
                 layer.addfile(tarfile.TarInfo(f"{name}/.wh..wh..opq"))
 
 
@@ -85,6 +85,11 @@ def _walk(folder: str, parent: str) -> Iterator[tuple[str, str]]:
         yield entry.path, name
         if entry.is_dir(follow_symlinks=False):
             yield from _walk(entry.path, f"{name}/")
+
+
+def is_opaque(folder: str) -> bool:
+    """Return True if a layer's directory hides those of the layers below."""
+    return any(_read_xattr(folder, name) for name in _OPAQUE)
 
 
 def _read_xattr(path: str, name: str) -> bytes:

@@ -18,7 +18,8 @@ _SERVER_KEYS = ("command", "container_name", "expose", "labels", "mac_address", 
 
 _TASK_KEYS = (
     *("build_env_file", "defaults", "dialect", "docker_socket", "env_file", "executor", "pin_image"),
-    *("disposable", "host_folders", "logs_and_caches", "per_node", "prefer_git", "shared", "when_lost", "when_missing"),
+    *("disposable", "hides_image", "host_folders", "logs_and_caches", "per_node", "prefer_git", "shared"),
+    *("when_lost", "when_missing"),
 )
 """The fields of `x-stackd` that say how an image is built and run, and what its volumes are."""
 

@@ -3,17 +3,14 @@
 import asyncio
 import json
 import re
-import shlex
 from unittest import mock
 
 import pytest
 
 from stackd.images.model import ImageSettings
 from stackd.manager.deploy.data_paths.inspector import PathInspector
-from tests.explore import virtual_cli
-from tests.explore.hints.server import Server
+from tests.explore.data_paths_support import Shop, db
 from tests.explore.search import replay
-from tests.explore.world import Command
 from tests.support.simulator.host import FakeVolume
 from tests.support.simulator.loop import run
 
@@ -29,10 +26,6 @@ IMAGES = {
     "app:files": ImageSettings(volumes=("/srv/files",)),
     "app:other": ImageSettings(volumes=("/srv/other",)),
 }
-
-
-def db(image, *volumes, name="db", **keys):
-    return {name: {"image": image, "volumes": list(volumes), "restart": "always", **keys}}
 
 
 def volume_settings(**keys):
@@ -86,36 +79,6 @@ TWINS = {
     "when_lost": (STORE, db("store:1", **volume_settings(when_lost="empty"))),
     "renamed service": (STORE, db("store:1", "data:/data", name="queue")),
 }
-
-
-class Shop(Server):
-    dialect = "compose"
-
-    async def release(self, services, **options):
-        """Deploy the services, and return True if that has touched a task."""
-        before = self.tasks()
-        await self.deploy(extension={"dialect": self.dialect}, **options, **services)
-        return self.tasks() != before
-
-    def tasks(self):
-        return {task: container.volumes for task, container in self.host.containers.items() if container.running}
-
-    def fill(self):
-        for volume in self.host.volumes.values():
-            volume.rows = (1,)
-            volume.file = "files/rows"
-
-    def rows(self):
-        return [self.host.volumes[name].rows for names in self.tasks().values() for name in names]
-
-    async def wait_message(self):
-        await asyncio.sleep(1)
-        return self.cluster.view.source_statuses.get("main").error
-
-    async def output(self, line):
-        command = Command(tuple(shlex.split(line)))
-        await virtual_cli.run_command(command, self)
-        return command.exit_code, " ".join(command.output.split())
 
 
 def play(story, first, *, dialect="compose", has_rows=True, uses_git=True):

@@ -470,6 +470,13 @@ class ImageBackend(Protocol):
         """Return the settings of a container's image, or None if the node lacks it. Raises StackdError or OSError."""
         ...
 
+    async def find_files(self, spec: ContainerSpec, node_id: str, path: str, /) -> dict[str, str] | None:
+        """Return a digest of each file and link that a container's image has below `path`, by its path in the container.
+
+        Return None if the node lacks the image. Raises StackdError or OSError.
+        """
+        ...
+
     async def find_local(self, request: LocalImagesRequest, /) -> LocalImagesReport:
         """Return the images that the node has under some tags, and those of some tasks. Raises StackdError or OSError."""
         ...

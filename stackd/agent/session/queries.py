@@ -15,10 +15,13 @@ from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.usage.host import measure_host
 from stackd.agent.usage.sampler import UsageSampler
+from stackd.agent.volumes.changed_files import ImageComparer
 from stackd.agent.volumes.data_paths import ImageReader, find_files
 from stackd.api.agent.build_logs import BuildAttempts, BuildAttemptsRequest, BuildLines, BuildLinesRequest
 from stackd.api.agent.builds import BuildReport, BuildRequest
 from stackd.api.agent.data_paths import (
+    ChangedFilesReport,
+    ChangedFilesRequest,
     FileConflictsReport,
     FileConflictsRequest,
     FilesReport,
@@ -32,6 +35,7 @@ from stackd.api.agent.messages import (
     BUILD_ATTEMPTS,
     BUILD_LINES,
     BUILD_STEP,
+    CHANGED_FILES,
     FILE_CONFLICTS,
     HAS_FILES,
     HOST_USAGE,
@@ -69,6 +73,7 @@ class QueryHandlers:
         self._tasks = tasks
         self._mesh = mesh
         self._images = ImageReader(executor.images)
+        self._comparer = ImageComparer(executor.images)
         self._usage = UsageSampler()
         self._handlers = query_handlers(QueryHandlers)
 
@@ -143,6 +148,10 @@ class QueryHandlers:
     @HAS_FILES.handler
     async def has_files(self, request: FilesRequest) -> FilesReport:
         return await find_files(self._executor.volumes, request)
+
+    @CHANGED_FILES.handler
+    async def changed_files(self, request: ChangedFilesRequest) -> ChangedFilesReport:
+        return await self._comparer.answer(request)
 
     @FILE_CONFLICTS.handler
     async def file_conflicts(self, request: FileConflictsRequest) -> FileConflictsReport:

@@ -5,9 +5,13 @@ from __future__ import annotations
 from stackd.api.agent.query import QueryRequest, QueryResponse
 from stackd.base.ids import NodeId
 from stackd.base.records import Record
+from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.values import PushedImage
 from stackd.images.model import ImageSettings
 from stackd.spec.stack import ContainerSpec, Mount
+
+COMPARES_IMAGES_FEATURE = SPEC_FEATURES[14]
+"""Feature flag of the nodes that answer a `ChangedFilesRequest`."""
 
 IMAGE_SECONDS = 20.0
 """Time that a node may take to get an image. The whole call of `stackd sync` or `stackd apply` has a minute."""
@@ -29,6 +33,26 @@ class ImageSettingsReport(QueryResponse, tag="image-settings-found"):
     """The settings of an image, or None if the node can't get them now."""
 
     settings: ImageSettings | None = None
+
+
+class ChangedFilesRequest(QueryRequest, tag="changed-files"):
+    """Request for the files below `path` that the `new` image adds or changes. Those below the `covered` paths don't count."""
+
+    old: ImageSettingsRequest
+    new: ImageSettingsRequest
+    path: str
+    covered: tuple[str, ...] = ()
+
+
+class ChangedFilesReport(QueryResponse, tag="changed-files-found"):
+    """The `count` of such files, and the `first` one's path. Both are empty if the node can't read the images.
+
+    `is_pending` means that the old image has files there, and that the node still downloads or reads the new one.
+    """
+
+    first: str = ""
+    count: int = 0
+    is_pending: bool = False
 
 
 class Location(Record):

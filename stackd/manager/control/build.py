@@ -109,7 +109,7 @@ class Control(DaemonHandlers):
         builds = builds or BuildProgress()
         view, execute = (lambda: writer.view), writer.execute
         show = partial(ContainedViews.of, writer)
-        gate = DataGate(writer, paths.look)
+        gate = DataGate(writer, paths)
         objects = ObjectHandlers(show, gate.execute, sealer)
         backups = VolumeBackups(view, execute, sealer, session_of)
         surveyor = TargetSurveyor(writer, backups)

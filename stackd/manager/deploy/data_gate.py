@@ -29,6 +29,8 @@ from stackd.engine.state.values import Availability
 from stackd.engine.state.view import View
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
+from stackd.manager.deploy.data_paths.hidden_files import kept_under_new_images
+from stackd.manager.deploy.data_paths.inspector import PathInspector
 from stackd.manager.deploy.planned_steps import (
     affected_tasks,
     command_steps,
@@ -37,16 +39,16 @@ from stackd.manager.deploy.planned_steps import (
     deployment_steps,
     retry_step,
 )
-from stackd.manager.dispatcher.fresh_look import FreshLook
 from stackd.manager.views.hazards.dropped_files import Step
 
 
 class DataGate:
     """The gate for commands that aren't deployments. Those ask about their `deployment_steps` themselves."""
 
-    def __init__(self, writer: Writer, look: FreshLook) -> None:
+    def __init__(self, writer: Writer, paths: PathInspector) -> None:
         self._writer = writer
-        self.look = look
+        self._paths = paths
+        self.look = paths.look
 
     async def execute(self, *commands: Input) -> None:
         """Submit commands like `Writer.execute`, if they pass."""
@@ -54,11 +56,14 @@ class DataGate:
         await self._writer.execute(*commands)
 
     async def check(self, *commands: Input) -> None:
-        """Raise Refused if the commands would give up data in a container."""
+        """Raise Refused if the commands would give up data in a container, or hide a new image's files behind a volume."""
         view = self._writer.view
         await self.look.at((*affected_tasks(view, _steps(view, commands)), *_replaced_unasked(view, commands)))
         view = self._writer.view
-        question = data_question(view, _steps(view, commands))
+        by_hand = (step for step in _steps(view, commands) if not step.key)  # a repair returns to what has passed already
+        hidden = await self._paths.find_hidden_files(list(kept_under_new_images(view, by_hand)), may_fetch=True)
+        view = self._writer.view
+        question = data_question(view, _steps(view, commands), [hazard for _, hazard in hidden])
         if question is None:
             return
         for reply in forecast(self._writer.store.fork(), commands, view.now, ahead=False).replies:

@@ -19,9 +19,9 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.outside_data import is_same_container
 from stackd.manager.deploy.hazard_gate import violations_of
 from stackd.manager.deploy.orphaned_volumes import repository_of
-from stackd.manager.views.hazards.dropped_files import FILES_DROPPED, Step, affects_containers, find_dropped_files
+from stackd.manager.views.hazards.dropped_files import Step, affects_containers, find_dropped_files
 from stackd.spec.builds.recipe import is_built_name, unbuilt_inputs
-from stackd.spec.hazards import distinct
+from stackd.spec.hazards import Hazard, distinct
 from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec
 
 Contents = Mapping[tuple[ExternalKind, str], BlobDigest]
@@ -120,13 +120,14 @@ def data_violations(view: View, steps: Iterable[Step]) -> list[Violation]:
     return [violation for step in steps for violation in violations_of(step.stack, find_dropped_files(view, step))]
 
 
-def data_question(view: View, steps: Iterable[Step]) -> Refused | None:
-    """Return the questions that a command's steps raise, as one error."""
-    hazards = distinct(hazard for step in steps for hazard in find_dropped_files(view, step))
+def data_question(view: View, steps: Iterable[Step], others: Iterable[Hazard] = ()) -> Refused | None:
+    """Return the questions that a command's steps raise, with `others` that the caller has found, as one error."""
+    dropped = (hazard for step in steps for hazard in find_dropped_files(view, step))
+    hazards = distinct((*dropped, *others))
     if not hazards:
         return None
     message = "; ".join(hazard.message for hazard in hazards)
-    return Refused(FILES_DROPPED, message, hint="; and ".join(hazard.hint for hazard in hazards))
+    return Refused(hazards[0].code, message, hint="; and ".join(hazard.hint for hazard in hazards))
 
 
 def _service_of(view: View, stack: str, key: str) -> Service | None:

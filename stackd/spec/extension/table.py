@@ -149,6 +149,14 @@ EXTENSION_KEYS = (
         scope=Scope.BOTH,
     ),
     ExtensionKey(
+        "volumes.hides_image",
+        structured.ABSOLUTE_PATHS,
+        "Paths in the container whose kept [anonymous volume](../specification/volumes.md#anonymous-volumes) may hide the files"
+        " that a new image has changed there. Without it, such a release asks.",
+        Stored("hides_image_paths"),
+        scope=Scope.BOTH,
+    ),
+    ExtensionKey(
         "volumes.logs_and_caches",
         kinds.member_of(LogsAndCaches),
         "Whether a task may move to another node and leave behind a mounted log or cache folder, such as `/app/logs`. See"

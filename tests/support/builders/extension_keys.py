@@ -47,6 +47,7 @@ SAMPLES: dict[str, Any] = {
     "volumes.disposable": ["/app/thumbnails"],
     "volumes.host_folders": "synced",
     "volumes.logs_and_caches": "data",
+    "volumes.hides_image": ["/config"],
     "volumes.per_node": ["/data"],
     "volumes.prefer_git": ["/data"],
     "volumes.shared": ["/data"],

@@ -50,6 +50,7 @@ from stackd.engine.state.values.data_identity import (
     FoundCopy,
 )
 from stackd.engine.state.values.filesystems import Filesystem
+from stackd.engine.state.values.layers import is_in_any
 from stackd.engine.state.values.write_checks import DataBaseline, WatchedData, WriteVerdict
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name, writable_folders
 from stackd.images.logins import RegistryLogins
@@ -246,7 +247,8 @@ class FakeController:
     def _kept_name(self, target: str) -> str:
         task = self._context.assignment
         name = kept_volume_name(task.service_id, task.service, task.slot, target)
-        return name if name in self._host.volumes and not task.is_canary else kept_volume(self._context, target, None)
+        is_new = task.is_canary or is_in_any(target, task.disposable_paths)
+        return name if name in self._host.volumes and not is_new else kept_volume(self._context, target, None)
 
     async def unkept_volumes(self) -> dict[str, Path]:
         """Return none, like a node that can't read its volumes."""
@@ -467,6 +469,10 @@ class FakeImages:
         if not self._host.engine_up:
             raise Unavailable("fake.engine.away", "the Docker Engine is unavailable")
         return self._host.image_settings.get(spec.image, ImageSettings())
+
+    async def find_files(self, spec: ContainerSpec, node_id: str, path: str) -> dict[str, str] | None:
+        files = self._host.image_files.get(spec.image, {})
+        return {name: content for name, content in files.items() if name.startswith(f"{path}/")}
 
     async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
         return LocalImagesReport()

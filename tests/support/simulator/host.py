@@ -245,6 +245,7 @@ class FakeHost:
         """The name of the container that each task has taken over."""
         self.volumes: dict[str, FakeVolume] = {}
         self.image_settings: dict[str, ImageSettings] = {}
+        self.image_files: dict[str, dict[str, str]] = {}
         self.states = MemoryTaskStates()
         self.starts: Counter[TaskId] = Counter()
         self.boots = 0

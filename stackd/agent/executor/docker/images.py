@@ -14,7 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from stackd.agent.executor.docker.engine.client import DockerApiError, inspect_image_or_none
+from stackd.agent.executor.docker.engine.client import DockerApiClient, DockerApiError, inspect_image_or_none
 from stackd.agent.executor.docker.engine.engine import DockerEngine, Lane
 from stackd.agent.executor.docker.engine.errors import translate_errors
 from stackd.agent.executor.docker.image_cache import DockerImageCache
@@ -57,6 +57,9 @@ class DockerImages:
         self._pulls = ImagePulls(self._start_pull, logins.find)
         self._cache = DockerImageCache(engine, logins, self.pushed, list_file)
         self._local = DockerLocalImages(engine, data_id, owner)
+        self._reader_name = f"stackd-image-files-{data_id}"
+        """The one container through which files are read. The next read removes one that a killed daemon has left."""
+        self._reading = asyncio.Lock()
         self.collector = ImageCollector(self._cache, self._local.keep_only)
         self.added = self._cache.added
         self.adding = self._cache.adding
@@ -110,6 +113,18 @@ class DockerImages:
             working_dir=config.get("WorkingDir") or "",
             volumes=tuple(config.get("Volumes") or ()),
         )
+
+    async def find_files(self, spec: ContainerSpec, node_id: str, path: str) -> dict[str, str] | None:
+        image = dict(spec.local_ids).get(node_id, spec.image)
+
+        def read(client: DockerApiClient) -> dict[str, str] | None:
+            if inspect_image_or_none(client, image) is None:
+                return None
+            return client.image_files(self._reader_name, image, spec.platform, path)
+
+        async with self._reading:
+            with translate_errors("agent.docker.image"):
+                return await asyncio.wrap_future(self._engine.submit(Lane.PULL, read))
 
     async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
         return await self._local.find(request)

@@ -9,6 +9,7 @@ import logging
 import os
 from collections.abc import Sequence, Set
 from concurrent.futures import Future
+from functools import partial
 from pathlib import Path
 
 from stackd.agent.executor.image_cache import ImageCollector
@@ -19,6 +20,7 @@ from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.images import LocalImage, LocalImagesReport, LocalImagesRequest
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
+from stackd.images.file_digests import digests_in_layers
 from stackd.images.logins import RegistryLogins
 from stackd.images.model import Image, ImageSettings, parse_platform
 from stackd.images.store import ImageStore
@@ -78,6 +80,13 @@ class ProcessImages:
     async def find_settings(self, container: ContainerSpec, node_id: str) -> ImageSettings | None:
         image = await asyncio.to_thread(self._find, container, node_id)
         return None if image is None else image.settings
+
+    async def find_files(self, container: ContainerSpec, node_id: str, path: str) -> dict[str, str] | None:
+        image = await asyncio.to_thread(self._find, container, node_id)
+        if image is None:
+            return None
+        read = partial(digests_in_layers, self.store.layer_dirs(image), path)
+        return await asyncio.wrap_future(run_detached(read, "image files"))
 
     async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
         def read() -> LocalImagesReport:

@@ -11,17 +11,20 @@ from typing import NamedTuple
 
 from stackd.api.agent.data_paths import (
     IMAGE_SECONDS,
+    ChangedFilesReport,
+    ChangedFilesRequest,
     FileConflictsRequest,
     FilesReport,
     FilesRequest,
     ImageSettingsRequest,
     Location,
 )
-from stackd.api.agent.messages import FILE_CONFLICTS, HAS_FILES, IMAGE_SETTINGS
+from stackd.api.agent.messages import CHANGED_FILES, FILE_CONFLICTS, HAS_FILES, IMAGE_SETTINGS
 from stackd.api.agent.query import A, Q, Query
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.model import Service
 from stackd.engine.state.services.executor_choice import chosen_executor
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import NodeState, PushedImage
@@ -32,6 +35,7 @@ from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.images.model import ImageSettings
 from stackd.images.reference import normalize_image_name
 from stackd.manager.deploy.data_paths.git_folders import FolderChange, changed_folders, conflict_hazards
+from stackd.manager.deploy.data_paths.hidden_files import KeptUnderNewImage, hidden_files_hazard
 from stackd.manager.deploy.data_paths.layout import Layout
 from stackd.manager.deploy.data_paths.messages import describe_redirect, describe_unchecked
 from stackd.manager.deploy.data_paths.redirects import DataRisk, Redirect, assumed_image, find_redirects, judge
@@ -41,6 +45,7 @@ from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.dispatcher.fresh_look import FreshLook
 from stackd.manager.dispatcher.queries import QUERY_TIMEOUT_SECONDS
 from stackd.manager.dispatcher.session import SessionLookup
+from stackd.manager.views.hazards.dropped_files import Step
 from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.hazards import Hazard
 from stackd.spec.stack import CONTAINER, TaskSpec
@@ -103,6 +108,25 @@ class PathInspector:
         request = FileConflictsRequest(deployed=change.deployed, wanted=change.wanted)
         report = await self._ask(change.node_id, FILE_CONFLICTS, request, COMPARE_SECONDS)
         return [] if report is None else list(conflict_hazards(view, change, report))
+
+    async def find_hidden_files(self, volumes: Sequence[KeptUnderNewImage], *, may_fetch: bool) -> list[tuple[Step, Hazard]]:
+        """Return the steps whose new image has changed files that a kept volume would hide. A silent node finds none."""
+        reports = await asyncio.gather(*(self._changed_files(kept, may_fetch=may_fetch) for kept in volumes))
+        found = []
+        for kept, report in zip(volumes, reports, strict=True):
+            if report is not None and (hazard := hidden_files_hazard(self._view(), kept, report)) is not None:
+                found.append((kept.step, hazard))
+        return found
+
+    async def _changed_files(self, kept: KeptUnderNewImage, *, may_fetch: bool) -> ChangedFilesReport | None:
+        node_id = kept.copy.node_id
+        await self._wait_for_session(node_id)
+        old = _image_request(self._view(), kept.step.service, node_id, kept.old, may_fetch=False)
+        new = _image_request(self._view(), kept.step.service, node_id, kept.step.spec, may_fetch=may_fetch)
+        if old is None or new is None:
+            return None
+        request = ChangedFilesRequest(old=old, new=new, path=kept.copy.target, covered=kept.covered)
+        return await self._ask(node_id, CHANGED_FILES, request, IMAGE_SECONDS + 1)
 
     async def image_volumes(self, name: str) -> tuple[str, ...] | None:
         """Return the `VOLUME` paths of the image of the service `name`, or None if the node that runs it can't tell."""
@@ -173,19 +197,23 @@ class PathInspector:
 def _image_requests(
     view: View, change: ReplicaChange, inspection: Inspection
 ) -> tuple[ImageSettingsRequest | None, ImageSettingsRequest | None]:
-    """Return the requests for the old image and the new one. A host process has none."""
+    """Return the requests for the old image and the new one."""
     service = view.service_named(change.old.service)
-    status = view.node_statuses.get(change.node_id)
+    if service is None:
+        return None, None
+    old = _image_request(view, service, change.node_id, change.old.spec, may_fetch=False)
+    return old, _image_request(view, service, change.node_id, change.new.spec, may_fetch=inspection.may_fetch)
 
-    def request_for(spec: TaskSpec, *, may_fetch: bool) -> ImageSettingsRequest | None:
-        if service is None or status is None:
-            return None
-        if "process" in status.description.executors and chosen_executor(service, spec) != CONTAINER:
-            return None
-        pushed = _pushed_image(view, spec.container.image)
-        return ImageSettingsRequest(container=image_of(spec), node_id=change.node_id, pushed=pushed, may_fetch=may_fetch)
 
-    return request_for(change.old.spec, may_fetch=False), request_for(change.new.spec, may_fetch=inspection.may_fetch)
+def _image_request(
+    view: View, service: Service, node_id: NodeId, spec: TaskSpec, *, may_fetch: bool
+) -> ImageSettingsRequest | None:
+    """Return the request for the image of a spec. A host process has none."""
+    status = view.node_statuses.get(node_id)
+    if status is None or ("process" in status.description.executors and chosen_executor(service, spec) != CONTAINER):
+        return None
+    pushed = _pushed_image(view, spec.container.image)
+    return ImageSettingsRequest(container=image_of(spec), node_id=node_id, pushed=pushed, may_fetch=may_fetch)
 
 
 def _pushed_image(view: View, image: str) -> PushedImage | None:

@@ -62,7 +62,7 @@ def changed_replicas(view: View, prepared: PreparedStacks, removed: Collection[s
                 if wanted.spec == service.submitted.spec:
                     continue
                 new = new._replace(service_id=service.id)
-            for slot, node_id, spec in _last_runs(view, service):
+            for slot, node_id, spec in last_runs(view, service):
                 kept = tuple(copy.target for copy in kept_copies(view, service, spec, slot))
                 old = Version(service.stack, service.name, service.id, spec, kept)
                 if _storage_inputs(old) != _storage_inputs(new):
@@ -106,7 +106,7 @@ def _renamed_service(view: View, dropped: list[Service], new: Version) -> Servic
     return similar[0] if len(similar) == 1 else None
 
 
-def _last_runs(view: View, service: Service) -> list[tuple[int, NodeId, TaskSpec]]:
+def last_runs(view: View, service: Service) -> list[tuple[int, NodeId, TaskSpec]]:
     """Return the slot, node and spec of each replica that has data. A version that has never run says nothing about it."""
     last_specs = {}
     for task in sorted(view.each_task_of_service(service.id), key=lambda task: task.created_at):

@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from stackd.base.errors import Problem
-from stackd.engine.admit.inputs import DeployCommit, Rejected
+from stackd.engine.admit.inputs import DeployCommit, Rejected, Violation
 from stackd.engine.state.model import Task
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import SecretSealer
+from stackd.manager.deploy.data_paths.hidden_files import KeptUnderNewImage
 from stackd.manager.deploy.data_paths.replicas import ReplicaChange
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
 from stackd.manager.deploy.staging import PreparedStacks
@@ -66,6 +67,7 @@ class Facts:
     is_admitted: bool | None = None
     data_hold: DataHold = NO_DATA_HOLD
     has_looked: bool = False
+    hidden_files: tuple[Violation, ...] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +126,13 @@ class StartOver:
 
 
 @dataclass(frozen=True, slots=True)
+class FindHiddenFiles:
+    """Asks for `hidden_files`: the changes in new images that these kept anonymous volumes would hide."""
+
+    volumes: tuple[KeptUnderNewImage, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Skip:
     """Asks to add stacks to `refused`, and to forget the answers that have counted on them."""
 
@@ -160,6 +169,7 @@ Question = (
     | FindRefused
     | DraftStacks
     | LookAtTasks
+    | FindHiddenFiles
     | FindPathLosses
     | StartOver
     | Skip

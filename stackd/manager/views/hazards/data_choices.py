@@ -23,11 +23,11 @@ def ways_to_keep(
     key = service.name.removeprefix(f"{service.stack}_")
     target = _volume_target(folder)
     volume = _volume_name(key, target)
-    mount = f"`volumes: [{_in_yaml(f'{volume}:{target}')}]` to {key} and `volumes: {{{volume}: {{}}}}` to the file"
+    mount = f"`volumes: [{in_yaml(f'{volume}:{target}')}]` to {key} and `volumes: {{{volume}: {{}}}}` to the file"
     keep = f"to keep the data, add {mount}{_program_change(folder)}, and stackd copies it into the volume"
     if is_separate:
         keep += "; deploy that first, and this change once it runs"
-    paths = ", ".join(map(_in_yaml, (*disposable, *_disposable_paths(folder))))
+    paths = ", ".join(map(in_yaml, (*disposable, *_disposable_paths(folder))))
     return keep, f"if it may be lost, set `x-stackd: {{volumes: {{disposable: [{paths}]}}}}`"
 
 
@@ -75,7 +75,7 @@ def _program_change(folder: DataFolder) -> str:
     return f", make the program open {NEW_FOLDER}/{posixpath.basename(folder.database)}"
 
 
-def _in_yaml(text: str) -> str:
+def in_yaml(text: str) -> str:
     """Return a string as an item of a flow sequence in a stack file."""
     if re.fullmatch(r"[\w./:-]+", text):
         return text

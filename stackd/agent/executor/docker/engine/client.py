@@ -41,6 +41,7 @@ from stackd.agent.executor.docker.engine.log_frames import ChunkedDecoder
 from stackd.agent.executor.docker.engine.pull_errors import DENIED, explain_pull_error, transient_pull_error
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.images.credentials import describe_refusal, docker_config_dir
+from stackd.images.file_digests import digests_in_archive
 from stackd.images.logins import registry_of
 from stackd.images.rejected_login import NODE_CREDENTIALS, RejectedLoginError
 
@@ -235,6 +236,22 @@ class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
         container = self.create_container_from_config(body, name, platform or None)["Id"]
         try:
             return dict(self.inspect_container(container)["HostConfig"]["LogConfig"])
+        finally:
+            self.remove_container(container, v=True, force=True)
+
+    def image_files(self, name: str, image: str, platform: str, path: str) -> dict[str, str]:
+        """Return the digests of an image's files below `path`, by creating and removing a container called `name`."""
+        with contextlib.suppress(NotFound):
+            self.remove_container(name, v=True, force=True)
+        body = {"Image": image, "Entrypoint": ["none"], "HostConfig": {"NetworkMode": "none"}}
+        container = self.create_container_from_config(body, name, platform or None)["Id"]
+        try:
+            with self._get(self._url("/containers/{0}/archive", container), params={"path": path}, stream=True) as response:
+                if response.status_code == 404:
+                    return {}
+                self._raise_for_status(response)
+                response.raw.decode_content = True
+                return digests_in_archive(response.raw, path)
         finally:
             self.remove_container(container, v=True, force=True)
 
