@@ -249,8 +249,8 @@ def test_a_synced_folder_does_not_prevent_an_automatic_restore():
     assert [copy.name for copy in lost.copies] == ["shop_data"]
 
 
-@pytest.mark.parametrize(("when_lost", "commands"), [(WhenLost.RESTORE, ["dump", ""]), (WhenLost.WAIT, ["dump"])])
-def test_an_anonymous_volume_is_backed_up_only_for_an_automatic_restore_and_without_a_second_dump(when_lost, commands):
+@pytest.mark.parametrize(("when_lost", "commands"), [(WhenLost.RESTORE, ["dump", ""]), (WhenLost.WAIT, ["dump", "dump"])])
+def test_an_anonymous_volume_shares_the_dump_of_its_service_unless_it_is_restored_automatically(when_lost, commands):
     cluster = beside_a_backed_up_volume(ANONYMOUS, when_lost)
     assert [one.settings.before for one in scheduled_backups(cluster.view)] == commands
 

@@ -45,7 +45,7 @@ from stackd.spec.stack import (
     UpdateOrder,
 )
 from stackd.spec.stack.digest import blob_digest, spec_digest
-from stackd.spec.stack.service import Membership, OnFailure
+from stackd.spec.stack.service import Membership, OnFailure, UnlessData
 from tests.support.builders.spec import EVERY_KEY, FURTHER_KEYS, a_service, load, service_file
 
 SITE = blob_digest(b"listen 80;\n")
@@ -133,6 +133,7 @@ def test_file_with_all_common_keys_resolves_to_the_expected_spec() -> None:
             pin_image=True,
             update_group="web",
             members=Membership.WITH_DATA,
+            despite_data=(UnlessData.FAILURE_ACTION,),
         ),
     )
     agent = ServiceSpec(
