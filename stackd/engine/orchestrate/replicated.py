@@ -19,6 +19,7 @@ from stackd.engine.state.dirty import UNFILLED, SlotKey, slot_key
 from stackd.engine.state.nodes.constraints import spread_values
 from stackd.engine.state.services.member_groups import is_guarded
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.volumes.outside_data import containers_with_data
 from stackd.engine.update.fitness import Fitness, fitness_of
 
 _NO_NODE = NodeId("")
@@ -77,22 +78,27 @@ class _Replica(NamedTuple):
     slot: Slot
     fitness: Fitness
     location: tuple[str, ...]
+    has_data: bool
 
 
 def choose_survivors(slots: SlotSet, filled: Sequence[Slot], wanted: int) -> list[Slot]:
     """Return the `wanted` slots to keep when scaling down: the fittest, spread evenly, with low numbers (semantics 5).
 
-    Members know each other by number, so they keep the lowest.
+    Of equally fit ones, those with data in their containers come first. Members know each other by number, so they keep
+    the lowest.
     """
     if is_guarded(slots.draft, slots.service):
         return sorted(filled, key=lambda slot: slot.key)[:wanted]
     view, preferences = slots.draft, slots.wanted.spec.placement.spread
+    with_data = {data.slot for data in containers_with_data(view, slots.service)}
     replicas = []
     for slot in filled:
         node_id = (slot.live[0] if slot.live else slot.latest).node_id
         node, status = view.nodes.get(node_id), view.node_statuses.get(node_id)
         values = spread_values(preferences, node, status) if node is not None and status is not None else ()
-        replicas.append(_Replica(slot, fitness_of(slots, slot, slot.live), (*values, node_id)))
+        replicas.append(
+            _Replica(slot, fitness_of(slots, slot, slot.live), (*values, node_id), has_data=slot.key[0] in with_data)
+        )
     return [replica.slot for replica in _best_first(replicas, 0)[:wanted]]
 
 
@@ -102,6 +108,8 @@ def _best_first(replicas: list[_Replica], depth: int) -> list[_Replica]:
     for replica in replicas:
         groups[replica.location[depth : depth + 1]].append(replica)
     if groups.keys() <= {()}:
-        return sorted(replicas, key=lambda replica: (-replica.fitness, replica.slot.key))
+        return sorted(replicas, key=lambda replica: (-replica.fitness, not replica.has_data, replica.slot.key))
     turns = {one.slot.key: turn for group in groups.values() for turn, one in enumerate(_best_first(group, depth + 1))}
-    return sorted(replicas, key=lambda replica: (-replica.fitness, turns[replica.slot.key], replica.slot.key))
+    return sorted(
+        replicas, key=lambda replica: (-replica.fitness, not replica.has_data, turns[replica.slot.key], replica.slot.key)
+    )

@@ -24,6 +24,7 @@ from stackd.engine.state.releases.holds import hold_of, pauses_as_a_whole
 from stackd.engine.state.values import PAUSED, RevisionState
 from stackd.engine.state.values.healing import HealingPlan
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.outside_data import containers_with_data
 from stackd.engine.state.volumes.service_data import ServiceData
 
 
@@ -136,7 +137,7 @@ def _risk(view: View, stack: str, difference: Difference) -> str:
 
 def _loses_replica_with_data(view: View, present: Service, wanted: ServiceManifest | None) -> bool:
     spec = spec_of(view, present.spec)
-    if not ServiceData.of(view, present, spec).stored:
+    if not ServiceData.of(view, present, spec).stored and not containers_with_data(view, present):
         return False
     if wanted is None or wanted.settings.mode is not present.settings.mode:
         return True

@@ -18,7 +18,7 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.outside_data import data_in
-from stackd.engine.state.volumes.replica_containers import container_to_copy, container_to_restart
+from stackd.engine.state.volumes.replica_containers import awaited_by_sharer, container_to_copy, container_to_restart
 from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.spec.stack import TaskSpec, UpdateOrder
 from stackd.spec.stack.service import UnlessData
@@ -96,7 +96,9 @@ def _hands_over_files(view: View, service: Service, old: Task, spec: TaskSpec) -
     if container is None or container.task_id != old.id:
         return False
     is_restart = old_spec.force != spec.force
-    return bool(data_in(container, service)) or (is_restart and container.has_other_files)
+    if is_restart and container.has_other_files:
+        return True
+    return bool(data_in(container, service)) or awaited_by_sharer(view, service) is not None
 
 
 def task_starts_first(task: Task, service: Service, rollout: Rollout | None) -> bool:

@@ -22,6 +22,7 @@ import msgspec
 from stackd.base.time import after
 from stackd.engine.slots.canary_state import canary_tasks, running_canaries, unfinished_canary
 from stackd.engine.slots.ordering.restart_order import is_restart_due
+from stackd.engine.slots.replacement_order import OrderReason, Outgoing, replacement_order
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import DesiredSpec, Slot, accepts_tasks, is_live, is_running, spec_of, task_eviction_reason
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
@@ -60,6 +61,11 @@ def begin_canary(draft: Draft, service: Service) -> None:
     old_specs = {service.previous.spec, *(task.spec for task in outdated)}
     if any(spec_of(draft, digest).fence for digest in old_specs):
         reason = "the old tasks set `fence`, so no new task may run beside them"
+        draft.event("canary.skipped", service.name, reason, stack=service.stack)
+        return
+    order = replacement_order(draft, service, spec_of(draft, service.spec), outgoing=Outgoing(outdated))
+    if order.reason is OrderReason.OUTSIDE_DATA:
+        reason = "the new tasks need the files in the old ones' containers, so none may run beside them"
         draft.event("canary.skipped", service.name, reason, stack=service.stack)
         return
     total = len({slot_key(task) for task in outdated})

@@ -137,7 +137,9 @@ def make_plan(
         losses = new_loss_warnings(start, copy, changed, abandoned)
     outside_volumes: Iterable[WarningView] = ()
     if not asked.brief:  # `apply` has them in its result
-        outside_volumes = layer_warnings(after, {stack.name for stack in (touched if command.source else command.stacks)})
+        outside_volumes = layer_warnings(
+            before, after, {stack.name for stack in (touched if command.source else command.stacks)}
+        )
     return PlanView(
         base_version=base_version(before),
         known_level=FEATURE_LEVEL,

@@ -253,7 +253,7 @@ class SimulatedCluster:
         Specs and blobs that the deployment history still refers to may remain.
         """
         view = self.view
-        tables = ("stacks", "services", "tasks", "statuses", "rollouts", "endpoints", "network_statuses")
+        tables = ("stacks", "services", "tasks", "statuses", "rollouts", "endpoints", "network_statuses", "replica_containers")
         left = [f"{len(getattr(view, name))} {name}" for name in tables if len(getattr(view, name, ()))]
         kept = [row.stack for row in view.manifests.values()]
         specs = {row.digest for row in view.specs.values()} - {one.spec for stack in kept for one in stack.services}

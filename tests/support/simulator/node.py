@@ -6,8 +6,10 @@ import asyncio
 import random
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from stackd.agent.agent import Agent
+from stackd.agent.options import HostOptions
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
 from stackd.api.rpc.stream import Stream
 from stackd.base.errors import Unavailable
@@ -64,13 +66,17 @@ class SimulatedNode:
     reachable: bool = True
     leader: str = ""
     address: str = ""
+    data_dir: Path | None = None
+    """A real directory, which the agent needs for the records of the containers that it keeps."""
 
     def agent(self) -> Agent:
         """Create a new agent for this simulated node, as after a process restart. It finds the containers and saved task states
         on the host.
         """
         executor = FakeExecutor(self.host, self.clock)
-        return Agent(self.id, executor, self._connect, self.host.states, self.clock, self.rng)
+        return Agent(
+            self.id, executor, self._connect, self.host.states, self.clock, self.rng, host=HostOptions(data_dir=self.data_dir)
+        )
 
     def reboot(self) -> None:
         """Reboot the host. Its agent must already have been killed."""

@@ -57,6 +57,11 @@ def _check_references(view: View) -> Iterator[str]:
             yield f"the previous spec {service.previous.spec} of {service.name} is missing"
         elif service.submitted.spec not in view.specs:
             yield f"the pending spec {service.submitted.spec} of {service.name} is missing"
+    for record in view.replica_containers.values():
+        if record.service_id not in view.services:
+            yield f"the containers of replica {record.key} belong to a missing service"
+        elif any(container.spec not in view.specs for container in record.containers):
+            yield f"the spec of a container of replica {record.key} is missing"
     for task in view.tasks.values():
         if task.service_id not in view.services:
             yield f"task {task.id} belongs to the service {task.service_id}, which is missing"

@@ -79,8 +79,8 @@ def is_away_from_data(view: View, service: Service, task: Task) -> bool:
     """Return True if a task that isn't ready yet is on another node than the container whose data it needs."""
     if not task.node_id or view.status_of(task.id).state >= TaskState.RUNNING:
         return False
-    container = awaited_container(view, service, task)
-    if container is None or container.node_id == task.node_id:
+    awaited = awaited_container(view, service, task)
+    if awaited is None or awaited.container.node_id == task.node_id:
         return False
     return not _has_volumes_there(view, service, task)
 

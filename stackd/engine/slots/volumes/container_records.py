@@ -66,7 +66,7 @@ class _Replicas:
         """Update the `changed` replicas, and as many `marked` ones as fit into the log entry. None marks all."""
         draft, service = self._draft, self._service
         records = draft.containers_of_service(service.id)
-        if follows_swarm(draft, service) or not layer_owner(draft, service):
+        if follows_swarm(service) or not layer_owner(draft, service):
             for record in records:
                 draft.delete(ReplicaContainers, record.key)
             return

@@ -105,7 +105,7 @@ def _unrecorded_containers(view: View, service: Service, key: SlotKey) -> tuple[
     tasks = view.tasks_in_slots(service.id, {key})
     for task in sorted(tasks, key=lambda task: (task.desired <= TaskState.RUNNING, task.version), reverse=True):
         status = view.status_of(task.id)
-        if status.outside_data and not follows_swarm(view, service):
+        if status.outside_data and not follows_swarm(service):
             return (replace(container_of(task), folders=status.outside_data),)
         if status.running_at:
             break
@@ -124,15 +124,12 @@ def data_in(container: ReplicaContainer, service: Service) -> tuple[DataFolder, 
     return without_disposable(container.folders, service.settings.disposable_paths)
 
 
-def follows_swarm(view: View, service: Service) -> bool:
+def follows_swarm(service: Service) -> bool:
     """Return True if a service was created through Docker's API, so that each task gets a new container on any node.
 
-    Such a service lacks the defaults that every stack file gets.
+    That ends once a stack file defines it.
     """
-    if service.settings.on_failure is not None or service.settings.has_compose_restart:
-        return False
-    row = view.specs.get(service.spec)
-    return row is None or not row.spec.lifecycle
+    return not service.revision
 
 
 def is_same_container(old: TaskSpec, new: TaskSpec) -> bool:

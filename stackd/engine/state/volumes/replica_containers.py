@@ -7,6 +7,7 @@ volume that a release adds. Either way the task must run on the container's node
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from stackd.base.records import encode
 from stackd.engine.state.dirty import SlotKey, slot_key
@@ -14,6 +15,7 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.containers import ReplicaContainer
 from stackd.engine.state.rollbacks import is_restored
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeState
+from stackd.engine.state.values.layers import DataFolder
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.layers import is_single, layer_owner
 from stackd.engine.state.volumes.outside_data import containers_of, data_in, follows_swarm, is_same_container, mount_for
@@ -24,9 +26,20 @@ _TASK_TEMPLATES = (b".Task.ID", b".Task.Name")
 """The template fields whose values a container would keep from its first task."""
 
 
+class AwaitedContainer(NamedTuple):
+    """A container with data. `service` is the waiting task's own, or one that shares that task's network namespace."""
+
+    service: Service
+    container: ReplicaContainer
+
+    @property
+    def folders(self) -> tuple[DataFolder, ...]:
+        return data_in(self.container, self.service)
+
+
 def keeps_container(view: View, service: Service, spec: TaskSpec) -> bool:
     """Return True if a restart keeps a service's container even if that has no data."""
-    if follows_swarm(view, service) or not layer_owner(view, service):
+    if follows_swarm(service) or not layer_owner(view, service):
         return False
     # Docker can't give a container another network namespace, so one that shares this service's needs its container too.
     if any(_needs_container(view, sharer, own) for sharer, own in _network_sharers(view, service)):
@@ -116,26 +129,46 @@ def container_with_data(view: View, service: Service, task: Task) -> ReplicaCont
     row = view.specs.get(task.spec)
     if row is None or task.is_canary:
         return None
-    if (source := container_to_copy(view, service, row.spec, slot_key(task))) is not None:
+    return _container_with_data(view, service, row.spec, slot_key(task))
+
+
+def _container_with_data(view: View, service: Service, spec: TaskSpec, key: SlotKey) -> ReplicaContainer | None:
+    if (source := container_to_copy(view, service, spec, key)) is not None:
         return source
-    own = container_to_restart(view, service, row.spec, slot_key(task))
+    own = container_to_restart(view, service, spec, key)
     return own if own is not None and data_in(own, service) else None
 
 
-def awaited_container(view: View, service: Service, task: Task) -> ReplicaContainer | None:
-    """Return the container with data without which a task must not start, so that it waits for that container's node.
+def awaited_container(view: View, service: Service, task: Task) -> AwaitedContainer | None:
+    """Return the container with data without which a task must not start, so that it waits for that container's node."""
+    row = view.specs.get(task.spec)
+    if row is None or task.is_canary or not task.slot:
+        return None
+    return _awaited(view, service, row.spec, slot_key(task)) or awaited_by_sharer(view, service)
 
-    One of several replicas has only a part of the uploads, so it doesn't wait for a node that is lost.
-    """
-    container = container_with_data(view, service, task) if task.slot else None
+
+def awaited_by_sharer(view: View, service: Service) -> AwaitedContainer | None:
+    """Return a container with data that can only start in the network namespace of a service's one replica."""
+    if service.settings.replicas != 1:
+        return None
+    for sharer, spec in _network_sharers(view, service):
+        for record in view.containers_of_service(sharer.id):
+            if (awaited := _awaited(view, sharer, spec, record.slot_key)) is not None:
+                return awaited
+    return None
+
+
+def _awaited(view: View, service: Service, spec: TaskSpec, key: SlotKey) -> AwaitedContainer | None:
+    container = _container_with_data(view, service, spec, key)
     if container is None:
         return None
     may_start_empty = service.settings.when_lost is WhenLost.EMPTY
     if is_on_lost_node(view, container):
-        return None if may_start_empty or not is_single(view, service) else container
-    row = view.specs.get(task.spec)
-    is_restart = row is not None and has_definition(view, container, row.spec)
-    return None if may_start_empty and is_restart else container
+        # One of several replicas has only a part of the uploads, and the service needs its capacity.
+        waits = is_single(view, service) and not may_start_empty
+    else:
+        waits = not may_start_empty or not has_definition(view, container, spec)
+    return AwaitedContainer(service, container) if waits else None
 
 
 def is_on_lost_node(view: View, container: ReplicaContainer) -> bool:

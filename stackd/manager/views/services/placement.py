@@ -13,6 +13,7 @@ from stackd.api.control.why import NodeVerdictView
 from stackd.api.views.problems import Remedies
 from stackd.base.formatting import format_binary_size
 from stackd.base.versions import describe_outdated, upgrade_hint
+from stackd.engine.schedule.container_affinity import way_without_container
 from stackd.engine.schedule.filter_report import FilterReport, build_filter_report
 from stackd.engine.schedule.node_info import NodeInfo, TaskRequirements
 from stackd.engine.schedule.volume_affinity import ways_to_leave
@@ -24,6 +25,8 @@ from stackd.engine.state.services.task_waits import EXCUSED, VOLUME_MISSING, WRI
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import node_argument
+from stackd.engine.state.volumes.outside_data import describe_folders
+from stackd.engine.state.volumes.replica_containers import awaited_container
 from stackd.engine.state.volumes.task_data import describe_data
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.services.tasks import task_name
@@ -79,12 +82,14 @@ def verdicts_on(view: View, service: Service, task: Task | None = None) -> tuple
     make eligible comes first.
     """
     comparison = build_filter_report(view, service, task)
-    found = [
-        PlacementVerdict(
-            node_name(view, each.info.id), tuple(_reasons(view, comparison, each.info, [one.code for one in each.filters]))
-        )
-        for each in comparison.nodes
-    ]
+    awaited = None if task is None else awaited_container(view, service, task)
+    found = []
+    for each in comparison.nodes:
+        reasons = list(_reasons(view, comparison, each.info, [one.code for one in each.filters]))
+        if awaited is not None and awaited.container.node_id != each.info.id:
+            why = f"the container with {describe_folders(awaited.folders)} is on another node"
+            reasons.insert(0, Reason(why, 8, change=way_without_container(view, awaited)))
+        found.append(PlacementVerdict(node_name(view, each.info.id), tuple(reasons)))
     return tuple(sorted(found, key=lambda verdict: (verdict.effort, verdict.node)))
 
 
@@ -141,7 +146,7 @@ def _constraints(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
             yield Reason(f"{text} is not a valid constraint", 6, change=f"change `{text}`")
             continue
         value = value_of(constraint, info.node, info.status)
-        here = f"the node has {value!r}" if value else "not set on the node"
+        here = f"the node has {str(value)!r}" if value else "not set on the node"
         if constraint.attribute is not Attribute.NODE_LABEL:
             yield Reason(f"{text}: {here}", 6, change=f"change the constraint `{text}`")
         elif constraint.equal:

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import shlex
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from stackd.api.views import KNOW, ProblemView, WarningView, rfc3339
 from stackd.api.views.problems import OUTSIDE_VOLUMES
 from stackd.base.ids import NodeId
 from stackd.base.time import DAY, after
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.containers import ReplicaContainer
 from stackd.engine.state.values.layers import KEEP_TIME, DataFolder, LayerReport, is_in_any
@@ -24,6 +25,7 @@ from stackd.engine.state.volumes.outside_data import (
     containers_of,
     data_in,
     describe_folders,
+    mount_for,
     replicas_with_containers,
 )
 from stackd.manager.core.lookup import node_name
@@ -47,9 +49,13 @@ class _Copy(NamedTuple):
 
 def layer_problems(view: View) -> Iterator[ProblemView]:
     """Yield a warning for each folder of a service, however many containers have it, and one more if it also has data there."""
+    return _problems_of(view, _find_copies(view, view))
+
+
+def _problems_of(view: View, copies: Iterable[_Copy]) -> Iterator[ProblemView]:
     protected: defaultdict[tuple[str, str], list[_Copy]] = defaultdict(list)
     others: defaultdict[tuple[str, str], list[_Copy]] = defaultdict(list)
-    for copy in _find_copies(view):
+    for copy in copies:
         found = protected if _is_protected(view, copy) else others
         found[copy.layer.service, copy.folder.path].append(copy)
     for key in sorted({*protected, *others}):
@@ -63,14 +69,15 @@ def layer_problems(view: View) -> Iterator[ProblemView]:
             yield _files_problem(view, left, has_other_data=key in protected)
 
 
-def _find_copies(view: View) -> Iterator[_Copy]:
+def _find_copies(view: View, planned: View) -> Iterator[_Copy]:
+    """Yield the folders that nodes have reported, unless the definitions in `planned` let them go."""
     for status in view.node_statuses.values():
         for layer in status.description.layers:
             container = _current_container(view, status.id, layer)
             # A container may stay much longer for a rollback, which is no reason to go on warning.
             if container is None and layer.ended_at and _is_held_too_long(view, status.id, layer):
                 continue
-            yield from (_Copy(layer, folder, container) for folder in wanted_folders(view, layer))
+            yield from (_Copy(layer, folder, container) for folder in wanted_folders(planned, layer))
 
 
 def _is_held_too_long(view: View, node_id: NodeId, layer: LayerReport) -> bool:
@@ -100,11 +107,20 @@ def _is_protected(view: View, copy: _Copy) -> bool:
     return any(folder.path == copy.folder.path for folder in data_in(copy.container, service))
 
 
-def layer_warnings(view: View, stacks: Collection[str]) -> Iterator[WarningView]:
-    """Yield the warnings of a plan that deploys `stacks`."""
-    for problem in layer_problems(view):
-        if problem.stack in stacks:
-            yield WarningView(message=f"{problem.what}: {problem.why}", hint=problem.next)
+def layer_warnings(before: View, after: View, stacks: Collection[str]) -> Iterator[WarningView]:
+    """Yield the warnings of a plan that deploys `stacks`. A forecast has no containers, so those are taken from `before`."""
+    copies = (copy for copy in _find_copies(before, after) if copy.layer.stack in stacks)
+    for problem in _problems_of(after, (copy for copy in copies if not _gets_volume(before, after, copy))):
+        yield WarningView(message=f"{problem.what}: {problem.why}", hint=problem.next)
+
+
+def _gets_volume(before: View, after: View, copy: _Copy) -> bool:
+    """Return True if a plan has a folder's data copied into a volume."""
+    service = after.service_named(copy.layer.service)
+    if service is None or copy.container is None or not _is_protected(after, copy):
+        return False
+    targets = {mount.target for mount in spec_of(before, copy.container.spec).container.mounts}
+    return mount_for(copy.folder, spec_of(after, service.submitted.spec), targets) is not None
 
 
 def _not_rescued(copies: Sequence[_Copy]) -> list[_Copy]:

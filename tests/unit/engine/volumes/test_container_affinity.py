@@ -4,12 +4,15 @@ import re
 
 import pytest
 
+from stackd.base.errors import Refused
 from stackd.base.time import DAY
 from stackd.engine.admit.inputs import ReleaseVolume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.plan_failures import node_loss
-from stackd.spec.stack import WhenLost
+from stackd.manager.views.services.placement import verdicts_on
+from stackd.manager.volumes.moves import check_move
+from stackd.spec.stack import Dependency, WhenLost
 from tests.support.builders.engine import TEST_USER, a_spec, on
 from tests.unit.engine.volumes.containers_support import (
     DATABASE,
@@ -73,6 +76,14 @@ def test_hint_releases_a_waiting_replica_for_good(is_removed):
     cluster.wait()
     cluster.kill()
     assert (cluster.read(), cluster.held()) == ([], [])
+
+
+def test_why_recommends_the_node_with_the_container_before_any_other():
+    cluster = with_orders()
+    home = number_of(cluster.lose_home())
+    first, *others = verdicts_on(cluster.view, cluster.service(), *cluster.live())
+    assert first.change == f"bring host{home} back"
+    assert [verdict.change for verdict in others] == ["start without the data: `stackd volume abandon shop_web:/data`"] * 2
 
 
 def test_container_in_use_cannot_be_abandoned():
@@ -147,7 +158,7 @@ def test_constraint_for_another_node_leaves_the_task_running():
     task = cluster.task
     cluster.release(a_spec(placement=on(f"node.id != {task.node_id}")))
     assert cluster.task.id == task.id
-    assert pending_reason(cluster)[1].endswith("set `x-stackd: {volumes: {disposable: [/data]}}`")
+    assert pending_reason(cluster)[1].endswith("add /data to `x-stackd.volumes.disposable`")
 
 
 def test_replica_follows_a_volume_that_was_switched_away_from_its_lost_node():
@@ -159,3 +170,26 @@ def test_replica_follows_a_volume_that_was_switched_away_from_its_lost_node():
     cluster.recover(number_of(home))
     cluster.wait()
     assert [(task.node_id, cluster.state(task)) for task in cluster.live()] == [(other, TaskState.RUNNING)]
+
+
+def test_volume_is_not_moved_away_from_the_data_in_a_container():
+    cluster = with_orders(spec=with_volume(a_spec(), "/other"))
+    other = min(cluster.alive - {cluster.task.node_id})
+    with pytest.raises(Refused, match=re.escape("shop_web also keeps the database /data/shop.db in its container")):
+        check_move(cluster.view, cluster.view.copies_of("shop_data"), [cluster.service()], other)
+
+
+def test_owner_of_a_network_waits_with_the_container_that_shares_it():
+    cluster = ContainerCluster()
+    sharer = of_a_file(depends_on=(Dependency(service="vpn"),))
+    cluster.deploy(("vpn", a_spec(), of_a_file(update=START_FIRST)), ("web", a_spec(network_of="vpn"), sharer))
+    cluster.wait()
+    cluster.write("order", DATABASE)
+    (owner,) = cluster.running("shop_vpn")
+    cluster.drain(number_of(owner.node_id))
+    cluster.wait()
+    assert pending_reason(cluster, "shop_vpn")[1].startswith("the container of shop_web with the database")
+    cluster.drain(number_of(owner.node_id), Availability.ACTIVE)
+    cluster.wait()
+    assert cluster.read() == ["order"]
+    assert cluster.view.status_of(cluster.running("shop_vpn")[0].id).container_from == owner.id

@@ -116,7 +116,7 @@ def test_drain_names_the_volume_that_would_stop_a_task_and_the_ways_out():
 
 
 def test_drain_names_a_database_in_a_container():
-    replica = Replica("", RESTARTING)
+    replica = Replica("")
     replica.find(outside_data=(DataFolder(path="/app", has_database=True, database="/app/shop.db"),))
     assert [stop.data for stop in replica.stops()] == ["the database /app/shop.db in its container"]
 

@@ -5,14 +5,25 @@ from msgspec.structs import replace
 
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import DAY
-from stackd.engine.admit.inputs import FullPass, RaiseLevel, RemoveService, RollbackService, ScaleService
+from stackd.engine.admit.inputs import (
+    CreateService,
+    FullPass,
+    RaiseLevel,
+    RemoveService,
+    RollbackService,
+    ScaleService,
+    StageContent,
+)
 from stackd.engine.slots.volumes.container_handover import held_containers, predecessor_of
 from stackd.engine.slots.volumes.container_records import CONTAINERS_KEPT
+from stackd.engine.state.model import SpecRow
 from stackd.engine.state.task_state import TaskState
-from stackd.engine.state.values import SYSTEM
+from stackd.engine.state.values import SYSTEM, PushedImage
 from stackd.engine.state.volumes.outside_data import containers_with_data, is_same_container
 from stackd.engine.state.volumes.replica_containers import keeps_container
 from stackd.spec.stack import Dependency, Lifecycle, ServiceMode
+from stackd.spec.stack.canary import CanarySettings
+from stackd.spec.stack.digest import spec_digest
 from stackd.spec.stack.image_pin import ImagePin, with_pin
 from tests.support.builders.engine import TEST_USER, a_spec, on, once, settings
 from tests.unit.engine.volumes.containers_support import (
@@ -60,9 +71,9 @@ def found(cluster):
         (of_a_file(), Lifecycle.RECOVERING, (), False),
         (RESTARTING, Lifecycle.RECOVERING, (), True),
         (of_a_file(), Lifecycle.COMPOSE, (), True),
-        (settings(), Lifecycle.SWARM, (DATABASE,), False),
+        (settings(), Lifecycle.SWARM, (DATABASE,), True),
     ],
-    ids=["data", "plain", "restart", "compose", "docker-api"],
+    ids=["data", "plain", "restart", "compose", "without-defaults"],
 )
 def test_restart_keeps_the_container_of_the_services_that_count_on_it(event, wanted, lifecycle, folders, is_kept):
     cluster = ContainerCluster(wanted, a_spec(lifecycle=lifecycle))
@@ -72,6 +83,21 @@ def test_restart_keeps_the_container_of_the_services_that_count_on_it(event, wan
     assert cluster.task.id != first.id
     assert cluster.read() == ["order"] * is_kept
     assert cluster.held() == [cluster.task.id] * is_kept
+
+
+def test_service_from_dockers_api_gets_a_new_container_on_any_node():
+    cluster = ContainerCluster()
+    cluster.submit(RemoveService(name="shop_web", principal=TEST_USER))
+    cluster.wait()
+    cluster.submit(StageContent(specs=(SpecRow(digest=spec_digest(a_spec()), spec=a_spec()),)))
+    cluster.submit(
+        CreateService(name="shop_web", stack="shop", spec=spec_digest(a_spec()), settings=settings(), principal=TEST_USER)
+    )
+    cluster.wait()
+    cluster.write("order", DATABASE)
+    assert (found(cluster), cluster.held()) == ([], [])
+    cluster.lose_home()
+    assert [cluster.files[task.id] for task in cluster.live()] == [[]]
 
 
 def test_stopped_service_returns_to_its_node_although_another_is_emptier():
@@ -109,6 +135,29 @@ def test_restart_starts_first_only_if_nothing_was_found(folders, overlaps):
     assert cluster.restart() is overlaps
     assert bool(cluster.view.status_of(cluster.task.id).container_from) is not overlaps
     assert cluster.held() == [cluster.task.id]
+
+
+def test_restart_has_no_canary_beside_data():
+    cluster = with_orders(of_a_file(canary=CanarySettings()))
+    assert not cluster.restart()
+    assert cluster.read() == ["order"]
+    assert "canary.skipped" in cluster.event_kinds()
+
+
+@pytest.mark.parametrize(("folders", "is_kept"), [((), False), ((DATABASE,), True)])
+def test_image_that_was_pushed_again_needs_a_forced_update_and_a_container_without_data(folders, is_kept):
+    cluster = ContainerCluster(RESTARTING)
+    cluster.write("order", *folders)
+    cluster.put(
+        replace(
+            cluster.view.cluster,
+            images=(PushedImage(name="v1:latest", content="archive", size_bytes=1, pushed_at=cluster.now),),
+        )
+    )
+    cluster.kill()
+    assert cluster.read() == ["order"]
+    cluster.restart()
+    assert cluster.read() == ["order"] * is_kept
 
 
 def test_release_keeps_its_written_order_and_gets_a_new_container():
@@ -237,11 +286,10 @@ def test_scale_to_zero_keeps_only_a_container_with_data(folders, is_kept):
     assert cluster.read() == ["order"] * is_kept
 
 
-def test_replica_that_has_survived_a_scale_down_finds_its_container_after_a_stop():
+def test_replica_with_data_survives_a_scale_down_and_finds_its_container_after_a_stop():
     cluster = ContainerCluster(of_a_file(2))
-    first, second = cluster.running()
+    _, second = cluster.running()
     cluster.write("upload", UPLOADS, task=second)
-    cluster.report(first, TaskState.FAILED, exit_code=1)
     cluster.release(a_spec(), of_a_file(1))
     stop_and_start(cluster)
     assert (cluster.task.slot, cluster.read()) == (2, ["upload"])

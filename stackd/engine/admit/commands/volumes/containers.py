@@ -43,7 +43,7 @@ def release_containers(draft: Draft, dirty: Dirty, given: ReleaseVolume, service
         draft.put(replace(record, containers=tuple(containers)))
     left = describe_folders(folder for data in chosen for folder in data.folders)
     draft.event("volume.released", service.name, f"its tasks may start without {left}", stack=service.stack)
-    dirty.mark([service.id])
+    dirty.mark_all(draft)  # the owner of its network may wait too
     return Applied(changed=True, version=draft.next_version)
 
 

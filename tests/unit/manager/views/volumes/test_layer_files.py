@@ -16,7 +16,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.layers import DataFolder, LayerReport
 from stackd.engine.state.volumes.layers import layer_owner, rescuable_folders
 from stackd.manager.notify.topics import topics_of
-from stackd.manager.views.volumes.layer_files import layer_problems
+from stackd.manager.views.volumes.layer_files import layer_problems, layer_warnings
 from stackd.spec.stack import Mount, MountType, ServiceMode, ServiceSettings, TaskSpec, WhenLost
 from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.extension_keys import merged
@@ -165,3 +165,14 @@ def test_data_that_a_rollback_has_left_is_offered_for_a_week() -> None:
     cluster.round(8 * DAY)
     cluster.join(2)
     assert len(list(layer_problems(cluster.view))) == 1
+
+
+@pytest.mark.parametrize(("spec", "is_warned"), [(replace(a_spec(), force=1), True), (with_volume(), False)])
+def test_plan_warns_of_data_unless_it_adds_the_volume(spec: TaskSpec, *, is_warned: bool) -> None:
+    cluster = ContainerCluster()
+    cluster.write("order", DATABASE)
+    report_layers(cluster, cluster.task)
+    before = cluster.store.freeze().view
+    cluster.release(spec)
+    warnings = layer_warnings(before, cluster.view, {"shop"})
+    assert ["survives a restart" in warning.message for warning in warnings] == [True] * is_warned
