@@ -188,6 +188,7 @@ class ForecastRun:
         self._running: Counter[ServiceId] = Counter()
         self._scanned = 0
         self._image_checks: dict[ServiceId, Duration] = {}
+        self._shared_folders: set[str] = set()
         self.result = Forecast(replies=(), view=store.view)
 
     def begin(self, inputs: Sequence[Input]) -> Forecast:
