@@ -41,6 +41,6 @@ class TaskFinding(Record):
 
 
 class LookReport(QueryResponse, tag="tasks-looked-at", kw_only=True):
-    """What the statuses of the tasks say after the look. They are reported as usual, and may arrive later."""
+    """The findings in the tasks' statuses after the look. The statuses are reported as usual, and may arrive later."""
 
     findings: tuple[TaskFinding, ...] = ()

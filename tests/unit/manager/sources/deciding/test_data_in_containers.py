@@ -14,7 +14,6 @@ from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.managed_cluster import play_managed
 from tests.support.builders.planned_source import PlannedSource, app
 from tests.unit.manager.sources.builds.builds_support import Project
-from tests.unit.manager.sources.watching.test_self_healing import HEALS, HealingSource
 
 READS_MOTD = app("v1", "configs: [motd]") + "configs: {motd: {external: true}}"
 DISPOSABLE = "x-stackd: {volumes: {disposable: [/var/shop/orders.db]}}"
@@ -146,8 +145,8 @@ def test_cluster_file_asks_before_its_new_config_replaces_a_container():
     play_managed(story)
 
 
-async def changed_by_hand(manager, settings=""):
-    source = await HealingSource(manager).start(settings)
+async def changed_by_hand(manager):
+    source = await GatedSource(manager).start()
     await manager.calls.call(UPDATE, UpdateRequest(name="shop_web", env_add=("LOG=debug",), override=True), ANN)
     await write_data(manager)
     return source
@@ -161,15 +160,5 @@ def test_sync_asks_before_it_undoes_a_change_by_hand_and_a_commit_to_another_sta
         with pytest.raises(StackdError, match="keeps the database"):
             await source.sync()
         assert variables(manager) == ("LOG=debug",)
-
-    play(main)
-
-
-def test_self_heal_leaves_a_change_whose_undoing_would_lose_data():
-    async def main(manager):
-        source = await changed_by_hand(manager, HEALS)
-        await source.run_for(180)
-        assert variables(manager) == ("LOG=debug",)
-        assert "shop_web would lose the data in its container" in await source.announcement()
 
     play(main)

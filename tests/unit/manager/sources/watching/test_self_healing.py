@@ -21,6 +21,7 @@ from stackd.gitops.settings.file import read_settings
 from stackd.manager.sources.deciding.drift_correction import repair_command
 from stackd.spec.stack import Mount, MountType
 from stackd.spec.stack.digest import spec_digest
+from tests.support.builders.container_data import write_data
 from tests.support.builders.gated_source import OPENS_SECONDS, GatedSource, window_setting
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import app
@@ -400,3 +401,15 @@ def test_the_preview_of_a_pull_request_never_heals():
         assert source.replicas("shop-pr-7_web") == 0
 
     play(story)
+
+
+def test_change_stays_if_undoing_it_would_lose_the_data_in_a_container():
+    async def story(source):
+        await source.edit(env=("LOG=debug",))
+        await write_data(source.manager)
+        before = source.definitions()
+        await source.run_for(180)
+        assert source.definitions() == before
+        assert "shop_web would lose the data in its container" in await source.announcement()
+
+    with_source(story)
