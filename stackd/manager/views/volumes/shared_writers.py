@@ -178,4 +178,6 @@ def _task_directories(view: View, service: Service, task: Task, spec: TaskSpec) 
                 directory = directory._replace(node_id=_ANY_NODE)  # it is on a file server
         yield directory, mount.target
     if replacement_order(view, service, spec).starts_first and spec.lifecycle and not service.settings.unless_data:
-        yield from ((Directory(kept.name, "", task.node_id), kept.target) for kept in status.data if not is_folder(kept.name))
+        anonymous = [kept for kept in status.data if not is_folder(kept.name)]
+        if not any(is_database_directory(spec.container, kept.target) for kept in anonymous):  # that makes it stop first
+            yield from ((Directory(kept.name, "", task.node_id), kept.target) for kept in anonymous)
