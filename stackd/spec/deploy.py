@@ -107,7 +107,7 @@ def _update(document: UpdateDocument | None, service: ServiceDocument) -> Update
 def with_written_keys(settings: ServiceSettings, filled_fields: Container[str] = ()) -> ServiceSettings:
     """Note in `despite_data` which of a new definition's settings a user has written, and no default has filled in."""
     keys = (key for key, field in _keys_that_risk_data(settings).items() if field not in filled_fields)
-    return replace(settings, despite_data=tuple(keys))
+    return replace(settings, despite_data=tuple(key for key in keys if key not in settings.unless_data))
 
 
 def with_edited_keys(before: ServiceSettings, after: ServiceSettings) -> ServiceSettings:

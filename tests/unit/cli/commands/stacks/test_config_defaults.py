@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from stackd.spec.deploy import with_written_keys
 from stackd.spec.stack.loose_pins import DEFAULT_IMAGE_PIN
 from tests.support.builders.spec import load
 
@@ -34,7 +35,7 @@ def test_printed_stack_has_the_defaults(stackd, tmp_path, dialect):
     written_out = tuple(  # the other defaults are now in the file
         replace(service, filled_fields=("pin_image",), loose_pins=(DEFAULT_IMAGE_PIN,))
         if service.name == "db"
-        else replace(service, filled_fields=(), loose_pins=())
+        else replace(service, settings=with_written_keys(service.settings), filled_fields=(), loose_pins=())
         for service in filled.services
     )
     assert load(printed).spec == replace(filled, services=written_out)
