@@ -126,6 +126,9 @@ _WITH_TICKET = "send-proxy-v2 proxy-v2-options unique-id"
 COUNTERS = "counters"
 """Name of the stick table that counts the responses of each route."""
 
+DEPARTED = "departed"
+"""Name of the stick table with the address and port of each client that has closed its connection while requests wait."""
+
 READY, LOGGING = ".", "log"
 """Special key in HAProxy's map of HTTPS hosts. Without it, HAProxy responds with 503 instead of 404. The value LOGGING turns
 the access log on.
@@ -133,9 +136,12 @@ the access log on.
 
 _NOBODY = 65534
 
-_CHECKS = "check inter 30s fastinter 500ms downinter 1s fall 2 rise 1 observe layer4 error-limit 1 on-error fastinter"
+_CHECKS = "check inter 30s fastinter 500ms downinter 1s fall 2 rise 1 observe layer4 error-limit 1 on-error mark-down"
 """HAProxy health check options for backend tasks. Managers already decide which tasks get requests, so only unreachable tasks
 are checked often: some applications log every check.
+
+A failed connection takes a task out until its next check. A request that was dropped on a reused connection is repeated without
+a pause, so it would otherwise spend all its tries on a crashed task, and HAProxy would make the client send it again.
 """
 
 _POOL = "pool-max-conn -1 pool-purge-delay 10ms"
@@ -168,12 +174,6 @@ _USE_ROUTE = "use_backend %[var(txn.route),field(1,|)]"
 
 _USE_CHOSEN_SERVER = "use-server %[var(txn.server)] if { var(txn.server) -m found }"
 """Chooses the task for a request's first attempt. HAProxy balances any further ones, and those for a task that is down."""
-
-_ANSWER_LAST_TRY = f"tcp-response content lua.bad_gateway if {{ var(txn.tries) -m int gt {RETRIES} }} !{{ status -m found }}"
-"""Answers a request on a reused connection whose every try was dropped, where HAProxy would stay silent (design/routes).
-
-Each backend has this rule, because HAProxy doesn't return to a rule of a `defaults` section that has waited for data.
-"""
 
 _ASSET_ENDS = " ".join(f".{extension}" for extension in ASSET_EXTENSIONS)
 _IS_ASSET = f"{{ method GET HEAD }} {{ path -i -m end {_ASSET_ENDS} }}"
@@ -308,10 +308,11 @@ def render_config(
         rule_map=RULE_MAP,
         guard_map=GUARD_MAP,
         counters=COUNTERS,
+        departed=DEPARTED,
         own_user_agent=OWN_USER_AGENT,
         counter_count=len(STATUS_CLASSES) + len(LATENCY_BOUNDS_MS),
         counting="\n".join(_counting_rules()),
-        backends="".join(_backends(servers, version, has_lua=options.has_lua)),
+        backends="".join(_backends(servers, version)),
         first=first if options.by_tls else "",
         health_rules=health_path.render_rules(options.health_path) if options.health_path else "",
         health_sections=health_path.SECTIONS if options.health_path else "",
@@ -334,12 +335,10 @@ def _counting_rules() -> Iterator[str]:
         yield count.format(index, "TRUE")
 
 
-def _backends(servers: Mapping[str, Mapping[str, str]], version: tuple[int, ...], *, has_lua: bool) -> Iterator[str]:
+def _backends(servers: Mapping[str, Mapping[str, str]], version: tuple[int, ...]) -> Iterator[str]:
     for kind in BackendKind:
         for backend in backend_names(kind):
             yield f"backend {backend}\n"
-            if has_lua:
-                yield f"  {_ANSWER_LAST_TRY}\n"
             if kind is BackendKind.HTTP2:
                 yield "  option abortonclose\n"
             elif kind is BackendKind.COMPRESSING:

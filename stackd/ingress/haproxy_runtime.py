@@ -24,7 +24,7 @@ from stackd.ingress.acme_challenges import make_challenge_certificate
 from stackd.ingress.desired_state import ChallengeResponse, IngressRoute, NodeIngress
 from stackd.ingress.haproxy_config import CERTIFICATES, CHALLENGE_CERTIFICATES, ROUTE_MAP, RULE_MAP, SOCKET
 from stackd.ingress.haproxy_tables import Maps, Tables, entry_has_rules, is_word, map_key, plan_tables, servers_of
-from stackd.ingress.hung_sessions import BusyServer
+from stackd.ingress.hung_sessions import BusyServer, Peer
 from stackd.ingress.traffic import TrafficMeter, parse_route_counters, parse_server_counters
 
 log = logging.getLogger(__name__)
@@ -149,7 +149,8 @@ class HaproxyRuntime:
         if dashboard := wanted.dashboard_host:
             self._confine(host for host, pem in chains.items() if host != dashboard and _mentions(pem, dashboard))
         state = self._state
-        busy = {*(backend for backend, names in state.servers.items() if names), *(backend for backend, _ in state.draining)}
+        busy = {backend: frozenset[str]() for backend, _ in state.draining}
+        busy |= {backend: frozenset(names) for backend, names in state.servers.items() if names}
         certified = state.fingerprints.keys() & chains.keys()
         arguments = (wanted, dict(state.maps[config.BACKEND_MAP]), busy, certified)
         tables = self._tables if arguments == self._planned_for else plan_tables(*arguments, has_lua=self._has_lua)
@@ -157,7 +158,9 @@ class HaproxyRuntime:
         changes = list(self._add_servers(config.SECOND_TRIES, tables.servers.get(config.SECOND_TRIES, {})))
         changes += self._set_entries(config.VERSION_MAP, tables.maps[config.VERSION_MAP])
         changes += [change for backend_id, named in tables.servers.items() for change in self._add_servers(backend_id, named)]
-        kept = self._recently_used((state.maps[RULE_MAP].keys() | busy) - tables.maps[RULE_MAP].keys() - tables.servers.keys())
+        kept = self._recently_used(
+            (state.maps[RULE_MAP].keys() | busy.keys()) - tables.maps[RULE_MAP].keys() - tables.servers.keys()
+        )
         changes += self._update_maps(tables.maps, kept)
         changes += self._drain_servers(tables.servers, kept)
         # The choice between versions also stays until no request can reach the old one.
@@ -220,6 +223,16 @@ class HaproxyRuntime:
                 self._state.draining.discard((backend_id, name))
         return busy
 
+    def has_waiting_requests(self) -> bool:
+        rows = csv.DictReader(self._send("show stat -1 1 -1").removeprefix("# ").splitlines())
+        return any(row["pxname"] == "wait" and row["scur"] != "0" for row in rows)
+
+    def report_departed(self, clients: Iterable[Peer]) -> None:
+        """Tell `waiting.lua` which clients have closed their connections. Raises CommandRejected."""
+        commands = (f"set table {config.DEPARTED} key {address}:{port} data.gpt0 1" for address, port in clients)
+        if rejection := self._run_commands(commands):
+            raise CommandRejected(f"set table {config.DEPARTED}", rejection)
+
     # These methods yield commands and record them as applied. If HAProxy rejects one, its state is read again.
 
     def _add_servers(self, backend_id: str, named: Mapping[str, str]) -> Iterator[str]:
@@ -241,9 +254,18 @@ class HaproxyRuntime:
             present.add(name)
 
     def _drain_servers(self, servers: Mapping[str, Mapping[str, str]], kept: Set[str]) -> Iterator[str]:
-        """Yield the HAProxy commands that drain the backend servers that are no longer wanted, except in `kept` backends."""
+        """Yield the HAProxy commands that drain the backend servers that are no longer wanted, except in `kept` backends.
+
+        The server WAITING goes last, because the requests of a draining task need it if that task drops them.
+        """
+        finishing = {backend_id for backend_id, name in self._state.draining if name != config.WAITING}
         for backend_id, present in self._state.servers.items():
-            for name in present - servers.get(backend_id, {}).keys() if backend_id not in kept else ():
+            if backend_id in kept:
+                continue
+            unwanted = present - servers.get(backend_id, {}).keys()
+            if backend_id in finishing and backend_id not in servers:
+                unwanted.discard(config.WAITING)
+            for name in unwanted:
                 yield f"set server {backend_id}/{name} state drain"
                 present.discard(name)
                 self._state.draining.add((backend_id, name))

@@ -13,6 +13,11 @@ so that a host name without rules never runs Lua:
 A route that cannot be loaded with all of its rules answers 503. If it were left out, its requests would match a route with a
 shorter path prefix and bypass the rules.
 
+The target map has an entry for each target (`_add_target`), and one for each server whose task is meant to go on serving.
+
+A destination gets another backend when all of its tasks have gone. HAProxy repeats a failed try within its backend, so such a
+request reaches the next task only by way of `waiting.lua`, which may refuse it.
+
 The version map has entries for a backend only while its tasks have two versions:
 
     BACKEND.mixed        present if missing assets are tried again; without it, HAProxy reads no other entry
@@ -30,7 +35,7 @@ import hashlib
 import re
 import zlib
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib.parse import quote, unquote_to_bytes
@@ -97,12 +102,12 @@ class Tables:
 
 
 def plan_tables(
-    wanted: NodeIngress, backends: Mapping[str, str], busy: Collection[str], certified: Collection[str], *, has_lua: bool
+    wanted: NodeIngress, backends: Mapping[str, str], busy: Mapping[str, Set[str]], certified: Collection[str], *, has_lua: bool
 ) -> Tables:
     """Return the HAProxy map entries and backend servers for the `wanted` routes.
 
     `backends` is the current backend map, whose assignments are kept. `busy` backends still have servers and are not reused.
-    `certified` are the host names whose certificate HAProxy has.
+    It names those that aren't draining. `certified` are the host names whose certificate HAProxy has.
     """
     tables = Tables()
     wanted = _with_https_rules(wanted, certified, has_lua=has_lua)
@@ -148,7 +153,9 @@ def _with_https_rules(wanted: NodeIngress, certified: Collection[str], *, has_lu
     return replace(wanted, sites=tuple(settled(site) if site.is_https_only else site for site in wanted.sites))
 
 
-def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Mapping[str, str], busy: Collection[str]) -> None:
+def _assign_backends(
+    tables: Tables, sites: Sequence[IngressRoute], current: Mapping[str, str], busy: Mapping[str, Set[str]]
+) -> None:
     """Assign one of HAProxy's preallocated backends to each routed service port, and add the service's tasks to it as servers.
     A service with canary tasks gets a second backend with only those tasks, for requests that have the canary header.
     """
@@ -163,6 +170,14 @@ def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Map
         if backend := current.get(destination.key) or take_free(destination):
             tables.maps[config.BACKEND_MAP][destination.key] = backend
             tables.servers[backend] = servers_of(target)
+    for destination in targets:  # afterwards, because a new destination has the better claim to a free backend
+        old = current.get(destination.key, "")
+        if old and _loses_all_tasks(busy.get(old, ()), tables.servers[old]) and (new := next(free[_kind_of(old)], "")):
+            tables.maps[config.BACKEND_MAP][destination.key] = new
+            tables.servers[new] = tables.servers[old]
+            tables.servers[old] = {config.WAITING: config.WAITING_ADDRESS}
+    for destination, target in targets.items():
+        if backend := tables.maps[config.BACKEND_MAP].get(destination.key, ""):
             _add_versions(tables, backend, target)
     for destination, target in targets.items():
         backend, key = tables.maps[config.BACKEND_MAP].get(destination.key, ""), f"{destination.key}-canary"
@@ -174,6 +189,16 @@ def _assign_backends(tables: Tables, sites: Sequence[IngressRoute], current: Map
         if second:
             tables.maps[config.BACKEND_MAP][key] = second
             tables.servers[second] = servers
+
+
+def _loses_all_tasks(present: Collection[str], wanted: Collection[str]) -> bool:
+    """Return True if a backend whose requests can wait has tasks, and keeps none of them."""
+    tasks = set(present) - {config.WAITING}
+    return config.WAITING in present and bool(tasks) and tasks.isdisjoint(wanted)
+
+
+def _kind_of(backend: str) -> config.BackendKind:
+    return config.BackendKind(backend[0])
 
 
 def _add_versions(tables: Tables, backend: str, target: IngressRoute | AuthService) -> None:
@@ -208,7 +233,8 @@ def _add_target(tables: Tables, target: IngressRoute | AuthService, *, can_wait:
     """
     if not (backend := _backend(tables, target)):
         return
-    if servers_of(target):
+    if servers := servers_of(target):
+        tables.maps[config.TARGET_MAP] |= dict.fromkeys(servers, "1")
         tasks = _digest(" ".join(server.task for server in target.servers))
         entry = f"{backend}|{tasks}"
     elif target.waits and can_wait:

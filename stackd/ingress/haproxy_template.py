@@ -166,6 +166,7 @@ frontend wait from abandonable
   http-request disable-l7-retry if !{{ method {safe_methods} }}
   http-request set-var(txn.now) date(0,ms)
 lua: http-request lua.wait {waiting_limits}
+  http-request deny deny_status 502 if {{ var(txn.was_dropped) -m found }}
   http-request deny deny_status 503 if !{{ var(txn.route) -m found }}
   {use_canary}
   {use_route}
@@ -253,6 +254,9 @@ backend asked from common
 backend answered from common
   stick-table type string len 64 size 10k expire 1d
 
+backend {departed} from common
+  stick-table type string len 48 size 20k expire 5s store gpt0
+
 backend {counters} from common
   stick-table type string len 20 size 100k expire 1d store gpc({counter_count})
 {first}{health_sections}
@@ -263,10 +267,11 @@ defaults tasks from common
   acl can_prove var(txn.can_prove) -m found
   acl is_trial var(txn.is_trial) -m found
 
-  # These rules run for each try, and let a backend's own rule wait for the result of the last one.
+  # These rules run for each try that has got a connection. The usual request has only one, and runs no script.
   tcp-response inspect-delay 24d
-  tcp-response content accept if {{ http_first_req }}
-  tcp-response content set-var(txn.tries) var(txn.tries,0),add(1)
+  tcp-response content set-var-fmt(txn.try) "%rc %s"
+lua: tcp-response content lua.watch_try {retries} if {{ var(txn.first_try) -m found }} || {{ srv_name -m str {waiting} }}
+  tcp-response content set-var(txn.first_try,ifnotset) var(txn.try)
 
   http-request set-timeout server var(txn.timeout) if {{ var(txn.timeout) -m found }}
   http-request allow if !{{ be_name,concat(.mixed),{versions} -m found }}

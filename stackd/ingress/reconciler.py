@@ -34,7 +34,7 @@ from stackd.ingress.haproxy_process import (
     stop_proxy,
     supports_lua,
 )
-from stackd.ingress.haproxy_runtime import GRACE_SECONDS, HaproxyRuntime, certificates_in
+from stackd.ingress.haproxy_runtime import GRACE_SECONDS, CommandRejected, HaproxyRuntime, certificates_in
 from stackd.ingress.haproxy_tables import plan_tables
 from stackd.ingress.hung_sessions import BusyServer, Connection, Hang, Peer, has_ended, hung_ports
 from stackd.ingress.passwords import PasswordVerifier
@@ -44,6 +44,9 @@ from stackd.util.replaced_code import find_replaced_code
 from stackd.util.retry import Backoff
 
 log = logging.getLogger(__name__)
+
+_LISTENERS_NAMESPACE = Path("/proc/thread-self/ns/net")
+"""The reconciler's thread opens the proxy's ports, so the clients' connections are in its network namespace."""
 
 CHECK_INTERVAL_SECONDS = 2.0
 """Interval at which HAProxy's actual routes are compared with the desired ones, to repair external changes, when no update
@@ -261,6 +264,7 @@ class IngressReconciler:
         self._options = options
         assert self._runtime is not None
         if has_changed or is_check or is_new:
+            self._report_departed_clients(self._runtime, ports)  # first, because the change may give their requests a task
             self._route_failure = self._runtime.apply(desired)
             if desired.health is not None or is_new:  # turning the path off replaces the proxy
                 self._health_failure = self._check_health(self._folder, desired.health)
@@ -284,6 +288,18 @@ class IngressReconciler:
         except OSError as error:
             return f"the health path may pass wrongly (routes are served): {_cause(error)}"
         return ""
+
+    def _report_departed_clients(self, runtime: HaproxyRuntime, ports: tuple[int, int]) -> None:
+        """Stop the wait of requests whose clients have left. HAProxy may not notice that for one that has found its task dead,
+        because that task's backend also serves the clients that only half-close.
+        """
+        if not runtime.has_waiting_requests():
+            return
+        try:
+            clients = (one for one in self._host.connections(_LISTENERS_NAMESPACE) if one.port in ports)
+            runtime.report_departed(client.peer for client in clients if not client.is_established)
+        except (OSError, CommandRejected) as error:
+            log.warning("failed to tell the proxy which clients have left, it may deliver their requests: error=%s", error)
 
     def _abort_hung_connections(self, namespace: Path, busy: Sequence[BusyServer]) -> None:
         """Abort the connections that have waited for an ended task for GRACE_SECONDS, in which its last packets can arrive."""
@@ -362,7 +378,7 @@ class IngressReconciler:
             inside = partial(self._host.inside, folder / NAMESPACE)
 
             def start(certificates: dict[str, bytes]) -> subprocess.Popen[bytes]:
-                tables = plan_tables(self.desired, {}, (), certificates, has_lua=options.has_lua)
+                tables = plan_tables(self.desired, {}, {}, certificates, has_lua=options.has_lua)
                 return start_proxy(program, options, folder, listeners, tables, certificates, self._access_log, inside)
 
             try:

@@ -520,8 +520,3 @@ core.register_action("response", { "http-res" }, function(txn)
     remove = function(name) txn.http:res_del_header(name) end,
   })
 end)
-
--- Answer a request whose last try has ended without a response.
-core.register_action("bad_gateway", { "tcp-res" }, function(txn)
-  send(txn, { rules = NONE, added = NONE }, reply(502, "The server closed the connection without a response."))
-end)

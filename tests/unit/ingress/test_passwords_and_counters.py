@@ -48,7 +48,7 @@ def test_access_log_is_rotated_when_it_reaches_its_size_limit(tmp_path: Path) ->
 
 def test_route_whose_rules_are_too_large_answers_503_instead_of_falling_through() -> None:
     large = IngressRoute(host="a.test", path="/x", service="web", port=80, rules=Rules(headers=(("A", "b" * MAX_RULES_BYTES),)))
-    tables = plan_tables(NodeIngress(ports=(80, 443), sites=(large,)), {}, (), (), has_lua=True)
+    tables = plan_tables(NodeIngress(ports=(80, 443), sites=(large,)), {}, {}, (), has_lua=True)
     assert list(tables.maps[haproxy_config.RULE_MAP].values()) == ["status:503"]
     assert list(tables.failures.values()) == [[large]]
 
@@ -58,7 +58,7 @@ def test_route_is_served_uncompressed_with_a_warning_when_too_many_services_use_
     sites = tuple(
         IngressRoute(host=f"h{n}.test", path="/", service=f"s{n}", port=80, rules=Rules(compress=True)) for n in numbers
     )
-    tables = plan_tables(NodeIngress(ports=(80, 443), sites=sites), {}, (), (), has_lua=True)
+    tables = plan_tables(NodeIngress(ports=(80, 443), sites=sites), {}, {}, (), has_lua=True)
     assert tables.maps[haproxy_config.ROUTE_MAP][f"{sites[-1].host}/"].startswith("b0|")
     assert list(tables.failures.values()) == [[sites[-1]]]
 

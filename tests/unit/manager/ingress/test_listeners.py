@@ -46,7 +46,7 @@ def test_routes_that_move_to_one_port_do_not_share_the_old_tasks_ports():
     admin = Route(host="admin.test", port=9000)
     shop = a_shop(OLD, admin)
     release(shop, "v2", replace(OLD, port=80), replace(admin, port=80))
-    tables = plan_tables(NodeIngress(ports=(80, 443), sites=tuple(shop.routes().values())), {}, (), (), has_lua=True)
+    tables = plan_tables(NodeIngress(ports=(80, 443), sites=tuple(shop.routes().values())), {}, {}, (), has_lua=True)
     ports = [
         {address.rpartition(":")[2] for name, address in servers.items() if name != WAITING}
         for servers in tables.servers.values()
