@@ -27,7 +27,7 @@ from tests.support.needs import POSTGRES, POSTGRES_NEXT
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 ENTRYPOINT = "/usr/local/bin/docker-entrypoint.sh"
-USERS = {"root": 0, "www-data": 33, "nginx": 101, "redis": 998, "postgres": 999, "nobody": 65534}
+USERS = {"root": 0, "www-data": 33, "nginx": 101, "rabbitmq": 996, "mysql": 997, "redis": 998, "postgres": 999, "nobody": 65534}
 
 _BUILT_AT = 1_700_000_000
 """Modification time of the generated files. cron ignores a crontab whose time is 0."""
@@ -77,6 +77,32 @@ case "$1" in -*) set -- redis-server "$@";; esac
 if [ "$1" = redis-server ]; then
   if [ "$(id -u)" = 0 ]; then find . ! -user redis -exec chown redis {} +; exec gosu redis "$0" "$@"; fi
   set -- "$@" --protected-mode no
+fi
+exec "$@"
+"""
+
+_MARIADB_ENTRYPOINT = """#!/bin/sh
+set -e
+if [ "$1" = mariadbd ]; then
+  if [ "$(id -u)" = 0 ]; then find /var/lib/mysql ! -user mysql -exec chown mysql {} +; exec gosu mysql "$0" "$@"; fi
+  [ -d /var/lib/mysql/mysql ] || mariadb-install-db --rpm --auth-root-authentication-method=normal --skip-test-db
+fi
+exec "$@"
+"""
+
+_MARIADB_CONF = """[client-server]
+socket = /run/mysqld/mysqld.sock
+[mariadbd]
+datadir = /var/lib/mysql
+pid-file = /run/mysqld/mysqld.pid
+skip-name-resolve
+"""
+
+_RABBITMQ_ENTRYPOINT = """#!/bin/sh
+set -e
+if [ "$(id -u)" = 0 ]; then
+  find /var/lib/rabbitmq ! -user rabbitmq -exec chown rabbitmq {} +
+  exec gosu rabbitmq env HOME=/var/lib/rabbitmq "$@"
 fi
 exec "$@"
 """
@@ -192,8 +218,8 @@ def patroni_image(name: str = "patroni:1") -> bytes:
     return _image(name, (_postgres_layer(), _gunicorn_layer(), own), Env=[f"PATH={PATH}:{POSTGRES}"])
 
 
-def redis_image(name: str = "redis:7", *extra: bytes) -> bytes:
-    """Return Redis on port 6379, with `redis-cli` and the volume /data."""
+def redis_image(name: str = "redis:7", *extra: bytes, has_volume: bool = True) -> bytes:
+    """Return Redis on port 6379, with `redis-cli`. The official image has had no volume at /data since 8.6."""
     files = _layer(
         _programs("/usr/bin/redis-server", "/usr/bin/redis-cli"), {ENTRYPOINT: _REDIS_ENTRYPOINT}, {"/data": "redis"}
     )
@@ -203,9 +229,55 @@ def redis_image(name: str = "redis:7", *extra: bytes) -> bytes:
         Entrypoint=[ENTRYPOINT],
         Cmd=["redis-server"],
         WorkingDir="/data",
-        Volumes={"/data": {}},
+        Volumes={"/data": {}} if has_volume else {},
         ExposedPorts={"6379/tcp": {}},
     )
+
+
+def mariadb_image(name: str = "mariadb:10.11") -> bytes:
+    """Return MariaDB on port 3306, with its client and no password for root. It needs `stores`."""
+    tools = ("mariadb", "my_print_defaults", "resolveip")
+    files = _programs("/usr/sbin/mariadbd", *(f"/usr/bin/{tool}" for tool in tools))
+    files |= {Path("/usr/bin/mariadb-install-db"), *Path("/usr/share/mysql").rglob("*")}
+    texts = {ENTRYPOINT: _MARIADB_ENTRYPOINT, "/etc/mysql/my.cnf": _MARIADB_CONF}
+    return _image(
+        name,
+        (_layer(files, texts, {"/var/lib/mysql": "mysql", "/run/mysqld": "mysql"}),),
+        Entrypoint=[ENTRYPOINT],
+        Cmd=["mariadbd"],
+        Volumes={"/var/lib/mysql": {}},
+        ExposedPorts={"3306/tcp": {}},
+    )
+
+
+def rabbitmq_image(name: str = "rabbitmq:3") -> bytes:
+    """Return RabbitMQ on port 5672, with its HTTP API on 15672. It needs `stores`.
+
+    It keeps its queues in a folder that is named after the host.
+    """
+    (release,) = Path("/usr/lib/rabbitmq/lib").iterdir()
+    files = {file for tree in (Path("/usr/lib/erlang"), release) for file in tree.rglob("*")}
+    files |= _programs(*(file for file in files if file.is_file() and file.read_bytes().startswith(b"\x7fELF")))
+    texts = {
+        ENTRYPOINT: _RABBITMQ_ENTRYPOINT,
+        "/etc/rabbitmq/enabled_plugins": "[rabbitmq_management].\n",
+        "/etc/rabbitmq/rabbitmq.conf": "loopback_users.guest = false\nlog.console = true\n",
+    }
+    return _image(
+        name,
+        (_layer(files, texts, {"/var/lib/rabbitmq": "rabbitmq", "/var/log/rabbitmq": "rabbitmq"}),),
+        Env=[f"PATH={release}/sbin:/usr/lib/erlang/bin:{PATH}", "HOME=/var/lib/rabbitmq", "LANG=C.UTF-8"],
+        Entrypoint=[ENTRYPOINT],
+        Cmd=["rabbitmq-server"],
+        Volumes={"/var/lib/rabbitmq": {}},
+        ExposedPorts={"5672/tcp": {}, "15672/tcp": {}},
+    )
+
+
+def sqlite_image(name: str = "sqlite:3") -> bytes:
+    """Return the `sqlite3` shell, an empty /app/data, and a web server on port 8000. It needs `stores`."""
+    files = _layer(_programs("/usr/bin/sqlite3"), {"/app/main.py": "pass"}, {"/app/data": "root"})
+    return _image(name, (files,), Cmd=["sh", "-c", "trap 'exit 0' TERM; httpd -f -p 8000 -h /app & wait"])
 
 
 def nginx_image(name: str = "nginx:1", *extra: bytes, unprivileged: bool = False) -> bytes:
