@@ -143,7 +143,7 @@ EXTENSION_KEYS = (
         "volumes.disposable",
         structured.ABSOLUTE_PATHS,
         "Paths in the container whose files you don't need after the task is replaced. Such [files outside volumes]"
-        "(../specification/volumes.md#files-outside-volumes) are discarded without a warning, and hold no release. Writes"
+        "(../specification/containers.md) are discarded without a warning, and hold no release. Writes"
         " there don't make an [anonymous volume](../specification/volumes.md#anonymous-volumes) data.",
         Stored("disposable_paths", to_agent=ToAgent.OPTIONAL_COPY),
         scope=Scope.BOTH,
