@@ -64,7 +64,6 @@ def test_service_keeps_its_database_through_a_drain_and_an_outage_until_it_is_ab
     said = run(manager, "node", "update", "--availability", "drain", "--yes", home.name)
     assert "the database /data/shop.db" in said
     wait_until_said(manager, f"is on {home.name}, which is being drained")
-    print(said, manager.cli("status").out, manager.cli("why", "shop_web").out)
     run(manager, "node", "update", "--availability", "active", home.name)
     assert "order-4711" in shell(manager, "cat /data/shop.db")
 
@@ -75,10 +74,8 @@ def test_service_keeps_its_database_through_a_drain_and_an_outage_until_it_is_ab
 
     home.power_off()
     status = wait_until_said(manager, f"is on {home.name}, which is down")
-    print(manager.cli("status").out, manager.cli("why", "shop_web").out)
     (hint,) = set(re.findall(r"`stackd (volume abandon [^`]+)`", status))
     run(manager, *shlex.split(hint))
     assert not shell(manager, "ls /data")
     home.start()
     wait_until_said(manager, "shop_web has left a database behind in /data")
-    print(manager.cli("status").out)
