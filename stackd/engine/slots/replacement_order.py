@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from stackd.engine.slots.rollout_state import update_config_of
-from stackd.engine.slots.slots import is_running, spec_of
+from stackd.engine.slots.slots import is_live, is_running, spec_of
 from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes.inner_ports import inner_ports
@@ -18,7 +18,12 @@ from stackd.engine.state.status import Rollout
 from stackd.engine.state.values import RolloutState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.outside_data import data_in
-from stackd.engine.state.volumes.replica_containers import awaited_by_sharer, container_to_copy, container_to_restart
+from stackd.engine.state.volumes.replica_containers import (
+    awaited_by_sharer,
+    container_to_copy,
+    container_to_restart,
+    has_definition,
+)
 from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.spec.stack import TaskSpec, UpdateOrder
 from stackd.spec.stack.service import UnlessData
@@ -76,24 +81,27 @@ def replacement_order(
         kept = ServiceData.of(view, service, spec, outgoing.slot).exclusive.anonymous
         if kept and (gives_way_to_data(settings, spec, key) or kept.has_database_directory(spec)):
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.KEPT_VOLUME)
-        running = [task for task in outgoing.tasks if is_running(view, task)]
-        if any(_hands_over_files(view, service, task, spec) for task in running):
+        tasks = list(outgoing.tasks)
+        if any(_hands_over_files(view, service, task, spec) for task in tasks if is_live(task)):
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.OUTSIDE_DATA)
+        running = [task for task in tasks if is_running(view, task)]
         if key in settings.unless_silent and not any(inner_ports(service, view.status_of(task.id)) for task in running):
             return ReplacementOrder(UpdateOrder.STOP_FIRST, OrderReason.SILENT)
     return ReplacementOrder(update_config_of(service, rollout).order, OrderReason.CONFIGURED)
 
 
 def _hands_over_files(view: View, service: Service, old: Task, spec: TaskSpec) -> bool:
-    """Return True if a task of `spec` needs files from the container of `old`. A move to another node takes none along."""
+    """Return True if a task of `spec` needs files from a container that `old` has, or is about to get.
+
+    A move to another node takes none along.
+    """
     old_spec = spec_of(view, old.spec)
     if old_spec == spec:
         return False
-    source = container_to_copy(view, service, spec, slot_key(old))
-    if source is not None and source.task_id == old.id:
+    if container_to_copy(view, service, spec, slot_key(old)) is not None:
         return True
     container = container_to_restart(view, service, spec, slot_key(old))
-    if container is None or container.task_id != old.id:
+    if container is None or not has_definition(view, container, old_spec):
         return False
     is_restart = old_spec.force != spec.force
     if is_restart and container.has_other_files:

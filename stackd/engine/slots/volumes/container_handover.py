@@ -15,7 +15,12 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.containers import ReplicaContainer, ReplicaContainers
 from stackd.engine.state.task_state import TaskState, is_terminal
 from stackd.engine.state.view import View
-from stackd.engine.state.volumes.replica_containers import awaited_container, container_to_copy, container_to_restart
+from stackd.engine.state.volumes.replica_containers import (
+    awaited_container,
+    container_to_copy,
+    container_to_restart,
+    has_definition,
+)
 from stackd.engine.state.volumes.task_data import pinning_data
 
 _NO_TASK = TaskId("")
@@ -35,8 +40,9 @@ def container_for(view: View, service: Service, task: Task) -> ReplicaContainer 
 
 def _starts_beside(view: View, service: Service, task: Task, container: ReplicaContainer) -> bool:
     """Return True if a container stays in use until `task` is ready, so that waiting for it would never end."""
-    user = view.tasks.get(container.task_id)
-    if user is None or not is_live(user):
+    # The task that it replaces may have yet to take the container over.
+    users = filter(None, map(view.tasks.get, (container.task_id, task.replaces)))
+    if not any(is_live(user) and has_definition(view, container, spec_of(view, user.spec)) for user in users):
         return False
     return task.desired > TaskState.READY or task_starts_first(task, service, view.rollouts.get(service.id))
 

@@ -1,12 +1,13 @@
 """A replica with data in its container stays with that container's node."""
 
+import random
 import re
 
 import pytest
 
 from stackd.base.errors import Refused
-from stackd.base.time import DAY
-from stackd.engine.admit.inputs import ReleaseVolume
+from stackd.base.time import DAY, SECOND
+from stackd.engine.admit.inputs import ForceUpdate, ReleaseVolume, ScaleService, SetStopped
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.plan_failures import node_loss
@@ -193,3 +194,45 @@ def test_owner_of_a_network_waits_with_the_container_that_shares_it():
     cluster.wait()
     assert cluster.read() == ["order"]
     assert cluster.view.status_of(cluster.running("shop_vpn")[0].id).container_from == owner.id
+
+
+def disturb(cluster, rng):
+    """Do one thing that must not cost a replica its data, whatever else is under way."""
+    number = rng.randint(1, 3)
+    match rng.randrange(10):
+        case 0:
+            cluster.crash(number)
+        case 1 | 2:
+            cluster.recover(number)
+        case 3:
+            cluster.drain(number, rng.choice(list(Availability)))
+        case 4:
+            cluster.submit(SetStopped(stopped=rng.random() < 0.4, services=("shop_web",), principal=TEST_USER))
+        case 5:
+            cluster.submit(ForceUpdate(name="shop_web", principal=TEST_USER))
+        case 6:
+            cluster.submit(ScaleService(name="shop_web", replicas=int(rng.random() < 0.7), principal=TEST_USER))
+        case 7:
+            cluster.new_leader()
+        case _:
+            for task in cluster.running():
+                if task.node_id in cluster.alive:
+                    cluster.report(task, TaskState.FAILED, exit_code=1)
+
+
+@pytest.mark.parametrize("seed", range(12, 18))
+def test_no_sequence_of_restarts_and_outages_starts_a_replica_without_its_data(seed):
+    rng = random.Random(seed)
+    cluster = with_orders(of_a_file(update=START_FIRST) if seed % 2 else of_a_file())
+    for _ in range(40):
+        disturb(cluster, rng)
+        for _ in range(rng.randrange(6)):
+            cluster.round(SECOND)
+            assert [cluster.files[task.id] for task in cluster.running()] in ([], [["order"]])
+    for number in (1, 2, 3):
+        cluster.recover(number)
+        cluster.drain(number, Availability.ACTIVE)
+    cluster.submit(ScaleService(name="shop_web", replicas=1, principal=TEST_USER))
+    cluster.set_stopped(stopped=False)
+    cluster.until(cluster.running, limit=1000)
+    assert cluster.read() == ["order"]

@@ -137,6 +137,15 @@ def test_restart_starts_first_only_if_nothing_was_found(folders, overlaps):
     assert cluster.held() == [cluster.task.id]
 
 
+@pytest.mark.parametrize("folders", [(), (DATABASE,)])
+def test_restart_stops_first_even_if_the_old_task_is_not_ready(folders):
+    cluster = ContainerCluster(replace(RESTARTING, update=START_FIRST))
+    cluster.write("order", *folders)
+    cluster.report(cluster.task, TaskState.FAILED, exit_code=1)
+    assert not cluster.restart()
+    assert cluster.read() == ["order"]
+
+
 def test_restart_has_no_canary_beside_data():
     cluster = with_orders(of_a_file(canary=CanarySettings()))
     assert not cluster.restart()
