@@ -17,6 +17,7 @@ from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.storage import Layer, StorageBackend
 from stackd.agent.layers.records import LayerRecord, LayerRecords
 from stackd.agent.layers.retention import surplus, to_report
+from stackd.agent.layers.unnamed_predecessors import superseded_by
 from stackd.base.errors import Retry, StackdError
 from stackd.base.ids import TaskId
 from stackd.base.time import Clock, Instant
@@ -76,15 +77,23 @@ class LayerKeeper:
 
     async def run(self) -> None:
         """Release the containers that aren't worth keeping, and forget those that a user has removed, until cancelled."""
+        now = asyncio.get_running_loop().time
+        routine_at = now() + EXPIRY_SECONDS
         while True:
-            if not await wait_event(self._due, EXPIRY_SECONDS):
-                self.records.save_again()
-                async with self._changing:
-                    gone = [record for record in self.records.all() if is_gone(record.layer) and not record.is_lent]
-                    for record in gone:
-                        await self._delete(record)
+            await wait_event(self._due, routine_at - now())
             self._due.clear()
+            if now() >= routine_at:
+                routine_at = now() + EXPIRY_SECONDS
+                self.records.save_again()
+                await self._forget_removed()
             await self.release_surplus()
+
+    async def _forget_removed(self) -> None:
+        """Forget the containers whose files are gone. A wanted one stays, because its disk may only be mounted late."""
+        async with self._changing:
+            for record in self.records.all():
+                if _is_gone(record.layer) and not record.is_lent and not self.is_wanted(record):
+                    await self._delete(record)
 
     def reconsider(self) -> None:
         """Look for containers to release, because fewer may be wanted."""
@@ -107,6 +116,8 @@ class LayerKeeper:
         self.records.put(replace(record, is_held=record.is_held or record.task in self._held))
         if record.task in self._held:
             self._mark_held()  # an earlier container of the same task no longer is
+        for outdated in superseded_by(record, self.records.all()):
+            self.records.put(replace(outdated, replica=""))
 
     def update(self, report: LayerReport) -> None:
         """Store the result of a look."""
@@ -162,7 +173,7 @@ class LayerKeeper:
                 return None
             earlier = (named, *record.tasks[-MAX_EARLIER_TASKS:])
             report = replace(record.report, ended_at=Instant(0))
-            lent = replace(record, task=task_id, earlier_tasks=earlier, is_lent=True, report=report)
+            lent = replace(record, task=task_id, earlier_tasks=earlier, is_lent=True, is_searched=False, report=report)
             self.records.put(lent)
             self._report()
             return lent
@@ -243,6 +254,6 @@ class LayerKeeper:
             self._publish(report)
 
 
-def is_gone(layer: Layer) -> bool:
+def _is_gone(layer: Layer) -> bool:
     """Return True if a layer's files are known to have been deleted."""
     return bool(layer.overlays) and not os.path.exists(layer.overlays[0].upper)

@@ -9,6 +9,7 @@ from stackd.api.agent.messages import Assignment
 from stackd.engine.state.values.layers import DataFolder
 from stackd.engine.state.volumes.outside_data import is_same_container
 from stackd.spec.stack import TaskSpec
+from stackd.spec.volumes.anonymous_volumes import is_cache_server
 
 
 def unnamed_predecessor(records: Iterable[LayerRecord], task: Assignment, spec: TaskSpec) -> LayerRecord | None:
@@ -24,7 +25,16 @@ def unnamed_predecessor(records: Iterable[LayerRecord], task: Assignment, spec: 
     if last.spec is not None:
         return last if task.predecessor is None and is_same_container(last.spec, spec) else None
     mounted = tuple(mount.target for mount in spec.container.mounts)
-    return last if (last.image, last.mounted) == (spec.container.image, mounted) else None
+    if (last.image, last.mounted) != (spec.container.image, mounted):
+        return None
+    counts_databases = task.is_single and not is_cache_server(spec.container)  # 2.0 would have left any other behind
+    return last if any(counts_databases if folder.has_database else folder.has_uploads for folder in data_of(last)) else None
+
+
+def superseded_by(record: LayerRecord, records: Iterable[LayerRecord]) -> list[LayerRecord]:
+    """Return the replica's earlier containers that 2.0 has set aside. Their definitions are unknown, so they stay stopped."""
+    earlier = (other for other in records if other.replica == record.replica and other.report.ready_at < record.report.ready_at)
+    return [other for other in earlier if other.spec is None and not other.has_task]
 
 
 def data_of(record: LayerRecord) -> tuple[DataFolder, ...]:

@@ -111,7 +111,7 @@ class ContainerReuse:
 
 
 def stop_if_running(client: DockerApiClient, container_id: str) -> Body:
-    """Return the inspect data of a container that should have ended. Stop it first if somebody has started it."""
+    """Return the inspect data of a container that should have ended. Stop it first if a user has started it."""
     found: Body = client.inspect_container(container_id)
     if found["State"]["Running"]:
         client.stop(container_id)

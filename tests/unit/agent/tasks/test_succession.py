@@ -451,18 +451,49 @@ async def test_leader_of_the_previous_release_names_no_predecessor(
     assert node.files("t2") == ({"app/shop.db"} if is_kept else set())
 
 
-@on_a_node
-async def test_stopped_service_finds_the_container_that_the_previous_release_has_kept(node: Node) -> None:
-    await node.run("t1")
-    await node.write_database("t1")
-    await node.delete("t1")
-    (record,) = node.keeper.records.all()
+async def keep_as_the_previous_release(node: Node, task: str) -> None:
+    """Leave a task's container with a database, and without its definition."""
+    await node.write_database(task)
+    await node.delete(task)
+    record = node.keeper.records.of_task(task)
     node.keeper.records.put(replace(record, spec=None, outside_data=()))
     await node.kill()
     await node.start()
-    await node.run("t2")
+
+
+@on_a_node
+async def test_stopped_service_finds_the_container_that_the_previous_release_has_kept(node: Node) -> None:
+    await node.run("t1")
+    await keep_as_the_previous_release(node, "t1")
+    await node.run("t2", is_single=True)
     assert node.files("t2") == {"app/shop.db"}
     assert node.status("t2").outside_data
+
+
+@on_a_node
+async def test_container_of_the_previous_release_stays_stopped_once_another_has_run(node: Node) -> None:
+    await node.run("t1")
+    await keep_as_the_previous_release(node, "t1")
+    await node.run("t2", a_spec("img:v2"), is_single=True)
+    await node.delete("t2")
+    await node.run("t3", is_single=True)
+    assert not node.files("t3")
+    assert node.host.kept
+
+
+@on_a_node
+async def test_held_container_outlasts_a_disk_that_is_mounted_late(node: Node) -> None:
+    await node.run("t1")
+    await node.write_database("t1")
+    directory = node.storage.directory("t1")
+    node.held = ("t1",)
+    await node.delete("t1")
+    await asyncio.sleep(60)
+    hidden = directory.rename(directory.with_name("unmounted"))
+    await asyncio.sleep(3600)
+    hidden.rename(directory)
+    await node.run("t2", predecessor="t1")
+    assert node.files("t2") == {"app/shop.db"}
 
 
 @pytest.mark.parametrize("loses_tasks", [False, True], ids=["kill", "power cut"])
