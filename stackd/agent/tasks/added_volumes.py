@@ -107,7 +107,7 @@ class AddedVolumes:
             return None
         source = await self._layers.ended_layer(task.copies_from)
         for record in self._layers.keeper.records.all():
-            if source is None and record.task == task.copies_from and self._routes(record):
+            if source is None and task.copies_from in record.tasks and self._routes(record):
                 message = "waiting for the previous task to stop, to copy its data into the added volume"
                 raise TaskFault("agent.layer.copy", message, retry=Retry.LATER)
         return source

@@ -253,6 +253,19 @@ async def test_leader_may_name_a_task_whose_successor_never_started(node: Node) 
 
 
 @on_a_node
+async def test_container_is_found_for_a_copy_under_an_earlier_task(node: Node) -> None:
+    await node.run("t1")
+    await node.write_database("t1")
+    await node.crash("t1")
+    node.assign("t2", predecessor="t1", desired=TaskState.READY)
+    await node.reached("t2", TaskState.READY)
+    node.assign("t2", desired=TaskState.SHUTDOWN)
+    await node.reached("t2", TaskState.SHUTDOWN)
+    record = await node.tasks.layers.ended_layer("t1")
+    assert [folder.path for folder in record.report.folders] == ["/app"]
+
+
+@on_a_node
 async def test_missing_container_is_named_in_the_message(node: Node) -> None:
     await node.run("t1", keeps_container=True)
     await node.crash("t1")
