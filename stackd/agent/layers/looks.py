@@ -77,6 +77,9 @@ class LayerLooks:
     async def look(self, record: LayerRecord, task: Assignment, status: TaskStatus, entries: int = MAX_ENTRIES) -> Look:
         """Read the layer. If that fails, return what is known."""
         criteria = self._criteria(record, task, status)
+        if not record.layer.overlays:  # with nothing to read, it needs no thread
+            self.found = find_data((), criteria, Budget(entries)).folders
+            return Look(self.found)
 
         def read() -> Look:
             began = time.thread_time()

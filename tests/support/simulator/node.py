@@ -69,6 +69,12 @@ class SimulatedNode:
     data_dir: Path | None = None
     """A real directory, which the agent needs for the records of the containers that it keeps."""
 
+    def keep_containers(self, data_dir: Path) -> None:
+        """Let the node's agents set containers aside and start them again."""
+        (data_dir / "agent").mkdir(parents=True)
+        self.data_dir = data_dir
+        self.host.keeps_containers = True
+
     def agent(self) -> Agent:
         """Create a new agent for this simulated node, as after a process restart. It finds the containers and saved task states
         on the host.
