@@ -71,9 +71,7 @@ def test_files_survive_and_removal_leaves_no_container(seed, tmp_path):
     async def scenario():
         cluster = SimulatedCluster(seed, nodes=3)
         for node in cluster.nodes:
-            node.host.keeps_containers = True
-            node.data_dir = tmp_path / node.id
-            (node.data_dir / "agent").mkdir(parents=True)
+            node.keep_containers(tmp_path / node.id)
         async with cluster.running():
             history = History(cluster)
             await cluster.deploy(shop())

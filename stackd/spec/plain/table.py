@@ -75,7 +75,8 @@ PLAIN_KEYS = (
     PlainKey(
         "hostname",
         kinds.checked_text(shorthand.hostname),
-        "The container's hostname. May contain a template such as {{.Task.Slot}}.",
+        "The container's hostname. May contain a template such as {{.Task.Slot}}. "
+        "By default, a replica with its own volume keeps one name, and any other has its container's ID.",
         DockerField(_CONFIG, "Hostname", varies=True),
         ProcessSupport(Need.NAMESPACES, "{name} {value}"),
     ),

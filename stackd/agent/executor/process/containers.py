@@ -11,7 +11,7 @@ Later tasks borrow them there, each with its own overlayfs `work` directory.
                         image, hostname     the claim on its image's layers; a link whose text is its host name
 
 The link `tasks/ID/container` names the kept directory. It is written before anything moves, and each move is one rename. So
-whoever finds the link after a kill or a power cut can finish the work, and does so before using or deleting the directory.
+a daemon that finds the link after a kill or a power cut can finish the work, before it uses or deletes the directory.
 """
 
 from __future__ import annotations
