@@ -7,7 +7,6 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
 
-from stackd.agent.agent import Agent
 from stackd.agent.options import HostOptions
 from stackd.backup.restic import SnapshotResult
 from stackd.backup.restic_errors import failure
@@ -40,7 +39,7 @@ class MemoryTarget:
     def replacements(self):
         """Return the names to patch, so that agents use this target and the simulated disks."""
         return {
-            "tests.support.simulator.node.Agent": partial(Agent, host=HostOptions(cache=Path("unused"))),
+            "tests.support.simulator.node.HostOptions": partial(HostOptions, cache=Path("unused")),
             "tests.support.simulator.executor.FakeVolumes.volume_folder": _volume_folder,
             "stackd.agent.tasks.volume_inventory.write_writers": lambda *_: None,  # the agent's saved state has them too
             "stackd.agent.node_describer.is_installed": lambda: True,
