@@ -1,7 +1,7 @@
 """Carries out one copy, all or nothing. It blocks, and raises OSError.
 
 The files are staged on the mount's file system and synced. The mark that names the source task then commits the copy: from
-there on, only renames are left, and whoever finds them unfinished does the rest before any task starts on the mount.
+there on, only renames are left. If they are interrupted, they are finished before any task starts on the mount.
 """
 
 from __future__ import annotations
