@@ -58,6 +58,7 @@ class TaggedService:
     - `kept`: the build that it has unless its tag is resolved again, or None if it is new or its file has changed.
     - `data`: what data it has, if any. `pin_reason`: why it keeps its build, if it does.
     - `is_free`: its `pin_image` is false, so it doesn't stay with a pinned service.
+    - `moves_along`: it takes a new build although only another service has changed.
     """
 
     key: tuple[str, str]
@@ -69,6 +70,7 @@ class TaggedService:
     data: str
     pin_reason: str
     is_free: bool
+    moves_along: bool
 
     @property
     def image(self) -> str:
@@ -142,7 +144,8 @@ class TagGroup:
         # A tag that was never resolved isn't known to have moved, and no task is replaced only to record its digest.
         has_moved = is_resolved and any(service.has_moved(builds) for service in unsettled)
         for service in unsettled:
-            if service.kept is None or has_moved or resolve is Resolve.ALWAYS:
+            follows = has_moved and (service.moves_along or resolve is Resolve.UNPINNED)
+            if service.kept is None or follows or resolve is Resolve.ALWAYS:
                 pins[service.key] = service.next_pin(builds)
             else:
                 pins[service.key] = service.kept
@@ -172,6 +175,8 @@ def _tagged_service(
     deployed = deployed_pin(view, stack, wanted, spec)
     unchanged = is_unchanged(view, name, spec)
     data = describe_data(view, view.service_named(name), settings, spec, image_volumes.get(deployed, ()))
+    # A definition that 1.6 has stored of a file without `defaults` has no filled key, and false for an omitted `pin_image`.
+    is_chosen = is_default or settings.on_failure is not None
     return TaggedService(
         key=(stack.name, wanted.name),
         name=name,
@@ -182,6 +187,7 @@ def _tagged_service(
         data=data,
         pin_reason=reason_to_pin(name, settings, data, is_default=is_default),
         is_free=not is_default and not settings.pin_image,
+        moves_along=is_chosen or not data,
     )
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
 from stackd.base.errors import SpecErrors
@@ -182,7 +180,7 @@ def test_defaults_key_takes_any_version_and_changes_nothing(version):
     assert list(stack_editor_warnings([loaded])) == []
     rules = f"{{defaults: {version}}}"
     text = f"{{defaults: {version}, stacks: {{shop: {rules}}}, folders: {{apps: {rules}}}, environments: {{live: {rules}}}}}"
-    assert replace(read_settings(text.encode()).rules_for("shop", "apps/shop.yaml"), defaults="") == StackRules()
+    assert read_settings(text.encode()).rules_for("shop", "apps/shop.yaml") == StackRules()
 
 
 @pytest.mark.parametrize("value", ["[]", "true"])
