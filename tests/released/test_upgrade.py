@@ -29,6 +29,7 @@ REFUSAL = "the cluster is at feature level"
 
 STEADY = """\
 name: steady
+x-stackd: {executor: process}
 services:
   web:
     image: busybox

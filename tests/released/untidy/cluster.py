@@ -17,6 +17,7 @@ import msgspec
 from stackd.api.node import LOCAL_NODE, LocalNodeView
 from stackd.api.rpc.method import Caller
 from stackd.api.rpc.router import handlers_of
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
 from stackd.engine.state.routes.lookups import ENTRY_LABEL
@@ -27,12 +28,13 @@ from stackd.manager.cluster.handlers import ClusterHandlers
 from stackd.manager.control.build import Control
 from stackd.manager.control.handlers import ManagerIdentity
 from stackd.manager.deploy.image_tags import TagResolver
-from stackd.manager.dispatcher.fresh_look import FreshLook
 from tests.explore import virtual_cli
 from tests.support.simulator.cluster import SimulatedCluster
 from tests.support.simulator.host import Container, FakeHost
 
 STACK = "shop"
+
+_FRESH_LOOK_LEVEL = 14
 
 _USER = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="operator"))
 
@@ -111,11 +113,12 @@ class ProgramCluster:
             off_loop=_call_directly,
             tags=tags,
         ).handlers
-        unused = dict.fromkeys(("consensus", "issuer", "unlock_keys", "cluster_key", "backups"))
-        look = FreshLook(lambda: writer.view, self._manager.session)
-        self._handlers |= handlers_of(
-            ClusterHandlers(writer=writer, managers=SimpleNamespace(leader=node), look=look, **unused)
-        )
+        parts = dict.fromkeys(("consensus", "issuer", "unlock_keys", "cluster_key", "backups"))
+        if FEATURE_LEVEL >= _FRESH_LOOK_LEVEL:
+            from stackd.manager.dispatcher.fresh_look import FreshLook
+
+            parts["look"] = FreshLook(lambda: writer.view, self._manager.session)
+        self._handlers |= handlers_of(ClusterHandlers(writer=writer, managers=SimpleNamespace(leader=node), **parts))
         return ()
 
     async def call(self, method, request):
