@@ -97,9 +97,9 @@ class PathWorld(SimulatedWorld):
             async with super().running():
                 yield self
 
-    def _probing_agent(self, node_id, *arguments):
+    def _probing_agent(self, node_id, *arguments, host):
         number = [node.id for node in self.cluster.nodes].index(node_id)
-        return Agent(node_id, *arguments, host=HostOptions(monitor=SimulatedMonitor(self, number)))
+        return Agent(node_id, *arguments, host=HostOptions(data_dir=host.data_dir, monitor=SimulatedMonitor(self, number)))
 
     def delivers(self, sender, receiver):
         if sender == ENTRY_NODE and receiver in self.blocked:
