@@ -45,8 +45,8 @@ def alerts_within(user, seconds):
 
 
 def test_an_outage_of_the_platform_is_one_alert_until_its_applications_are_back(user):
-    user.world.break_programs(NEIGHBOUR, 60)
-    user.world.break_programs("web", 75)
+    user.world.break_programs(NEIGHBOUR, 55)
+    user.world.break_programs("web", 70)
     alerts = alerts_within(user, 50)
     assert "stacks that need blog: app" in alerts["blog_site"].effect
     explained = user.stackd("why app", None)
