@@ -184,3 +184,17 @@ def test_apply_takes_over_no_running_containers_without_the_in_place_option(
     assert pid(engine, "shop-web-1") == before
     assert node.cli("stack", "hand-back", "shop").code == 1
     assert len(node.tasks("shop_web")) == 1
+
+
+@pytest.mark.long
+def test_container_with_a_volume_passes_its_host_name_on_to_the_next_release(
+    engine: PrivateDockerd, node: RunningNode, project: ComposeProject, file: Path
+) -> None:
+    name = engine.inspect("shop-db-1")["Config"]["Hostname"]
+    changed = file.read_text()
+    file.write_text(changed.replace("    environment: {ROOM: new}\n", ""))
+    assert "takes over shop-db-1" in node.cli("plan", "-f", file, "--in-place").out
+    assert node.cli("apply", "-f", file, "--in-place", "--yes").code == 0
+    file.write_text(changed)
+    assert node.cli("apply", "-f", file).code == 0
+    assert node.cli("exec", "shop_db", "sh", "-c", "echo $ROOM; hostname").out.split() == ["new", name]
