@@ -18,7 +18,7 @@ from stackd.agent.executor.base import Controller
 from stackd.agent.executor.storage import Layer
 from stackd.agent.layers import stale_files
 from stackd.agent.layers.records import LayerRecord
-from stackd.agent.layers.unnamed_predecessors import data_of, unnamed_predecessor
+from stackd.agent.layers.unnamed_predecessors import check_nothing_is_dropped, data_of, unnamed_predecessor
 from stackd.agent.layers.watcher import LayerWatcher
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.api.agent.messages import Assignment
@@ -84,6 +84,7 @@ class Succession:
 
     async def take_over(self) -> None:
         """Give the task its predecessor's container if it should have it. Raises TaskFault or OSError."""
+        check_nothing_is_dropped(self._keeper.records.all(), self._task.assignment, self._task.spec)
         if not self.is_due() or self.is_waiting():
             return
         named = self._predecessor()

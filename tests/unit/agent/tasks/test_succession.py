@@ -464,6 +464,17 @@ async def test_leader_of_the_previous_release_names_no_predecessor(
     assert node.files("t2") == ({"app/shop.db"} if is_kept else set())
 
 
+@on_a_node
+async def test_change_that_the_previous_leader_expects_to_be_copied_is_rejected(node: Node) -> None:
+    await node.run("t1", predecessor=None)
+    await node.write_database("t1")
+    spec = a_spec()
+    changed = replace(spec, container=replace(spec.container, env=("COLOUR=red",)))
+    node.assign("t2", changed, predecessor=None, desired=TaskState.READY)
+    await node.reached("t2", TaskState.REJECTED)
+    assert node.files("t1") >= {"app/shop.db"}
+
+
 async def keep_as_the_previous_release(node: Node, task: str) -> None:
     """Leave a task's container with a database, and without its definition."""
     await node.write_database(task)
