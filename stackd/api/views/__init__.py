@@ -18,6 +18,7 @@ from stackd.api.views.networks import *
 from stackd.api.views.nodes import *
 from stackd.api.views.plans import *
 from stackd.api.views.problems import *
+from stackd.api.views.reasons import *
 from stackd.api.views.rehearsals import *
 from stackd.api.views.results import *
 from stackd.api.views.runs import *

@@ -5,6 +5,7 @@ from __future__ import annotations
 from stackd.api.views.base import View
 from stackd.api.views.environments import PreviewView
 from stackd.api.views.problems import ProblemView, WarningView
+from stackd.api.views.reasons import ReasonView
 from stackd.api.views.rehearsals import RehearsalView
 from stackd.api.views.runs import RunsView
 
@@ -194,3 +195,4 @@ class StackView(View, frozen=True, kw_only=True):
     preview: PreviewView | None = None
     rehearsals: tuple[RehearsalView, ...] = ()
     needs: tuple[str, ...] = ()
+    reasons: tuple[ReasonView, ...] = ()

@@ -12,12 +12,10 @@ from dataclasses import replace
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Problem, StackdError
 from stackd.base.levels import without_notes
+from stackd.base.waiting import STACKS_SKIPPED
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
 from stackd.spec.hazards import Hazard, without_warnings_of
 from stackd.spec.stack.digest import blob_digest
-
-STACKS_SKIPPED = "source.stack.skipped"
-"""The error code of a source that deployed a commit except for some stacks."""
 
 
 def without_stacks(snapshot: SourceSnapshot, problems: Mapping[str, Problem], files: Mapping[str, str]) -> SourceSnapshot:

@@ -18,7 +18,7 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
 from stackd.base.errors import NotFound, Refused, StackdError
-from stackd.base.waiting import describe_deferrals
+from stackd.base.waiting import STACKS_SKIPPED, describe_deferrals
 from stackd.engine.admit.inputs import (
     ForceUpdate,
     Input,
@@ -37,7 +37,6 @@ from stackd.engine.state.sources.promotion import promotion_of
 from stackd.engine.state.values import Availability, Principal, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
-from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
 from stackd.manager.control.audit import sync_actions
 from stackd.manager.control.handlers import SourceControl
 from stackd.manager.control.held_losses import check_may_prune

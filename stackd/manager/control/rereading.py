@@ -6,9 +6,9 @@ from stackd.api.control.commits import REREAD, RereadRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import NotFound, StackdError
+from stackd.base.waiting import STACKS_SKIPPED
 from stackd.engine.admit.inputs import RecordAction
 from stackd.engine.state.sources.progress import stacks_of_source
-from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
 from stackd.manager.control.handlers import SourceControl
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.handlers.commit_results import find_source

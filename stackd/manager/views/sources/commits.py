@@ -21,6 +21,7 @@ from stackd.base.waiting import (
     APPROVAL,
     LOSS_APPROVAL,
     RESUMPTION,
+    STACKS_SKIPPED,
     WINDOW,
     Awaited,
     awaited_after_rollback,
@@ -40,7 +41,6 @@ from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReas
 from stackd.engine.state.values.pending_changes import explain_held_removals
 from stackd.engine.state.values.revision_kind import RevisionKind
 from stackd.engine.state.view import View
-from stackd.gitops.sources.broken_stacks import STACKS_SKIPPED
 from stackd.manager.views.releases.ending import deployments_of_commit, ending_of
 from stackd.manager.views.releases.results import carriers_of, changed_stacks, deployment_result, stacks_changed_elsewhere
 from stackd.manager.views.releases.revisions import evidence_view
