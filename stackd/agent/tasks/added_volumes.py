@@ -208,7 +208,8 @@ class AddedVolumes:
     async def _opened(self, mount: Mount) -> AsyncIterator[tuple[Path, Path]]:
         """Yield a mount's directory on the host, and one for the work on it, which tasks don't see if that is possible."""
         if mount.type is MountType.BIND:
-            if mount.create_host_path and not os.path.exists(mount.source):
+            is_created = mount.create_host_path or mount.source in self._task.assignment.new_folders
+            if is_created and not os.path.exists(mount.source):
                 os.makedirs(mount.source, exist_ok=True)  # Docker would do so only at the start
             yield Path(mount.source), Path(mount.source)
             return

@@ -20,6 +20,17 @@ from stackd.engine.state.volumes.slot_volumes import with_slot
 from stackd.spec.stack import TaskSpec
 
 
+def with_new_folders(spec: TaskSpec, assignment: Assignment) -> TaskSpec:
+    """Return the spec with `create_host_path` for the task's new folders. Executors check the allowlist before they obey it."""
+    if not assignment.new_folders:
+        return spec
+    mounts = tuple(
+        replace(mount, create_host_path=True) if mount.source in assignment.new_folders else mount
+        for mount in spec.container.mounts
+    )
+    return replace(spec, container=replace(spec.container, mounts=mounts))
+
+
 def volume_names(assignment: Assignment, spec: TaskSpec) -> tuple[str, ...]:
     return tuple(with_slot(name, assignment.service, assignment.slot) for name in persistent_volumes(spec))
 
@@ -48,7 +59,8 @@ async def find_data(task: TaskProgress, controller: Controller, volumes: VolumeB
     """Report the local host folders and the kept anonymous volumes of a task that exists on the host. Raises TaskFault."""
     assignment = task.assignment
     found = list(task.status.data)
-    for path, mount in writable_folders(task.spec).items() if assignment.slot and not found else ():
+    spec = with_new_folders(task.spec, assignment)
+    for path, mount in writable_folders(spec).items() if assignment.slot and not found else ():
         fixed, is_template, _ = path.partition("{{")
         folder = await volumes.find_folder(posixpath.dirname(fixed) if is_template else path)
         if folder.kind is FolderKind.LOCAL or (folder.kind is FolderKind.ABSENT and mount.create_host_path):

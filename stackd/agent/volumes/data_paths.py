@@ -96,7 +96,9 @@ async def find_files(volumes: VolumeBackend, request: FilesRequest) -> FilesRepo
             filled.append(location)
         elif has_files is not None:
             empty.append(location)
-    return FilesReport(filled=tuple(filled), empty=tuple(empty), volumes_directory=volumes.directory)
+    folders = dict.fromkeys(location.name for location in empty if is_folder(location.name))
+    absent = [path for path in folders if (await volumes.find_folder(path)).kind is FolderKind.ABSENT]
+    return FilesReport(filled=tuple(filled), empty=tuple(empty), volumes_directory=volumes.directory, absent=tuple(absent))
 
 
 async def _has_files(volumes: VolumeBackend, location: Location) -> bool | None:

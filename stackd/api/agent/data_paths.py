@@ -72,6 +72,8 @@ class FilesReport(QueryResponse, tag="has-files-found"):
     filled: tuple[Location, ...] = ()
     empty: tuple[Location, ...] = ()
     volumes_directory: str = ""
+    absent: tuple[str, ...] = ()
+    """The host folders among the `empty` locations that don't exist."""
 
 
 class FileConflictsRequest(QueryRequest, tag="file-conflicts"):

@@ -32,6 +32,18 @@ a whole home directory.
 """
 
 
+def is_missing(path: str) -> bool:
+    """Return True only if nothing is at a path. A link to an unmounted disk is something, and so may an unreadable path be."""
+    try:
+        os.lstat(path)
+    except FileNotFoundError:
+        parent = os.path.dirname(path)
+        return os.path.isdir(parent) or is_missing(parent)
+    except (OSError, ValueError):
+        return False
+    return False
+
+
 class DirectoryFiles:
     """Reads a stack file and the files that it references from a local directory. Paths are relative to the subdirectory `base`
     of `root` ("" is `root` itself), and references must stay inside one of the two.

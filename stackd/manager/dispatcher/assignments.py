@@ -46,6 +46,7 @@ from stackd.engine.state.volumes.copies import (
     expected_copies,
 )
 from stackd.engine.state.volumes.layers import layer_owner
+from stackd.engine.state.volumes.new_folders import creatable_folders
 from stackd.engine.update.versions import earlier_version
 from stackd.images.logins import RegistryLogin, registry_of
 from stackd.manager.core.faults import FaultLog, Work
@@ -332,6 +333,7 @@ class NodeAssignments:
             ready=ready_request(self._view, service, task) if service else None,
             confirm_after_ns=self._confirmation_time(service, task),
             hostname=lasting_hostname(self._view, service, task) if service else "",
+            new_folders=self._new_folders(service, task),
             checks_host=checks_host,
             checks_program=checks_program,
             stops_before=tuple(f"{service.stack}_{name}" for name in service.settings.stops_before) if service else (),
@@ -360,6 +362,12 @@ class NodeAssignments:
         if service is None or old is None or not is_live(old):
             return False, False
         return True, not is_proven(self._view, service, task)
+
+    def _new_folders(self, service: Service | None, task: Task) -> tuple[str, ...]:
+        """Decide once which folders a task may create, so that the first report of one sends nothing."""
+        if (sent := self._sent.get(task.id)) is not None:
+            return sent.assignment.new_folders
+        return creatable_folders(self._view, service) if service is not None else ()
 
     def _is_untried(self, service: Service | None, task: Task) -> bool:
         """Decide once whether a task's image is untried, so that the end of a release sends nothing."""

@@ -62,7 +62,7 @@ class GitMounts:
         top = self._written_top(path)
         try:
             kind = self._kind_of(path) if top else None
-            if top is None or kind is PathKind.FILE or (kind is PathKind.MISSING and _FILE_NAME.fullmatch(path)):
+            if top is None or kind is PathKind.FILE or (kind is PathKind.MISSING and is_file_name(path)):
                 if not mount.read_only:
                     message = f'{said.path}: "{mount.source}" is a file from git, so it is mounted read-only'
                     self._problems.warning(
@@ -104,6 +104,10 @@ class GitMounts:
             size_bytes=seed.size_bytes,
             seeded_from=_shown(top),
         )
+
+
+def is_file_name(path: str) -> bool:
+    return _FILE_NAME.fullmatch(path) is not None
 
 
 def volume_name(stack: str, path: str) -> str:

@@ -21,6 +21,7 @@ from stackd.api.agent.data_paths import (
 )
 from stackd.api.agent.messages import CHANGED_FILES, FILE_CONFLICTS, HAS_FILES, IMAGE_SETTINGS
 from stackd.api.agent.query import A, Q, Query
+from stackd.api.views import WarningView
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import spec_of
@@ -38,6 +39,7 @@ from stackd.manager.deploy.data_paths.git_folders import FolderChange, changed_f
 from stackd.manager.deploy.data_paths.hidden_files import KeptUnderNewImage, hidden_files_hazard
 from stackd.manager.deploy.data_paths.layout import Layout
 from stackd.manager.deploy.data_paths.messages import describe_redirect, describe_unchecked
+from stackd.manager.deploy.data_paths.missing_paths import missing_path_warning, needed_paths
 from stackd.manager.deploy.data_paths.redirects import DataRisk, Redirect, assumed_image, find_redirects, judge
 from stackd.manager.deploy.data_paths.replicas import ReplicaChange, image_of
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
@@ -89,6 +91,23 @@ class PathInspector:
                 by_node[change.node_id].append(change)
         found = await asyncio.gather(*(self._inspect(node_id, own, inspection) for node_id, own in by_node.items()))
         return tuple(dict.fromkeys(loss for losses in found for loss in losses))
+
+    async def find_missing_paths(self, prepared: PreparedStacks) -> list[WarningView]:
+        """Warn of the new bind mounts whose source no suitable node has. A silent node may have it."""
+        needs = list(needed_paths(self._view(), prepared))
+        asked: defaultdict[NodeId, set[str]] = defaultdict(set)
+        for needed in needs:
+            for node_id in needed.nodes:
+                asked[node_id].add(needed.path)
+        found = await asyncio.gather(*(self._absent_paths(node_id, paths) for node_id, paths in asked.items()))
+        absent = dict(zip(asked, found, strict=True))
+        missing = (needed for needed in needs if all(needed.path in absent[node_id] for node_id in needed.nodes))
+        return [missing_path_warning(self._view(), needed) for needed in missing]
+
+    async def _absent_paths(self, node_id: NodeId, paths: set[str]) -> tuple[str, ...]:
+        request = FilesRequest(locations=tuple(Location(name=path) for path in sorted(paths)))
+        report = await self._ask(node_id, HAS_FILES, request, QUERY_TIMEOUT_SECONDS)
+        return () if report is None else report.absent
 
     async def find_file_conflicts(self, prepared: PreparedStacks) -> dict[str, list[Hazard]]:
         """Return by stack the files from git that a deployment changes, and that can't arrive in their volumes."""
