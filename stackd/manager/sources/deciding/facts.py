@@ -58,8 +58,6 @@ class Facts:
     moved: Mapping[str, str] | None = None
     provenance: Provenance | None = None
     refused: Mapping[str, Problem] | None = None
-    tried_prune: tuple[str, ...] | None = None
-    """The removals with which `refused` was last looked up."""
     drafted: Drafted | Rejected | None = None
     path_losses: tuple[OrphanedVolume, ...] | None = None
     concerned: tuple[str, ...] | None = None
@@ -86,21 +84,13 @@ class FindProvenance:
 
 
 @dataclass(frozen=True, slots=True)
-class FindRefused:
-    """Asks for `refused`: the reason for each stack that the cluster wouldn't take along with the others."""
+class DraftStacks:
+    """Asks for `drafted`, or for more of `refused`: the stacks that the cluster wouldn't take along with the others."""
 
     snapshot: SourceSnapshot
+    changes: CommitChanges
     prune: tuple[str, ...]
     content: str
-    changes: CommitChanges
-
-
-@dataclass(frozen=True, slots=True)
-class DraftStacks:
-    """Asks for `drafted`."""
-
-    snapshot: SourceSnapshot
-    changes: CommitChanges
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +156,6 @@ class TryAdmission:
 Question = (
     FindMoved
     | FindProvenance
-    | FindRefused
     | DraftStacks
     | LookAtTasks
     | FindHiddenFiles

@@ -15,7 +15,7 @@ from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.decide import decide
 from stackd.manager.sources.deciding.decision import progress_after
-from stackd.manager.sources.deciding.facts import Drafted, DraftStacks, Facts, FindProvenance, FindRefused, Provenance
+from stackd.manager.sources.deciding.facts import Drafted, DraftStacks, Facts, FindProvenance, Provenance
 from stackd.manager.sources.deciding.gates import Moment
 from stackd.manager.sources.options import POLL, SyncOptions
 from stackd.security.keys import KEY_BYTES, RootKey
@@ -31,7 +31,7 @@ SNAPSHOT = a_snapshot("blog", "shop")
 def all_facts():
     prepared = prepare([(stack.spec, Owner(source="main", file=stack.file)) for stack in SNAPSHOT.stacks], KEY)
     command = DeployCommit(label=SNAPSHOT.label, source="main", stacks=prepared.manifests, principal=SYSTEM)
-    return replace(NO_FACTS, provenance=Provenance(), refused={}, tried_prune=(), drafted=Drafted(command, prepared, prepared))
+    return replace(NO_FACTS, provenance=Provenance(), drafted=Drafted(command, prepared, prepared))
 
 
 def decided(facts, settings=WINDOW, options=POLL, hour=1, **source_options):
@@ -46,8 +46,7 @@ def decided(facts, settings=WINDOW, options=POLL, hour=1, **source_options):
 def test_stacks_are_drafted_only_for_a_commit_that_is_approved():
     assert isinstance(decided(NO_FACTS), FindProvenance)
     facts = replace(NO_FACTS, provenance=Provenance("content"))
-    assert isinstance(decided(facts), FindRefused)
-    assert isinstance(decided(replace(facts, refused={}, tried_prune=())), DraftStacks)
+    assert isinstance(decided(facts), DraftStacks)
     assert decided(facts, needs_approval=True).outcome.code == UNAPPROVED
 
 
