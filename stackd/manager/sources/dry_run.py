@@ -9,7 +9,16 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import Duration
-from stackd.engine.admit.inputs import ApproveSource, DeployCommit, Input, PutSource, Rejected, StageContent, SuspendSource
+from stackd.engine.admit.inputs import (
+    ApproveSource,
+    DeployCommit,
+    FreeStacks,
+    Input,
+    PutSource,
+    Rejected,
+    StageContent,
+    SuspendSource,
+)
 from stackd.engine.forecast import forecast, is_admitted
 from stackd.engine.state.store import Store
 from stackd.engine.state.values import SYSTEM
@@ -20,13 +29,12 @@ def approved_copy(store: Store, source: str, commit: str) -> Store:
     """Return a copy of the state in which `source` may deploy `commit`: the commit is approved, and the git source is not
     suspended, paused by a rollback or waiting for promotion. Stacks that another rollback holds stay held.
     """
-    copy, resume = store.fork(), SuspendSource(name=source, principal=SYSTEM, resume=True)
+    copy = store.fork()
     row = copy.view.sources.get(source)
-    pauses = (row.suspension, row.hold and row.hold.commit == commit) if row is not None else ()
-    inputs: tuple[Input, ...] = (
-        *(resume for pause in pauses if pause),
-        ApproveSource(name=source, commit=commit, principal=SYSTEM),
-    )
+    inputs: list[Input] = [SuspendSource(name=source, principal=SYSTEM, resume=True)]
+    if row is not None and row.hold is not None and row.hold.commit == commit:
+        inputs.append(FreeStacks(source=source, stacks=(), principal=SYSTEM))
+    inputs.append(ApproveSource(name=source, commit=commit, principal=SYSTEM))
     free = [replace(row, after="", after_time_ns=Duration(0))] if row is not None and row.after else []
     forecast(
         copy,

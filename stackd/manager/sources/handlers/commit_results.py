@@ -18,7 +18,7 @@ from stackd.api.views import WarningView
 from stackd.base.errors import NotFound, Refused
 from stackd.base.refs import follows_tags
 from stackd.base.waiting import RESUMPTION, sync_retry_command
-from stackd.engine.admit.inputs import FreeStacks, RequestBuilds, SuspendSource
+from stackd.engine.admit.inputs import FreeStacks, RequestBuilds
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.builds import BuildState
@@ -132,7 +132,7 @@ class CommitHandlers:
         if not request.commit:
             commit = seen  # a newer one may still be on trial in another source
         if pauses_as_a_whole(source) and commit == seen:
-            return await self._resume(source, request, caller)
+            return await self._retry_whole(source, request, caller)
         stacks = stacks_to_retry(view, source, commit, request.stacks)
         if caller.limit is not None:
             stacks = set(filter(caller.limit.covers, stacks))
@@ -150,12 +150,12 @@ class CommitHandlers:
         later_commit = seen if freed and seen != commit else ""
         return Retried(stacks=tuple(sorted({*freed, *failing, *unbuilt})), later_commit=later_commit)
 
-    async def _resume(self, source: Source, request: CommitResultRequest, caller: Caller) -> Retried:
+    async def _retry_whole(self, source: Source, request: CommitResultRequest, caller: Caller) -> Retried:
         """Retry a commit whose rollback can't be divided by stack."""
         if focus_of(self._writer.view, source, request.stacks, caller.limit).stacks:
             message = f"cannot retry single stacks: source {source.name} was rolled back as a whole"
             raise Refused("source.waits", message, hint=f"to retry all, run `{sync_retry_command(source.name)}`")
-        await self._writer.execute(SuspendSource(name=source.name, resume=True, principal=caller.principal))
+        await self._writer.execute(FreeStacks(source=source.name, stacks=(), principal=caller.principal))
         return Retried(stacks=tuple(sorted(stacks_of_source(self._writer.view, source.name))))
 
     async def _find(self, source: Source, request: CommitResultRequest, asked: Focus) -> CommitResultView:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from stackd.base.errors import Refused
 from stackd.base.time import Instant
@@ -18,7 +18,7 @@ from stackd.gitops.settings.windows import next_opening
 from stackd.manager.views.releases.results import changed_stacks
 
 
-def stacks_to_retry(view: View, source: Source, commit: str, named: Iterable[str]) -> set[str]:
+def stacks_to_retry(view: View, source: Source, commit: str, named: Collection[str]) -> set[str]:
     """Return the `named` stacks, or else those of `commit`, unless a later commit has asked for another release of them.
 
     A commit that concerns no stack is judged by all, so it retries all, except for a person's rollbacks of other commits.
@@ -28,6 +28,8 @@ def stacks_to_retry(view: View, source: Source, commit: str, named: Iterable[str
     stacks = set(named) or changed_stacks(view, source, commit)
     if not stacks:
         stacks = own - {hold.stack for hold in holds.values() if not hold.is_automatic and hold.commit != commit}
+    if not named and source.hold is not None and source.hold.commit == commit and not source.hold.is_automatic:
+        stacks |= {hold.stack for hold in holds.values() if hold.commit == commit}  # a person may go back over several commits
     commits = [row.label for row in revisions_of(view, source.name) if row.kind is RevisionKind.DEPLOYMENT]
     status = view.source_statuses.get(source.name)
     if status is not None and status.seen:

@@ -44,7 +44,7 @@ def review_tags(view: View, source: Source, listing: TagListing) -> KnownTags:
 
     selected = list(map(describe, listing.selected))
     if selected and _predates_rollback(view, source, selected[0]):
-        hint = f"push a higher tag, delete this one, or deploy it with `stackd source resume {source.name}`"
+        hint = f"push a higher tag, delete this one, or deploy it with `stackd sync {source.name} --retry`"
         selected[0] = replace(selected[0], skipped=f"it existed before the rollback ({hint})")
     prereleases = tuple(map(describe, listing.prereleases))
     return KnownTags(location=source.location, ref=ref, selected=tuple(selected), prereleases=prereleases)

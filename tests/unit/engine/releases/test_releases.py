@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from stackd.engine.admit.inputs import RemoveStack, ScaleService, SuspendSource
+from stackd.engine.admit.inputs import FreeStacks, RemoveStack, ScaleService
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.spec.stack import FailureAction, UpdateConfig
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
@@ -51,7 +51,7 @@ def test_revert_holds_changed_added_and_removed_stacks_through_other_commits():
     assert running(cluster) == {"shop": "v1", "blog": "v2", "old": "v1"}
     latest = latest_revision(cluster.view, "infra")
     assert (latest.state, latest.changed, latest.held) == ("converged", ("blog",), ("new", "old", "shop"))
-    cluster.submit(SuspendSource(name="infra", principal=TEST_USER, resume=True))
+    cluster.submit(FreeStacks(source="infra", stacks=("new", "old", "shop"), principal=TEST_USER))
     push(cluster, "fix", shop="v3", blog="v2", new="v1")
     assert running(cluster) == {"shop": "v3", "blog": "v2", "new": "v1"}
 

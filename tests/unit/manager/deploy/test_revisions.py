@@ -10,15 +10,13 @@ from stackd.api.control.service import HISTORY, STATUS, HistoryRequest
 from stackd.api.control.sources import (
     APPROVE_SOURCE,
     PUT_SOURCE,
-    RESUME_SOURCE,
     SOURCES,
     ApproveSourceRequest,
     PutSourceRequest,
-    ResumeSourceRequest,
 )
 from stackd.api.rpc.method import Caller, Empty
 from stackd.base.errors import NotFound, Refused, Unavailable
-from stackd.engine.admit.inputs import PutSource, PutUser, ScaleService, UpdateCluster
+from stackd.engine.admit.inputs import FreeStacks, PutSource, PutUser, ScaleService, UpdateCluster
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, Principal, PrincipalKind, SourceKind, UserRole
 from stackd.manager.deploy.revisions import RevisionHandlers
@@ -70,7 +68,7 @@ def test_second_rollback_goes_further_back_and_resume_deploys_the_current_commit
             assert manager.view.sources.get("main").hold.commit == "commit3"
         with pytest.raises(NotFound, match="no earlier converged revision"):
             await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
-        await manager.calls.call(RESUME_SOURCE, ResumeSourceRequest(name="main"), ANN)
+        await manager.submit(FreeStacks(source="main", stacks=(), principal=ANN.principal))
         await repository.poll()
         assert repository.images() == {"shop_web": "v3"}
 

@@ -222,12 +222,19 @@ def test_status_offers_a_retry_that_brings_back_all_stacks_of_a_reverted_commit(
     tell(story, TOGETHER, reverts=True)
 
 
-def test_resume_names_the_stacks_that_it_retries(tell):
+def test_resume_ends_no_rollback_and_names_the_command_that_does(tell):
     async def story(team):
         await team.push(shop=app("app:2"))
         await team.run("rollback shop --yes", 0)
         await team.run("source suspend main", 0)
-        assert "Retrying" not in await team.run("source resume main", 0)
-        assert "Retrying what was rolled back in shop." in await team.run("source resume main", 0)
+        assert "wasn't suspended" not in await team.run("source resume main", 0)
+        said = await team.run("source resume main", 0)
+        await poll(team)
+        assert "wasn't suspended" in said
+        assert images(team) == ("app:1", "app:1")
+        (retry,) = re.findall(r"Still waiting: shop was rolled back .*`stackd (.*?)`", said)
+        assert retry == "sync main --stack shop --retry"
+        await team.run(retry, 0)
+        assert images(team) == ("app:2", "app:1")
 
     tell(story)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stackd.engine.admit.inputs import ScaleService, SuspendSource
+from stackd.engine.admit.inputs import FreeStacks, ScaleService
 from tests.support.builders.live_manager import ANN
 from tests.support.builders.planned_source import app
 from tests.unit.manager.sources.upgrade.upgraded_source import SHOP, before_upgrade
@@ -93,7 +93,7 @@ def test_plan_names_the_gains_and_shows_them_as_changes_with_reread():
 
 
 @pytest.mark.parametrize("is_rolled_back_before", [True, False])
-def test_rolled_back_release_stays_out_until_the_source_is_resumed(is_rolled_back_before):
+def test_rolled_back_release_stays_out_until_it_is_retried(is_rolled_back_before):
     async def story(source):
         with source.previous_release():
             await source.change(blog=app("blog:2"))
@@ -105,7 +105,7 @@ def test_rolled_back_release_stays_out_until_the_source_is_resumed(is_rolled_bac
         await source.change(wiki=app("wiki:2"))
         await source.reread()
         assert (source.images()["blog"], source.status.error) == ("blog:1", "")
-        await source.manager.writer.execute(SuspendSource(name="main", principal=ANN.principal, resume=True))
+        await source.manager.writer.execute(FreeStacks(source="main", stacks=("blog",), principal=ANN.principal))
         await source.poll()
         assert source.images()["blog"] == "blog:2"
 

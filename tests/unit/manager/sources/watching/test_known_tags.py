@@ -152,7 +152,7 @@ def test_a_hotfix_ends_no_hold_until_it_is_the_highest_tag():
     play(story)
 
 
-@pytest.mark.parametrize("way", ["higher tag", "moved tag", "resume", "retry", "ref"])
+@pytest.mark.parametrize("way", ["higher tag", "moved tag", "retry all", "retry", "ref"])
 def test_a_user_can_ask_for_a_release_after_the_deletion(way):
     async def story(manager):
         repository = await rolled_back(manager)
@@ -161,8 +161,8 @@ def test_a_user_can_ask_for_a_release_after_the_deletion(way):
             await repository.release("v1.1.1")
         elif way == "moved tag":
             await repository.release("v1.1.0", more="user: fixed")
-        elif way == "resume":
-            await repository.submit(SuspendSource(name="main", resume=True, principal=ANN.principal))
+        elif way == "retry all":
+            await repository.submit(FreeStacks(source="main", stacks=(), principal=ANN.principal))
         elif way == "retry":
             await repository.submit(FreeStacks(source="main", stacks=("shop",), principal=ANN.principal))
         else:
