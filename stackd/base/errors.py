@@ -86,6 +86,10 @@ class Problem:
     severity: str = "error"
     key: str = field(default="", compare=False)
     subject: str = field(default="", compare=False)
+    choices: tuple[str, ...] = field(default=(), compare=False)
+    """The alternatives that `hint` joins, if it has several."""
+    causes: tuple[Problem, ...] = field(default=(), compare=False)
+    """The problems that this one sums up, if there are several."""
 
 
 class SpecErrors(StackdError):

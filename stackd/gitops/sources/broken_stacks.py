@@ -40,8 +40,10 @@ def _unreported_warnings(snapshot: SourceSnapshot, problems: Mapping[str, Proble
     reported: set[Hazard] = set()
     others: set[tuple[str, str]] = set()
     for stack, hazards in snapshot.file_hazards.items():
+        causes = problems[stack].causes or (problems[stack],) if stack in problems else ()
+        stated = {(cause.code, cause.subject) for cause in causes}
         for hazard in hazards:
-            if stack in problems and hazard.message in problems[stack].message:
+            if (hazard.code, hazard.subject) in stated:
                 reported.add(hazard)
             else:
                 others.add((hazard.code, hazard.subject))

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from dataclasses import replace as replace_fields
 
-import msgspec
 from msgspec.structs import replace
 
 from stackd.api.views import PlanStepView, PlanView, ServicePlanView, ViolationView, WarningView
@@ -232,7 +231,10 @@ def refused_plan(view: View, refusal: Rejected, prune: tuple[str, ...] = ()) -> 
         prune=prune,
         refused=refusal.message,
         refused_hint=refusal.hint,
-        violations=tuple(ViolationView(**msgspec.structs.asdict(one)) for one in refusal.violations),
+        violations=tuple(
+            ViolationView(code=one.code, message=one.message, hint=one.hint, stack=one.stack, key=one.key)
+            for one in refusal.violations
+        ),
     )
 
 

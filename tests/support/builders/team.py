@@ -33,8 +33,8 @@ class Team:
             return watcher.sync_now(SyncOptions(force=insist))
 
         manager.sources.sync_now = sync_now
-        handlers = {**manager.handlers, **handlers_of(CommitHandlers(manager.writer, self.source.planner))}
-        self.calls = RpcRouter(handlers, access=Authorizer(lambda: manager.view))
+        self.handlers = {**manager.handlers, **handlers_of(CommitHandlers(manager.writer, self.source.planner))}
+        self.calls = RpcRouter(self.handlers, access=Authorizer(lambda: manager.view))
         await manager.writer.execute(PutUser(name="ci", role=CI.role, limit=CI.limit, principal=ANN.principal))
         await self.push(shop=app(), blog=app())
         if settings:

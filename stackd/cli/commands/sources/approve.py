@@ -29,7 +29,7 @@ from stackd.cli.render.plan import plan_text
 from stackd.cli.wait.builds import wait_for_hotfix_builds
 from stackd.cli.wait.commit import CommitWait
 from stackd.cli.wait.progress import create_display
-from stackd.cli.wait.sources import wait_for_sources
+from stackd.cli.wait.sources import newest_result, wait_for_sources
 
 _HOTFIX_BUILD_ROUNDS = 4
 """Number of times that a hotfix waits for builds. Each base that an existing image stands in for brings new ones."""
@@ -137,7 +137,7 @@ def approve(
                 approved = CommitResultRequest(source=one.name, commit=waiting, stacks=_approved_stacks(one, stacks, now=now))
                 _wait_for_stacks(daemon, invocation, approved, timeout)
         else:
-            daemon.call(SYNC, SyncRequest(source=one.name, only_news=True))
+            _deploy_approved(daemon, one.name)
             if not detach:
                 wait_for_sources(daemon, invocation, one.name, earlier, timeout)
         found = fetch_status(daemon)
@@ -164,6 +164,20 @@ def _poll(daemon: Daemon, source: str) -> None:
         daemon.call(SYNC, SyncRequest(source=source, only_news=True))
     except StackdError as error:
         click.echo(f"warning: source {source}: {error.message}", err=True)
+
+
+def _deploy_approved(daemon: Daemon, name: str) -> None:
+    """Make a source deploy its approved commit. The error of a stack that the commit didn't change is only a warning."""
+    try:
+        daemon.call(SYNC, SyncRequest(source=name, only_news=True))
+    except StackdError as error:
+        source = next((found for found in daemon.call(SOURCES, Empty()).items if found.name == name), None)
+        if source is None or error.code != source.error_code:
+            raise
+        stopped = {reason.stack for reason in source.reasons if reason.kind in ("error", "data")}
+        if not stopped or "" in stopped or newest_result(daemon, source).state is CommitState.REFUSED:
+            raise
+        click.echo(f"warning: source {name}: {error.message}", err=True)
 
 
 def _approved_stacks(source: SourceView, named: tuple[str, ...], *, now: bool) -> tuple[str, ...]:

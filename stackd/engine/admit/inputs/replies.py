@@ -24,6 +24,9 @@ class Violation(Record):
     hint: str
     stack: str
     key: str
+    subject: str = ""
+    choices: tuple[str, ...] = ()
+    """The alternatives that `hint` joins, for a hazard."""
 
 
 class Rejected(Record):

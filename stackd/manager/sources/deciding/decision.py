@@ -77,5 +77,7 @@ def progress_after(decision: Decision, reply: Reply | None) -> SyncProgress:
         kept.update(changes.unchanged)  # nothing was deployed, not even what has passed its own gates
     else:
         consents = {wait.stack: consents[wait.stack] for wait in waits if wait.stack in consents}
-    pending = changes.pending_after(waits, approved, consents, kept, held=decision.data_hold.problems.keys())
+    pending = changes.pending_after(
+        waits, approved, consents, kept, held=decision.data_hold.problems.keys(), later=decision.verdict.later
+    )
     return SyncProgress(pending=pending, basis=decision.basis)

@@ -6,7 +6,7 @@ During an upgrade of the managers, some also wait for its end. No I/O.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Set
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -20,6 +20,7 @@ from stackd.engine.state.values import Approval, Wait, WaitReason
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.engine.state.view import View
 from stackd.gitops.settings.file import StackRules
+from stackd.gitops.settings.order import Edge
 from stackd.gitops.settings.windows import next_opening
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.sources.commit import SourceCommit
@@ -51,6 +52,8 @@ class GateVerdict(NamedTuple):
     approved: frozenset[str] = frozenset()
     promoted: tuple[str, ...] | None = None
     report: ReportDefinitions | None = None
+    later: tuple[Wait, ...] = ()
+    """The closed gates behind those of `waits`."""
 
 
 NO_WAITS = GateVerdict()
@@ -106,7 +109,8 @@ class Gates:
         """Return what the `changed` stacks of the commit `whole` wait for."""
         if self._source is None or self._offer is None:
             own = [wait for stack in sorted(changed) for wait in self._own_waits(stack)]
-            return self._verdict([*own, *self._stack_waits(whole, prepared, changed, own)])
+            verdict = self._verdict([*own, *self._stack_waits(whole, prepared, changed, own)])
+            return verdict._replace(later=self._later_waits(whole, changed, own, lambda _stack: None))
         gate = PromotionGate(
             self._view,
             self._source,
@@ -121,15 +125,26 @@ class Gates:
         for stack in sorted(changed):
             waits += [wait] if (wait := gate.wait_of(stack)) else self._own_waits(stack, gate.approval_of(stack))
         waits += list(gate.linked_waits(sorted(changed - {one.stack for one in waits}), waits))
+        later = self._later_waits(whole, changed, waits, gate.approval_of)
         waits += list(self._stack_waits(whole, prepared, changed, waits))
         promoted = map(gate.base_name, sorted(changed - {one.stack for one in waits}))
-        return self._verdict(waits)._replace(promoted=tuple(promoted), report=gate.report)
+        return self._verdict(waits)._replace(promoted=tuple(promoted), report=gate.report, later=later)
+
+    def _later_waits(
+        self, whole: DeployCommit, changed: Set[str], first: Sequence[Wait], approval_of: Callable[[str], Approval | None]
+    ) -> tuple[Wait, ...]:
+        """Return the other closed gates of the stacks that wait at their `first` ones."""
+        reached = {(wait.stack, wait.reason) for wait in first}
+        waiting = {wait.stack for wait in first}
+        closed = (wait for stack in sorted(waiting) for gate in self._closed_gates(stack, approval_of(stack)) for wait in gate)
+        later = [wait for wait in closed if (wait.stack, wait.reason) not in reached]
+        return (*later, *map(_wait_for_stack, self._order.find_later_needs(whole, changed, waiting)))
 
     def _stack_waits(
         self, whole: DeployCommit, prepared: PreparedStacks, changed: Set[str], earlier: Iterable[Wait]
     ) -> Iterator[Wait]:
         for edge in self._order.find_waits(whole, prepared, changed, {wait.stack for wait in earlier}):
-            yield Wait(stack=edge.stack, reason=WaitReason.STACK, why=edge.awaited, other=edge.other)
+            yield _wait_for_stack(edge)
 
     def _verdict(self, waits: list[Wait]) -> GateVerdict:
         at_later_gates = (wait.stack for wait in waits if self._follows_approval(wait))
@@ -153,23 +168,37 @@ class Gates:
 
     def _own_waits(self, stack: str, approval: Approval | None = None) -> list[Wait]:
         """Return a stack's waits at its first closed gate."""
-        builds = [wait for wait in self._images.get(stack, ()) if wait.reason is WaitReason.BUILD]
-        if builds and stack not in self._with_secrets:
-            return builds  # they come first, so that an approval is for their images
+        return next(self._closed_gates(stack, approval), [])
+
+    def _closed_gates(self, stack: str, approval: Approval | None) -> Iterator[list[Wait]]:
+        """Yield a stack's waits at each closed gate, in the order in which it meets them."""
         rules = self._rules_for(stack)
         if approval is None:
             approval = self._approval.for_stack(stack)
         was_approved = self._offer is None and self._changes.is_approved(stack)
+        builds = [wait for wait in self._images.get(stack, ()) if wait.reason is WaitReason.BUILD]
+        images = [wait for wait in self._images.get(stack, ()) if wait.reason is WaitReason.IMAGE]
+
+        if builds and stack not in self._with_secrets:
+            yield builds  # they come first, so that an approval is for their images
         if rules.needs_approval and approval is None and not was_approved:
-            return [Wait(stack=stack, reason=WaitReason.APPROVAL)]
-        if builds:
-            return builds  # only approved code gets the secrets
-        if self._source is not None and self._source.preview_of is not None:
-            return self._images.get(stack, [])  # windows protect visitors, and a preview has none
+            yield [Wait(stack=stack, reason=WaitReason.APPROVAL)]
+        if builds and stack in self._with_secrets:
+            yield builds  # only approved code gets the secrets
         opens = next_opening(rules.windows, self._now.wall)
-        if opens == self._now.wall or (approval is not None and approval.at_once) or self._changes.is_urgent(stack):
-            return self._images.get(stack, [])
-        return [Wait(stack=stack, reason=WaitReason.WINDOW, until=opens or Instant(0))]
+        if opens != self._now.wall and not self._skips_windows(stack, approval):
+            yield [Wait(stack=stack, reason=WaitReason.WINDOW, until=opens or Instant(0))]
+        if images:
+            yield images
+
+    def _skips_windows(self, stack: str, approval: Approval | None) -> bool:
+        if self._source is not None and self._source.preview_of is not None:
+            return True  # windows protect visitors, and a preview has none
+        return (approval is not None and approval.at_once) or self._changes.is_urgent(stack)
+
+
+def _wait_for_stack(edge: Edge) -> Wait:
+    return Wait(stack=edge.stack, reason=WaitReason.STACK, why=edge.awaited, other=edge.other)
 
 
 def seconds_until_recheck(progress: SyncProgress, polled_at: Instant, now: Instant) -> float | None:

@@ -96,6 +96,7 @@ class CommitChanges:
         consents: Mapping[str, Consent],
         kept: Set[str],
         held: Collection[str] = (),
+        later: Collection[Wait] = (),
     ) -> tuple[PendingChange, ...]:
         """Return the changes that wait, are `held` for data or have new `consents`, and the earlier ones of the `kept` stacks.
         All others end.
@@ -114,6 +115,7 @@ class CommitChanges:
                 approved=self.digest_of(stack) if stack in approved else change.approved,
                 consent=consents.get(stack, change.consent),
                 gates=tuple(gates[stack]),
+                later_gates=tuple(wait for wait in later if wait.stack == stack),
                 is_interrupted=False,
             )
         for stack, change in self.earlier.items():

@@ -94,6 +94,14 @@ class StackOrder:
         given += self._uses_of_new_objects([stack for stack in whole.stacks if stack.name in changed])
         return order_changes(ready, stuck, edges, groups, given)
 
+    def find_later_needs(self, whole: DeployCommit, changed: Set[str], waiting: Set[str]) -> list[Edge]:
+        """Return the needs that would keep the stacks back which are `waiting` at an earlier gate."""
+        stacks = {stack for stack in waiting - set(whole.prune) if stack in self._needs and not self._changes.is_urgent(stack)}
+        if not stacks:
+            return []
+        held = without_held_stacks(self._view, whole).held
+        return list(self._need_edges(stacks, {*changed, *self._skipped, *held}))
+
     @cached_property
     def _holds(self) -> dict[str, StackHold]:
         return {hold.stack: hold for hold in self._source.held_stacks} if self._source is not None else {}

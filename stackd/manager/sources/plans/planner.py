@@ -457,6 +457,9 @@ def _deferrals(
             yield f"{wait.describe()}; once the commit is in the source, {build_hint(source)}"
         elif not _is_ended_by(request, wait):
             yield _describe_wait(wait, source.name)
+    for wait in decision.verdict.later:
+        if not _is_ended_by(request, wait):
+            yield f"afterwards, {wait.describe()}"
     unapproved = {wait.stack for wait in decision.verdict.waits if wait.reason is WaitReason.APPROVAL}
     if code == UNAPPROVED:
         unapproved = {stack.name for stack in deployment.changed}

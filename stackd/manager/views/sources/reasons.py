@@ -16,9 +16,10 @@ from stackd.base.waiting import APPROVAL, CORRECTION, LOSS_APPROVAL, RESUMPTION,
 from stackd.engine.admit.commands.sources.lifecycle import HELD, UNAPPROVED, UNPROMOTED
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.releases import StackHold
-from stackd.engine.state.releases.holds import holds_of, pauses_as_a_whole
+from stackd.engine.state.releases.holds import hold_of, holds_of, pauses_as_a_whole
+from stackd.engine.state.releases.stack_needs import is_settled
 from stackd.engine.state.sources.approvals import CommitApproval
-from stackd.engine.state.sources.progress import progress_of, refused_stacks_of
+from stackd.engine.state.sources.progress import progress_of, refused_stacks_of, undeployed_stacks
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import SkippedFile, TrialState, Wait, WaitReason
 from stackd.engine.state.values.pending_changes import WHOLE_COMMIT, explain_held_removals
@@ -101,7 +102,14 @@ class _Reasons:
         yield from map(self._removal, filter(is_meant, status.held_prune))
         yield from self._at_gates([wait for wait in status.waits if is_meant(wait.stack)])
         later = [wait for wait in progress_of(status).later_waits() if is_meant(wait.stack)]
-        yield from self._at_gates(later, is_next=True)
+        yield from self._at_gates(list(filter(self._is_still_closed, later)), is_next=True)
+
+    def _is_still_closed(self, later: Wait) -> bool:
+        """Return False if a later gate has opened. No poll notices that while an earlier one is closed."""
+        if later.other:
+            is_behind = later.other in undeployed_stacks(self._status) or hold_of(self._view, self._source, later.other)
+            return bool(is_behind) or not is_settled(self._view, later.other)
+        return not 0 < later.until <= self._view.now
 
     def _of_skipped(self, file: SkippedFile) -> Iterator[ReasonView]:
         for reason in file.reasons_or_text(self._status.error_code):
@@ -183,18 +191,19 @@ class _Reasons:
             return
         name = self._source.name
         approve = f"stackd approve {name} --stack {wait.stack}"
+        hasten = f"stackd approve {name} --now --stack {wait.stack}"
         match wait.reason:
             case WaitReason.APPROVAL:
                 yield self._choice("approve", APPROVAL)
             case WaitReason.WINDOW:
-                yield _run("approve-stack-now", f"{approve} --now", WINDOW.purpose)
+                yield _run("approve-stack-now", hasten, WINDOW.purpose)
             case WaitReason.IMAGE:
                 yield ChoiceView(text="check the tag, or push the image")
                 yield _run("approve-now", f"stackd approve {name} --now", "deploy it if the nodes have the image")
             case WaitReason.STACK if not shown.is_underway:
-                yield _run("approve-stack-now", f"{approve} --now", "let it go first")
+                yield _run("approve-stack-now", hasten, "let it go first")
             case WaitReason.PROMOTION if wait.trial is TrialState.HEALTHY and wait.until:
-                yield _run("approve-stack-now", f"{approve} --now", WINDOW.purpose)
+                yield _run("approve-stack-now", hasten, WINDOW.purpose)
             case WaitReason.PROMOTION if wait.trial is TrialState.HOTFIX:
                 yield _run("approve-stack", approve, f"replace the hotfix, once {self._source.after} runs it too")
             case WaitReason.BUILD if shown.build_state == "failed" and self._source.has_builder:

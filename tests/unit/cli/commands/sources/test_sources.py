@@ -232,13 +232,13 @@ def test_git_source_inspect_shows_why_and_since_when_stacks_are_waiting_to_be_de
     [
         ("awaiting-approval", {"awaits": "3f2a91c0"}, "approval", "approve main"),
         ("held-back", {"held_prune": ("blog",)}, "approval", "sync main --approve-prune"),
-        ("held", {"hold": HoldView(commit="bad", principal="local-user:a", at=None)}, "a new commit", "source resume main"),
+        ("held", {"hold": HoldView(commit="bad", principal="local-user:a", at=None)}, "a new commit", "sync main --retry"),
         ("held", {"hold": HoldView(commit="bad", principal="system:stackd", at=None)}, "a new commit", "sync main --retry"),
         (
             "waiting",
             {"waits": (WaitView(stack="blog", reason="window", since=None, until=None),)},
             "a window",
-            "approve main --now",
+            "approve main --now --stack blog",
         ),
     ],
 )

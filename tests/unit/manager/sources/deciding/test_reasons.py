@@ -1,0 +1,161 @@
+"""Each reason why a change waits is listed with its stack, and its choice ends that reason and no other."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from itertools import product
+from random import Random
+
+import pytest
+
+from stackd.api.rpc.router import RpcRouter, handlers_of
+from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
+from stackd.engine.admit.inputs import RaiseLevel
+from stackd.manager.auth.authorization import Authorizer
+from stackd.manager.sources.handlers.plans import PlanHandlers
+from stackd.manager.sources.options import SyncOptions
+from tests.support.builders.gated_source import database, window_setting
+from tests.support.builders.live_manager import at_once
+from tests.support.builders.planned_source import app
+
+pytestmark = pytest.mark.slow
+
+TYPO = app("app:2", "prots: []")
+UNSET_VARIABLE = app("app:2", 'environment: {PASSWORD: "${PASSWORD}"}')
+
+CODES = {
+    "error": "spec.key.unknown",
+    "hazard": "spec.variable.unset",
+    "data": "volume.orphaned",
+    "rollback": "source.held",
+    "removal": "source.waits.removal",
+    "approval": "source.unapproved",
+    "window": "source.waits.window",
+    "needs": "source.waits.needs",
+}
+PAIRS = list(product(CODES, repeat=2))
+SAMPLE = Random(0).sample(PAIRS, 4)
+
+
+async def reasons_of(team, stack):
+    status = await team.read("status")
+    (source,) = status["sources"]
+    reasons = [reason for reason in source["reasons"] if reason["stack"] == stack]
+    assert [listed["reasons"] for listed in status["stacks"] if listed["name"] == stack] in ([], [reasons])
+    return reasons
+
+
+async def codes_of(team, stack):
+    return [reason["code"] for reason in await reasons_of(team, stack)]
+
+
+def with_plans_and_consents(team):
+    plans = PlanHandlers(team.manager.writer, team.source.planner, at_once, look=None)
+    team.calls = RpcRouter(team.handlers | handlers_of(plans), access=Authorizer(lambda: team.manager.view))
+    watcher = team.source.watcher()
+
+    def sync_now(_name, insist, approve_prune=False, abandoned=(), **_):
+        return watcher.sync_now(SyncOptions(force=insist, approve_prune=approve_prune, abandoned=tuple(abandoned)))
+
+    team.manager.sources.sync_now = sync_now
+
+
+async def make_wait(team, kinds):
+    """Give each stack a change from app:1 to app:2 that waits for one reason of its kind."""
+    with_plans_and_consents(team)
+    await team.push(**{stack: database("data", "app:1") if kind == "data" else app() for stack, kind in kinds.items()})
+    for stack in (stack for stack, kind in kinds.items() if kind == "rollback"):
+        await team.push(**{stack: app("app:2")})
+        await team.run(f"rollback {stack} --yes", 0)
+    files = {"error": TYPO, "hazard": UNSET_VARIABLE, "data": database("files", "app:2"), "removal": None}
+    rules = {"approval": "approval: manual", "window": window_setting(team.manager.clock.now()), "needs": "needs: [base]"}
+    own_rules = ", ".join(f"{stack}: {{{rules[kind]}}}" for stack, kind in kinds.items() if kind in rules)
+    commit = {stack: files.get(kind, app("app:2")) for stack, kind in kinds.items()}
+    if "needs" in kinds.values():
+        commit["base"] = TYPO
+    await team.push(**commit, **{".stackd": f"prune_limit: 0\nstacks: {{{own_rules}}}"})
+
+
+async def follow(team, reason):
+    """Run the command that a reason offers, or else correct the file that it names. Return the command."""
+    commands = re.findall(r"run `stackd (.*?)`", " ".join(choice["text"] for choice in reason["choices"]))
+    if reason["kind"] == "error":
+        await team.push(**{reason["place"].partition(".")[0]: app("app:2")})
+        return ""
+    await team.run(commands[-1])
+    await team.run("sync main")
+    await asyncio.sleep(60)
+    return commands[-1]
+
+
+@pytest.mark.parametrize(
+    ("first", "second"), [pytest.param(*pair, marks=() if pair in SAMPLE else pytest.mark.long) for pair in PAIRS]
+)
+def test_choice_ends_its_own_reason_and_deploys_nothing_else(tell, first, second):
+    def result_of(kind):
+        return None if kind == "removal" else "app:2"
+
+    async def story(team):
+        await make_wait(team, {"shop": first, "blog": second})
+        assert (await codes_of(team, "shop"), await codes_of(team, "blog")) == ([CODES[first]], [CODES[second]])
+        await team.run("source resume main", 0)
+        await team.run("sync main")
+        assert team.source.images() == {"shop": "app:1", "blog": "app:1"}
+
+        (of_shop,), (of_blog,) = await reasons_of(team, "shop"), await reasons_of(team, "blog")
+        command = await follow(team, of_shop)
+        assert (await codes_of(team, "shop"), team.source.images().get("shop")) == ([], result_of(first))
+        if f"stackd {command}" not in (choice["command"] for choice in of_blog["choices"]):  # or else it has named both
+            assert (await codes_of(team, "blog"), team.source.images().get("blog")) == ([CODES[second]], "app:1")
+            await follow(team, of_blog)
+        assert (await codes_of(team, "blog"), team.source.images().get("blog")) == ([], result_of(second))
+
+    tell(story)
+
+
+def test_all_gates_of_a_stack_are_named_at_once(tell):
+    async def story(team):
+        with_plans_and_consents(team)
+        rules = f"approval: manual, needs: [blog], {window_setting(team.manager.clock.now())}"
+        await team.push(shop=app("app:2"), blog=TYPO, **{".stackd": f"stacks: {{shop: {{{rules}}}}}"})
+        listed = [(reason["kind"], reason["is_next"]) for reason in await reasons_of(team, "shop")]
+        assert listed == [("approval", False), ("window", True), ("needs", True)]
+        for command in ("status", "source inspect main", "plan --source main"):
+            said = " ".join((await team.run(command)).split())
+            assert "shop is waiting for its deployment window" in said, command
+            assert "shop is waiting for blog" in said, command
+
+    tell(story)
+
+
+def test_approve_fails_for_the_commits_own_error_but_not_for_an_older_one(tell):
+    async def story(team):
+        await team.push(blog=TYPO)
+        await team.run("approve main --yes", 1)
+        await team.push(shop=app("app:2"))
+        assert "skipped stack blog" in await team.run("approve main --yes", 0)
+        assert team.source.images() == {"shop": "app:2", "blog": "app:1"}
+
+    async def with_approvals(team):
+        await team.run("approve main --yes", 0)
+        await story(team)
+
+    tell(with_approvals, needs_approval=True)
+
+
+def test_reasons_of_the_previous_level_keep_their_stacks_back_and_get_their_codes_after_it(tell):
+    async def story(team):
+        kinds = {"shop": "error", "blog": "data", "wiki": "approval", "mail": "rollback"}
+        await make_wait(team, kinds)
+        stored = team.manager.view.source_statuses["main"]
+        assert [file.reasons for file in stored.skipped] == [(), ()]
+        codes = {stack: [CODES[kind]] for stack, kind in kinds.items()}
+        assert {stack: await codes_of(team, stack) for stack in kinds} == codes | {"shop": ["source.stack.skipped"]}
+
+        await team.manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await team.run("sync main", 1)
+        assert {stack: await codes_of(team, stack) for stack in kinds} == codes
+        assert team.source.images() == dict.fromkeys(kinds, "app:1")
+
+    tell(story, level=OLDEST_LEVEL)
