@@ -51,7 +51,7 @@ def shared_directory_problems(view: View) -> Iterator[ProblemView]:
 
 
 def planned_sharing_warnings(before: View, after: View, stacks: Collection[str]) -> Iterator[WarningView]:
-    """Yield the lasting warnings of the deployed `stacks`, and mention the other directories that they begin to share."""
+    """Yield the lasting warnings of the deployed `stacks`, and mention the databases that they begin to share."""
     if not stacks:
         return
     lasting = [problem for problem in shared_directory_problems(after) if problem.stack in stacks]
@@ -59,21 +59,25 @@ def planned_sharing_warnings(before: View, after: View, stacks: Collection[str])
     deployed = (service for stack in stacks for service in after.services_of_stack(stack))
     added: set[Directory] = set()
     for service in deployed:
-        added |= _mounted_directories(after, service) - _mounted_directories(before, before.services.get(service.id))
+        added |= _mounted_directories(after, service).keys() - _mounted_directories(before, before.services.get(service.id))
     reported = {problem.subject for problem in lasting}
     yield from _newly_shared(after, stacks, {directory for directory in added if directory.name not in reported})
 
 
 def _newly_shared(view: View, stacks: Collection[str], directories: set[Directory]) -> Iterator[WarningView]:
-    """Yield a warning for each set of services that mount the same of `directories`. Their tasks may not exist yet."""
+    """Yield a warning for each set of services that mount one database's directory. Their tasks may not exist yet."""
     if not directories:
         return
     users: defaultdict[Directory, list[Service]] = defaultdict(list)
+    databases = set()
     for service in view.services.values():
-        for directory in _mounted_directories(view, service) & directories:
-            users[directory].append(service)
+        for directory, is_database in _mounted_directories(view, service).items():
+            if directory in directories:
+                users[directory].append(service)
+                if is_database:
+                    databases.add(directory)
     shared: defaultdict[str, list[str]] = defaultdict(list)
-    for directory in sorted(users):
+    for directory in sorted(databases):
         if len(users[directory]) < 2:
             continue
         own = sorted(service.name for service in users[directory] if service.stack in stacks)
@@ -81,23 +85,26 @@ def _newly_shared(view: View, stacks: Collection[str], directories: set[Director
         shared[names].append(f"the host path {directory.name}" if is_folder(directory.name) else f"the {directory}")
     for names, subjects in shared.items():
         yield WarningView(
-            message=f"{names} can each write to {', '.join(subjects)}",
-            hint="mount it with `:ro` where a service only reads; later plans won't repeat this",
+            message=f"{names} can each write to {', '.join(subjects)}, which has a database's files",
+            hint="mount it with `:ro` where a service only reads",
         )
 
 
-def _mounted_directories(view: View, service: Service | None) -> set[Directory]:
-    """Return what the submitted version of a service may write to, on any node, except for logs, caches and shared mounts."""
+def _mounted_directories(view: View, service: Service | None) -> dict[Directory, bool]:
+    """Return what the submitted version of a service may write to, on any node, except for logs, caches and shared mounts.
+
+    The value is True for a database's files.
+    """
     if service is None or service.removing:
-        return set()
+        return {}
     service = service.submitted
     row = view.specs.get(service.spec)
     if row is None or not _is_writer(service, row.spec):
-        return set()
+        return {}
     disposable = disposable_targets(view, service, row.spec)
     written = written_directories(service, row.spec, _ANY_NODE)
     return {
-        directory
+        directory: holds_database(row.spec.container, mount.target)
         for directory, mount in written
         if mount.target not in disposable and not is_shareable(service.settings, row.spec.container, mount.target)
     }

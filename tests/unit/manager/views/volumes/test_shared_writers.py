@@ -1,4 +1,4 @@
-"""Services that share a directory are told so once, unless it holds a database."""
+"""Services that share a directory are told so only if it holds a database."""
 
 import pytest
 from msgspec.structs import replace
@@ -22,15 +22,11 @@ def deploy(cluster, image="v1", replicas=1, stack="shop", **mounts):
     return planned
 
 
-@pytest.mark.parametrize(("mount", "subject"), [(NAMED, "volume shop_data"), (FOLDER, "host path /srv/db")])
-def test_only_the_plan_that_adds_a_writer_mentions_shared_uploads(mount, subject):
+@pytest.mark.parametrize("mount", [NAMED, FOLDER])
+def test_shared_uploads_get_no_warning(mount):
     cluster = DataCluster()
-    assert deploy(cluster, web=mount, worker=replace(mount, read_only=True)) == []
-    assert deploy(cluster, web=mount, worker=mount) == [f"shop_web and shop_worker can each write to the {subject}"]
-    assert deploy(cluster, "v2", web=mount, worker=mount) == []
-    assert deploy(cluster, stack="blog", web=mount) == [
-        f"blog_web and a service of another stack can each write to the {subject}"
-    ]
+    assert deploy(cluster, web=mount, worker=mount) == []
+    assert deploy(cluster, stack="blog", web=mount) == []
     assert cluster.warnings() == []
 
 
@@ -52,10 +48,10 @@ def test_a_shared_file_is_a_lasting_problem_only_if_it_is_a_database(target, war
     assert len(cluster.warnings()) == warnings
 
 
-@pytest.mark.parametrize(("mount", "warnings"), [(NAMED, 1), (FOLDER, 1), (LOGS, 0)])
-def test_replicas_keep_their_warning_except_for_logs(mount, warnings):
+@pytest.mark.parametrize(("mount", "planned", "warnings"), [(NAMED, 1, 1), (FOLDER, 0, 1), (LOGS, 0, 0)])
+def test_replicas_keep_their_warning_except_for_logs(mount, planned, warnings):
     cluster = DataCluster()
-    assert len(deploy(cluster, replicas=2, web=mount, worker=mount)) == warnings
+    assert len(deploy(cluster, replicas=2, web=mount, worker=mount)) == planned  # a new host path may be a file
     assert len(cluster.warnings()) == warnings
 
 
