@@ -14,6 +14,7 @@ from stackd.manager.views.hazards.definitions import DefinedService, Definition
 from stackd.spec.diff.changes import all_file_keys, changed_fields, file_key
 from stackd.spec.env.commit_id import without_commit
 from stackd.spec.hazards import Hazard
+from stackd.spec.resolve.git_mounts import DATABASE_FILE
 from stackd.spec.stack import TaskSpec
 
 _Version = tuple[StackManifest | None, Definition]
@@ -82,6 +83,9 @@ def _volumes(definition: Definition, names: Sequence[str]) -> set[object]:
 
 
 def _compare(key: str, hazard: Hazard, old: DefinedService, new: DefinedService) -> Likeness:
+    if hazard.code == DATABASE_FILE:  # it is the same whatever the other mounts have become
+        packed = (mount for mount in old.task.container.mounts if mount.content and not mount.seeded_from)
+        return Likeness.of(any(mount.target == hazard.subject for mount in packed))
     if key.startswith("environment."):
         prefix = key.removeprefix("environment.") + "="
         return Likeness.of(_variables(old.task, prefix) == _variables(new.task, prefix))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import Located
+from stackd.spec.hazards import Hazard
 
 
 class PathProblems:
@@ -41,6 +42,12 @@ class PathProblems:
 
     def key_warning(self, code: str, message: str, path: str, hint: str | None = None, *, subject: str = "") -> None:
         self._problems.warning(code, message, self._sources.key(path), hint, key=path, subject=subject)
+
+    def hazard(self, hazard: Hazard) -> None:
+        """Report a hazard, and the warning that stands for it where no cluster is asked."""
+        position = self._sources.position(hazard.key)
+        self._problems.warning(hazard.code, hazard.message, position, hazard.hint, key=hazard.key, subject=hazard.subject)
+        self._problems.hazards.append(hazard)
 
     def overriding_file(self, path: str) -> str:
         """Return the file that has a key, if the stack's first file lacks it, or else ""."""

@@ -17,10 +17,14 @@ from stackd.base.errors import StackdError
 from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import Located, MountDocument, StackDocument
 from stackd.spec.files import Packed, PathKind
+from stackd.spec.hazards import Hazard
 from stackd.spec.names import name_of, scoped
 from stackd.spec.stack import Mount, MountType
 from stackd.spec.syntax.shorthand import MAX_OBJECT_NAME
 from stackd.spec.volumes.host_paths import is_relative
+from stackd.spec.volumes.mount_targets import is_database_file
+
+DATABASE_FILE = "spec.mount.database_file"
 
 _FILE_NAME = re.compile(r".*\.(?:cfg|cnf|conf|crt|db|env|ini|json|key|log|pem|php|py|sh|sock|sqlite3?|toml|txt|xml|ya?ml)")
 """Matches a bind mount source that looks like a file name.
@@ -64,18 +68,26 @@ class GitMounts:
             kind = self._kind_of(path) if top else None
             if top is None or kind is PathKind.FILE or (kind is PathKind.MISSING and is_file_name(path)):
                 if not mount.read_only:
-                    message = f'{said.path}: "{mount.source}" is a file from git, so it is mounted read-only'
-                    self._problems.warning(
-                        "spec.mount.read_only",
-                        message,
-                        said.path,
-                        "if the service writes to the file, mount the file's directory instead",
-                    )
+                    self._report_written_file(mount, said)
                 return with_packed_content(mount, path, self._pack(mount.source))
             return self._volume(mount, path, top)
         except StackdError as error:
             self._problems.error_at(error.code, f"{said.path}: {error.message}", said, error.hint, subject=error.subject)
             return mount
+
+    def _report_written_file(self, mount: Mount, said: Located[MountDocument]) -> None:
+        """Most such files are only read, but a database whose writes fail can leave a service looking healthy."""
+        message = f'{said.path}: "{mount.source}" is a file from git, so it is mounted read-only'
+        if not (is_database_file(mount.source) or is_database_file(mount.target)):
+            hint = "if the service writes to the file, mount the file's directory instead"
+            self._problems.warning("spec.mount.read_only", message, said.path, hint)
+            return
+        choices = (
+            "if the service writes to it, mount a directory that contains it, such as `./data:/data`, and use the file there",
+            "if it only reads it, add `:ro`",
+        )
+        message = f"the database at {mount.target} is a file from git, so every write to it would fail"
+        self._problems.hazard(Hazard(code=DATABASE_FILE, subject=mount.target, message=message, choices=choices, key=said.path))
 
     def _written_top(self, path: str) -> str | None:
         """Return the outermost directory that contains or equals `path` and that a service mounts as writable, or None.

@@ -35,7 +35,14 @@ from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.schema_check import stack_editor_warnings
 
-_GIT_WARNINGS = ("build.base.bad", "spec.variable.commit", UNSET, "spec.mount.read_only", UNAVAILABLE)
+_GIT_WARNINGS = (
+    "build.base.bad",
+    "spec.variable.commit",
+    UNSET,
+    "spec.mount.read_only",
+    "spec.mount.database_file",
+    UNAVAILABLE,
+)
 
 
 def check_as_source(root: Path, environment: NamedEnvironment, now: Instant, exported: Container[str]) -> StackLoadResult:

@@ -17,6 +17,7 @@ from stackd.manager.deploy.encrypted_hazards import encrypted_hazards
 from stackd.manager.deploy.hazard_gate import NO_HAZARDS, HazardsByStack, merged, stops, violations_of
 from stackd.manager.deploy.orphaned_volumes import changes_volumes, orphaned_volumes, replacement_hazards
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
+from stackd.manager.deploy.split_folders import split_folder_hazards
 from stackd.manager.sources.builds.unbuilt_code import unbuilt_code_hazards
 from stackd.manager.sources.deciding.stack_drafts import StackDrafts
 from stackd.manager.views.hazards.definitions import written_definition
@@ -41,7 +42,8 @@ class HazardStops:
         if (origin := origin_of_source(view, self.source)) is not None:
             return await self._of_preview(origin.parent, drafts)
         conflicts = await self.paths.find_file_conflicts(drafts.gated) if self.paths is not None else NO_HAZARDS
-        in_change = merged(conflicts, self._encrypted(drafts, decrypted))
+        splits = split_folder_hazards(view, self.source, self.snapshot.stacks)
+        in_change = merged(conflicts, splits, self._encrypted(drafts, decrypted))
         violations = stops(view, drafts.gated, drafts.ignored, self.snapshot.file_hazards, in_change)
         for stack, hazards in (await unbuilt_code_hazards(view, self.source, self.snapshot)).items():
             violations += violations_of(stack, hazards)
