@@ -61,6 +61,18 @@ def digests_in_layers(layers: Sequence[str], path: str) -> dict[str, str]:
     return digests
 
 
+def read_in_layers(layers: Sequence[str], path: str, limit: int = 1024 * 1024) -> bytes | None:
+    """Return the start of a regular file in such directories, or None if there is none. Raises OSError."""
+    *folders, name = PurePosixPath(path).parts[1:]
+    for folder in folders:
+        layers = _merged_folders(layers, folder)
+    topmost = next(filter(os.path.lexists, (os.path.join(layer, name) for layer in layers)), None)
+    if topmost is None or not stat.S_ISREG(os.lstat(topmost).st_mode):
+        return None
+    with open(topmost, "rb") as file:
+        return file.read(limit)
+
+
 def _merged_folders(parents: Sequence[str], name: str) -> list[str]:
     """Return the directories that make up the folder `name`. A whiteout, a file or an opaque directory hides all below it."""
     folders = []

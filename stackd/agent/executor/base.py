@@ -477,6 +477,10 @@ class ImageBackend(Protocol):
         """
         ...
 
+    async def read_file(self, spec: ContainerSpec, node_id: str, path: str, /) -> bytes | None:
+        """Return a small regular file of a container's image, or None if there is none. Raises StackdError or OSError."""
+        ...
+
     async def find_local(self, request: LocalImagesRequest, /) -> LocalImagesReport:
         """Return the images that the node has under some tags, and those of some tasks. Raises StackdError or OSError."""
         ...

@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from stackd.agent.git_folders.owners import Owner, give_if_unused
 from stackd.agent.git_folders.tree import Entry, Tree
 from stackd.content.file_versions import FileVersion, versions_in_directory
 from stackd.util.files import write_atomic
@@ -60,6 +61,7 @@ class MergeRecord(msgspec.Struct, kw_only=True):
     - `files`: git's version of each file. It lags behind `content` where the program has changed the file too.
     - `arriving`: the files that unfinished merges may have deleted or written, with the digests of the latter.
     - `copies`: the files that have given way to `content`, and that come back with a rollback.
+    - `owned`: the mounted directories that have got their user, with "" for the top. None if the volume had data already.
     """
 
     inode: int
@@ -68,6 +70,7 @@ class MergeRecord(msgspec.Struct, kw_only=True):
     arriving: dict[str, list[str]] = {}
     copies: dict[str, _Copy] = {}
     is_complete: bool = False
+    owned: list[str] | None = None
 
     def digests_of(self, path: str) -> list[str]:
         """Return the contents with which a file counts as unchanged by the program."""
@@ -99,10 +102,21 @@ def begin_record(folder: Path, last_used: GitFiles, user: str) -> MergeRecord:
         record.content = last_used.content
         record.files = last_used.versions()
         record.is_complete = True
-    elif found := _NUMERIC_USER.fullmatch(user):
-        os.chown(folder, int(found[1]), int(found[2] or -1))
+    else:
+        record.owned = []
+        if found := _NUMERIC_USER.fullmatch(user):
+            os.chown(folder, int(found[1]), int(found[2] or -1))
     _write_record(folder, record)
     return record
+
+
+def settle_owner(folder: Path, record: MergeRecord, subpath: str, owner: Owner) -> None:
+    """Give a directory of a new volume to the first user that mounts it as writable. Raises OSError."""
+    assert record.owned is not None
+    with Tree(folder).opened(subpath) as directory:
+        give_if_unused(directory, subpath, owner, record.files, record.owned)
+    record.owned.append(subpath)
+    _write_record(folder, record)
 
 
 def find_conflicts(folder: Path, record: MergeRecord, deployed: GitFiles, wanted: GitFiles) -> list[str]:

@@ -102,6 +102,12 @@ class Tree:
         with self._parent(f"{path}/_", make=True):
             pass
 
+    @contextmanager
+    def opened(self, path: str) -> Iterator[int]:
+        """Yield a descriptor of a directory, which is created if it is missing."""
+        with self._parent(f"{path}/_", make=True) as (directory, _):
+            yield directory
+
     def make_file(self, path: str) -> None:
         """Create an empty file, unless something has its name."""
         with self._parent(path, make=True) as (parent, name), suppress(FileExistsError):

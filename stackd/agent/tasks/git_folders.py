@@ -27,8 +27,10 @@ from stackd.agent.git_folders.merge import (
     begin_record,
     find_conflicts,
     read_record,
+    settle_owner,
 )
 from stackd.agent.git_folders.mount_points import inner_mounts, make_mount_points
+from stackd.agent.git_folders.owners import find_owner
 from stackd.agent.git_folders.tree import Tree
 from stackd.agent.tasks.mounted_files import MountedFiles
 from stackd.agent.tasks.progress import TaskProgress
@@ -86,6 +88,7 @@ class GitFolders:
                     if record.content == mount.content or not self._is_straggler(task, mount, record):
                         paths = await self._merge(folder, record, task.spec, mount)
                         conflicts += [FileConflict(volume=volume, path=as_text(path)) for path in paths]
+                    await self._settle_owners(task, volume, folder, record)
             await self._make_mount_points(task)  # the node may have lacked the image before
         task.amend(replace(task.status, file_conflicts=tuple(conflicts[:REPORTED_CONFLICTS])))
         if conflicts:
@@ -113,6 +116,18 @@ class GitFolders:
             log.info("failed to compare a volume with a commit: volume=%s error=%r", request.deployed.source, error)
             return FileConflictsReport()
         return FileConflictsReport(paths=tuple(map(as_text, paths)), copies=str(folder.with_name(COPIES)))
+
+    async def _settle_owners(self, task: TaskProgress, volume: str, folder: Path, record: MergeRecord) -> None:
+        """Give the task's user the new directories that it writes to. Root needs none, and leaves them to other services."""
+        container = pin_image_digest(task.spec).container
+        written = {mount.subpath for mount in container.mounts if mount.source == volume and not mount.read_only}
+        if record.owned is None or not (unowned := sorted(written - set(record.owned))):
+            return
+        owner = await find_owner(self._executor.images, container, task.assignment.node_id)
+        if owner is None or not owner.uid:
+            return
+        for subpath in unowned:
+            await in_thread(partial(settle_owner, folder, record, subpath, owner))
 
     async def _return_files(self, mount: Mount) -> None:
         try:

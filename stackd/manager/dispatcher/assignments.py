@@ -53,7 +53,7 @@ from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.interfaces import OpenBlob
 from stackd.manager.dispatcher.copied_settings import copied_settings
 from stackd.manager.images.registry_logins import unseal_login
-from stackd.spec.stack import CONTAINER, Port
+from stackd.spec.stack import CONTAINER, MountType, Port
 
 log = logging.getLogger(__name__)
 
@@ -73,7 +73,7 @@ class _SentTask:
     assignment: Assignment
     files: frozenset[BlobDigest]
     networks: frozenset[str]
-    registry: str = ""
+    registries: frozenset[str] = frozenset()
 
 
 class _RefCounts:
@@ -210,12 +210,12 @@ class NodeAssignments:
             self._specs.add((desired.assignment.spec_digest,))
             self._files.add(desired.files)
             self._networks.add(desired.networks)
-            self._registries[desired.registry] += 1
+            self._registries.update(desired.registries)
         if sent is not None:
             self._specs.release((sent.assignment.spec_digest,))
             self._files.release(sent.files)
             self._networks.release(sent.networks)
-            self._registries[sent.registry] -= 1
+            self._registries.subtract(sent.registries)
             if desired is None:
                 del self._sent[task_id]
 
@@ -240,16 +240,20 @@ class NodeAssignments:
         if _is_finished(task, status):
             return _SentTask(assignment=self._assignment(task), files=frozenset(), networks=frozenset())
         return _SentTask(
-            assignment=self._assignment(task), files=_files(row), networks=_networks(row), registry=self._registry(task, row)
+            assignment=self._assignment(task),
+            files=_files(row),
+            networks=_networks(row),
+            registries=self._registries_of(task, row),
         )
 
-    def _registry(self, task: Task, row: SpecRow) -> str:
-        """Return the registry that the node pulls a task's image from, or "" if the task runs as a plain host process without
-        an image.
-        """
+    def _registries_of(self, task: Task, row: SpecRow) -> frozenset[str]:
+        """Return the registries of a task's image, and of those that it mounts. A plain host process has none."""
         node = self._view.node_statuses.get(self._node_id)
         pulls = self._runs_image(task) or (node is not None and _DOCKER in node.description.executors)
-        return registry_of(row.spec.container.image) if pulls else ""
+        if not pulls:
+            return frozenset()
+        mounted = (mount.source for mount in row.spec.container.mounts if mount.type is MountType.IMAGE)
+        return frozenset(map(registry_of, (row.spec.container.image, *mounted)))
 
     def _changed_logins(self) -> tuple[RegistryLogin, ...] | None:
         """Return the logins for the registries that this node's tasks pull from, or None if they are unchanged."""

@@ -81,3 +81,23 @@ def test_file_that_the_program_writes_as_it_stops_stays_and_is_a_problem_until_g
     (problem,) = problems()
     assert push({"shop/compose.yaml": compose(problem.next.split("`")[1])}).code == 0
     assert (seen(node), problems()) == (["2", "1"], [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("idle_node", [PROCESS, DOCKER], indirect=True)
+def test_inner_folder_is_shared_belongs_to_its_user_and_is_never_reached_through_a_link(idle_node):
+    node = idle_node
+    service = f"image: {IMAGE}, command: [sleep, '999'], stop_grace_period: 1s"
+    text = f"""\
+x-stackd: {{executor: auto}}
+services:
+  app: {{{service}, volumes: ['./data:/data']}}
+  inner: {{{service}, user: '1000', volumes: ['./data/sub:/in']}}
+"""
+    push = follow(node, text)
+    running(node, "shop_inner")
+    run(node, "shop_inner", "echo mine >> /in/note")
+    assert seen(node) == ["1", "1", "mine"]
+
+    run(node, "shop_app", f"mv /data/sub /data/old; ln -s {node.home / 'repo'} /data/sub")
+    assert push({"shop/compose.yaml": text.replace("'1000'", "'1001'")}).code != 0

@@ -474,6 +474,10 @@ class FakeImages:
         files = self._host.image_files.get(spec.image, {})
         return {name: content for name, content in files.items() if name.startswith(f"{path}/")}
 
+    async def read_file(self, spec: ContainerSpec, node_id: str, path: str) -> bytes | None:
+        content = self._host.image_files.get(spec.image, {}).get(path)
+        return None if content is None else content.encode()
+
     async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
         return LocalImagesReport()
 

@@ -30,7 +30,7 @@ from stackd.base.errors import StackdError, TaskFault
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import PushedImage
 from stackd.images.model import ImageSettings, parse_platform
-from stackd.spec.stack import ContainerSpec
+from stackd.spec.stack import ContainerSpec, Mount
 
 log = logging.getLogger(__name__)
 
@@ -110,6 +110,7 @@ class DockerImages:
             entrypoint=tuple(config.get("Entrypoint") or ()),
             command=tuple(config.get("Cmd") or ()),
             env=tuple(config.get("Env") or ()),
+            user=config.get("User") or "",
             working_dir=config.get("WorkingDir") or "",
             volumes=tuple(config.get("Volumes") or ()),
         )
@@ -125,6 +126,19 @@ class DockerImages:
         async with self._reading:
             with translate_errors("agent.docker.image"):
                 return await asyncio.wrap_future(self._engine.submit(Lane.PULL, read))
+
+    async def read_file(self, spec: ContainerSpec, node_id: str, path: str) -> bytes | None:
+        image = dict(spec.local_ids).get(node_id, spec.image)
+
+        def read(client: DockerApiClient) -> bytes | None:
+            if inspect_image_or_none(client, image) is None:
+                return None
+            with client.reader_of(self._reader_name, image, spec.platform) as container:
+                return client.read_small_file(container, path)
+
+        async with self._reading:
+            with translate_errors("agent.docker.image"):
+                return await asyncio.wrap_future(self._engine.submit(Lane.CREATE, read))
 
     async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
         return await self._local.find(request)
@@ -155,6 +169,17 @@ class DockerImages:
                 raise TaskFault(error.code, error.message, hint=error.hint, retry=error.retry) from error
         elif is_due:
             await self._pulls.pull(spec)
+
+    async def fetch_mounted(self, mount: Mount) -> None:
+        """Get the image of a `type: image` mount, which Docker never pulls itself. Raises TaskFault."""
+        spec = ContainerSpec(image=mount.source)
+        try:
+            with translate_errors("agent.docker.image"):
+                await self.before_create(spec)
+            await self.prefetch(spec)
+        except StackdError as error:
+            message = f"cannot get the image {mount.source}, which is mounted at {mount.target}: {error.message}"
+            raise TaskFault(error.code, message, hint=error.hint, retry=error.retry) from error
 
     async def prefetch(self, spec: ContainerSpec) -> None:
         with translate_errors("agent.docker.image"):

@@ -20,7 +20,7 @@ from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.images import LocalImage, LocalImagesReport, LocalImagesRequest
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.engine.state.values import PushedImage
-from stackd.images.file_digests import digests_in_layers
+from stackd.images.file_digests import digests_in_layers, read_in_layers
 from stackd.images.logins import RegistryLogins
 from stackd.images.model import Image, ImageSettings, parse_platform
 from stackd.images.store import ImageStore
@@ -87,6 +87,12 @@ class ProcessImages:
             return None
         read = partial(digests_in_layers, self.store.layer_dirs(image), path)
         return await asyncio.wrap_future(run_detached(read, "image files"))
+
+    async def read_file(self, container: ContainerSpec, node_id: str, path: str) -> bytes | None:
+        image = await asyncio.to_thread(self._find, container, node_id)
+        if image is None:
+            return None
+        return await asyncio.to_thread(read_in_layers, self.store.layer_dirs(image), path)
 
     async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
         def read() -> LocalImagesReport:

@@ -241,17 +241,25 @@ class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
 
     def image_files(self, name: str, image: str, platform: str, path: str) -> dict[str, str]:
         """Return the digests of an image's files below `path`, by creating and removing a container called `name`."""
+        with (
+            self.reader_of(name, image, platform) as container,
+            self._get(self._url("/containers/{0}/archive", container), params={"path": path}, stream=True) as response,
+        ):
+            if response.status_code == 404:
+                return {}
+            self._raise_for_status(response)
+            response.raw.decode_content = True
+            return digests_in_archive(response.raw, path)
+
+    @contextlib.contextmanager
+    def reader_of(self, name: str, image: str, platform: str) -> Iterator[str]:
+        """Yield the ID of a temporary container called `name`, which never runs, for reading an image's files."""
         with contextlib.suppress(NotFound):
             self.remove_container(name, v=True, force=True)
         body = {"Image": image, "Entrypoint": ["none"], "HostConfig": {"NetworkMode": "none"}}
         container = self.create_container_from_config(body, name, platform or None)["Id"]
         try:
-            with self._get(self._url("/containers/{0}/archive", container), params={"path": path}, stream=True) as response:
-                if response.status_code == 404:
-                    return {}
-                self._raise_for_status(response)
-                response.raw.decode_content = True
-                return digests_in_archive(response.raw, path)
+            yield container
         finally:
             self.remove_container(container, v=True, force=True)
 

@@ -326,7 +326,7 @@ def _mount(mount: Mount, number: int, allocation: TaskAllocation) -> MountPlan:
         return replace(plan, tmpfs_options=(*mount.tmpfs_options, *(["noexec"] if is_noexec else [])))
     if mount.type is MountType.VOLUME:
         source = volume_data(allocation.volumes, mount.source) if mount.source else allocation.files / "volumes" / str(number)
-        fill = not mount.no_copy and not mount.subpath and allocation.lower != HOST_ROOT
+        fill = mount.gets_image_files and not mount.subpath and allocation.lower != HOST_ROOT
         return replace(plan, source=str(source), fill=fill, subpath=_inner_path(mount.subpath))
     propagation = "" if mount.propagation == "rprivate" else mount.propagation
     return replace(plan, source=os.path.realpath(mount.source), propagation=propagation)
