@@ -75,7 +75,11 @@ class GitFolders:
                 if record.content is None:
                     await self._merge(folder, record, task.spec, mount)
                 for subpath in {one.subpath for one in task.spec.container.mounts if one.source == volume and one.subpath}:
-                    await asyncio.to_thread(Tree(folder).make_directory, subpath)
+                    try:
+                        await asyncio.to_thread(Tree(folder).make_directory, subpath)
+                    except NotADirectoryError as error:
+                        message = f"cannot mount {mount.seeded_from}/{subpath}: the volume {volume} has a link or a file there"
+                        raise TaskFault("agent.files", message, hint=f"put a directory at {folder / subpath}") from error
         await self._make_mount_points(task)
 
     async def before_start(self, task: TaskProgress) -> None:

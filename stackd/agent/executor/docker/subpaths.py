@@ -26,12 +26,15 @@ from stackd.spec.stack import Mount, MountType, TaskSpec
 _DIRECTORY = Path("/run/stackd-subpaths")
 """It gets a tmpfs of its own. An engine that doesn't see the daemon's mounts then finds no path, instead of an empty one."""
 
+_MARK = "stackd-subpaths"
+"""A file beside a volume's data. The containers that have such a mount still need it after an upgrade of the engine."""
+
 _mounting = threading.Lock()
 
 
 async def with_bound_subpaths(spec: TaskSpec, engine: DockerEngine) -> TaskSpec:
     """Return the spec with bind mounts in place of such subpaths. Call it before each start, too. Raises TaskFault."""
-    if not any(map(_is_inner_folder, spec.container.mounts)) or engine.api >= SUBPATH_API:
+    if not any(map(_is_inner_folder, spec.container.mounts)):
         return spec
     bound = [await _bound(mount, engine) if _is_inner_folder(mount) else mount for mount in spec.container.mounts]
     return replace(spec, container=replace(spec.container, mounts=tuple(bound)))
@@ -44,12 +47,14 @@ def _is_inner_folder(mount: Mount) -> bool:
 async def _bound(mount: Mount, engine: DockerEngine) -> Mount:
     folder = await DockerVolumes(engine).volume_folder(mount.source, make=True)
     assert folder is not None
+    mark = folder.with_name(_MARK)
+    if engine.api >= SUBPATH_API and not mark.exists():
+        return mount
     try:
+        mark.touch()
         source = await asyncio.to_thread(bind_subpath, folder, mount.subpath, _DIRECTORY)
     except OSError as error:
-        is_replaced = isinstance(error, NotADirectoryError)
-        reason = "a link or a file is in its place" if is_replaced else f"{error}; Docker 26 would mount it itself"
-        raise TaskFault("agent.files", f"cannot mount {mount.seeded_from}/{mount.subpath}: {reason}") from error
+        raise TaskFault("agent.files", f"cannot mount {mount.seeded_from}/{mount.subpath} for Docker: {error}") from error
     return Mount(type=MountType.BIND, source=str(source), target=mount.target, read_only=mount.read_only)
 
 
