@@ -17,7 +17,7 @@ from stackd.engine.state.values import SealedLogin
 from stackd.images.logins import RegistryLogin
 from stackd.manager.dispatcher.assignments import NodeAssignments
 from stackd.manager.images.registry_logins import login_for, unseal_login
-from stackd.spec.stack import ContainerSpec
+from stackd.spec.stack import ContainerSpec, Mount, MountType
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.support.builders.live_manager import ANN, LiveManager, play
 from tests.support.builders.manager import unseal
@@ -124,3 +124,14 @@ def test_node_that_runs_a_task_without_an_image_gets_no_registry_login(executor:
     cluster.settle()
     (message,) = NodeAssignments(cluster.view, NodeId("node1"), unseal).complete()
     assert (message.logins and [one.registry for one in message.logins]) == told
+
+
+def test_node_receives_the_login_for_an_image_that_its_task_mounts() -> None:
+    cluster = ToyCluster(nodes=1)
+    logged_in(cluster, "pages.test", "other.test")
+    cluster.describe_node(1, executors=("docker", "container"))
+    mount = Mount(type=MountType.IMAGE, source="pages.test/site:1", target="/www")
+    cluster.run(msgspec.structs.replace(a_spec(), container=ContainerSpec(image="web:1", mounts=(mount,))), settings(1))
+    cluster.settle()
+    (message,) = NodeAssignments(cluster.view, NodeId("node1"), unseal).complete()
+    assert [login.registry for login in message.logins] == ["pages.test"]
