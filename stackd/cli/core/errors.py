@@ -137,9 +137,10 @@ def _error_text(error: StackdError) -> str:
 
 
 def _spec_text(error: SpecErrors) -> str:
+    from stackd.spec.diagnostics.repeats import fold_repeats
     from stackd.spec.diagnostics.report import format_problems
 
-    return format_problems(error.problems)
+    return format_problems(fold_repeats(error.problems))
 
 
 def _usage_text(error: click.UsageError) -> str:

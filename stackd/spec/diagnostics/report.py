@@ -13,6 +13,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from stackd.base.errors import Position, Problem
+from stackd.spec.diagnostics.repeats import MAX_PLACES, fold_repeats
 
 _NUMBER_WIDTH = 4
 _WINDOW = 120
@@ -28,17 +29,18 @@ def format_problems(problems: Iterable[Problem]) -> str:
 
 
 def format_summarized(problems: Iterable[Problem]) -> str:
-    """Format problems like `format_problems`, but sum up several harmless warnings in one line, so that they don't hide
-    others.
+    """Format problems like `format_problems`, but give each cause one message, and sum up several harmless warnings in one
+    line, so that they don't hide others.
     """
     problems = tuple(problems)
     harmless = [one for one in problems if _is_harmless(one)]
     if len(harmless) < 2:
-        return format_problems(problems)
+        return format_problems(fold_repeats(problems))
     keys = Counter(_subject(one) for one in harmless)
     listed = ", ".join(name if number == 1 else f"{name} ({number})" for name, number in keys.most_common())
     line = f"warning[spec.key.ignored]: {len(harmless)} settings have no effect: {listed}; `stackd validate --all` shows where"
-    return "\n".join((*(format_problem(one) for one in problems if not _is_harmless(one)), line))
+    others = fold_repeats(one for one in problems if not _is_harmless(one))
+    return "\n".join((*map(format_problem, others), line))
 
 
 def select_for_deployment(warnings: Iterable[Problem]) -> list[Problem]:
@@ -63,7 +65,10 @@ def _folded(first: Problem, others: Sequence[Problem]) -> Problem:
     names = dict.fromkeys(other.subject for other in others if other.subject != first.subject)
     if not names:
         return first
-    return replace(first, message=f"{first.message} (also {', '.join(names)})")
+    listed = ", ".join(list(names)[: MAX_PLACES - 1])
+    if len(names) >= MAX_PLACES:
+        listed += f" and {len(names) - MAX_PLACES + 1} more"
+    return replace(first, message=f"{first.message} (also {listed})")
 
 
 def _is_harmless(problem: Problem) -> bool:
