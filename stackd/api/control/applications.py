@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 
+from stackd.api.control.history import HistoryEntryView
 from stackd.api.control.releases import StackReleaseView
 from stackd.api.control.revisions import RevisionView
 from stackd.api.rpc.method import Empty, Message, Unary, methods_in
@@ -121,6 +122,8 @@ class Deployment(Message, frozen=True, kw_only=True):
     releases: tuple[StackReleaseView, ...] = ()
     built_stacks: tuple[str, ...] = ()
     steps: tuple[CommitStepView, ...] = ()
+    entry: HistoryEntryView | None = None
+    """The entry of the history to which the first of `items` belongs, with the result of the whole commit."""
 
 
 class VariablesRequest(Message, frozen=True, kw_only=True):

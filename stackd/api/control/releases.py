@@ -16,6 +16,8 @@ class StackReleaseView(RevisionView, frozen=True, kw_only=True):
     - `restores`: for a rollback, the number of the release to which it returned.
     - `stayed`: the keys of the services that have a later version than that release.
     - `is_held`: it was rolled back, and its source still has it.
+    - `is_last_working`: it is the stack's newest release that has worked, and that nobody has rolled back.
+    - `is_retry`: it has failed or was rolled back, so deploying it again is a retry.
     """
 
     number: int
@@ -24,6 +26,8 @@ class StackReleaseView(RevisionView, frozen=True, kw_only=True):
     is_held: bool = False
     restores: int = 0
     stayed: tuple[str, ...] = ()
+    is_last_working: bool = False
+    is_retry: bool = False
 
 
 class ReleasesRequest(Message, frozen=True, kw_only=True):

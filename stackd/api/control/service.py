@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from stackd.api.control.history import HistoryEntryView
 from stackd.api.control.revisions import EndingView, RevisionView
 from stackd.api.control.scopes import (
     DEPLOYMENT,
@@ -169,18 +170,22 @@ class EventsRequest(Message, frozen=True, kw_only=True):
 class HistoryRequest(Message, frozen=True, kw_only=True):
     """Request for the latest `limit` deployments (0: all) from the git repository or directory `source`, or from all of them if
     it is "". `passed` includes commits that were not deployed; those skipped for a newer commit are listed after it and don't
-    count towards the limit.
+    count towards the limit. `entries` asks for the history's entries too, of which `limit` then counts each commit once.
     """
 
     source: str = ""
     limit: int = 0
     passed: bool = False
+    entries: bool = False
+    commit: str = ""
+    """Selects the entries of one commit."""
 
 
 class Revisions(Message, frozen=True, kw_only=True):
-    """A list of past deployments, newest first."""
+    """A list of past deployments, newest first. `entries` is None if not requested, after an internal error, and from 2.0."""
 
     items: tuple[RevisionView, ...]
+    entries: tuple[HistoryEntryView, ...] | None = None
 
 
 class ListRequest(Message, frozen=True, kw_only=True):

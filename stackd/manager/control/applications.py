@@ -20,7 +20,8 @@ class ApplicationHandlers:
 
     @handles(api.DEPLOYMENT)
     async def deployment(self, request: api.DeploymentRequest, caller: Caller) -> api.Deployment:
-        return find_deployment(self._view(), request, caller.limit)
+        view = self._view()
+        return find_deployment(view, request, caller.limit, view.now)
 
     @handles(api.VARIABLES)
     async def variables(self, request: api.VariablesRequest, caller: Caller) -> api.VariableNames:

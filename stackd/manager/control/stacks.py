@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from stackd.api.control import service
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
@@ -15,6 +17,7 @@ from stackd.manager.auth.scope_filter import is_visible
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.overview import overview_of
+from stackd.manager.views.releases.entries import EntryQuery, history_entries
 
 
 class StackHandlers:
@@ -33,10 +36,19 @@ class StackHandlers:
 
     @handles(service.HISTORY)
     async def history(self, request: service.HistoryRequest, caller: Caller) -> service.Revisions:
+        show = self._show
+        query = EntryQuery(source=request.source, commit=request.commit, limit=request.limit)
         if caller.limit is None:
-            return service.Revisions(items=self._show.history(request.source, request.limit, passed=request.passed))
-        access, everything = LimitedAccess(self._view, caller.limit), self._show.history(request.source, passed=request.passed)
-        return service.Revisions(items=tuple(one for one in everything if is_visible(access, one))[: request.limit or None])
+            items = show.history(request.source, request.limit, passed=request.passed)
+        else:
+            may_see = partial(is_visible, LimitedAccess(self._view, caller.limit))
+            items = tuple(filter(may_see, show.history(request.source, passed=request.passed)))[: request.limit or None]
+            query = query._replace(is_visible=may_see)
+        if not request.entries:
+            return service.Revisions(items=items)
+        now = self._writer.deadline_time()
+        entries = show.whole("the history's entries", lambda: tuple(history_entries(self._view, query, now)), lambda _: None)
+        return service.Revisions(items=items, entries=entries)
 
     @handles(service.STACKS)
     async def stacks(self, request: Empty, caller: Caller) -> service.Stacks:

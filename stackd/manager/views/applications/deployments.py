@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence, Set
+from functools import partial
 
 from stackd.api.control.applications import Deployment, DeploymentRequest
+from stackd.api.control.history import HistoryEntryView, find_entry
 from stackd.api.control.releases import StackReleaseView
 from stackd.api.control.revisions import RevisionView
+from stackd.base.time import Instant
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.releases.history import release_histories
 from stackd.engine.state.sources.builds import builds_of
@@ -17,6 +20,7 @@ from stackd.engine.state.view import View
 from stackd.manager.auth.scope_filter import is_visible
 from stackd.manager.views.applications.steps import steps_of
 from stackd.manager.views.contained import placeholder
+from stackd.manager.views.releases.entries import EntryQuery, history_entries
 from stackd.manager.views.releases.history import release_view
 from stackd.manager.views.releases.revisions import passed_view, revision_view
 from stackd.manager.views.sources.commits import error_for_stacks
@@ -24,7 +28,7 @@ from stackd.manager.views.sources.commits import error_for_stacks
 RELEASES_LISTED = 20
 
 
-def find_deployment(view: View, request: DeploymentRequest, limit: StackLimit | None) -> Deployment:
+def find_deployment(view: View, request: DeploymentRequest, limit: StackLimit | None, now: Instant) -> Deployment:
     if not request.commit:
         return Deployment()
     entries = list(_entries(view, request))
@@ -40,12 +44,21 @@ def find_deployment(view: View, request: DeploymentRequest, limit: StackLimit | 
         entries = [_undeployed_part(view, entry, stacks) for entry in entries[:1] if _leaves_out(entry, stacks)]
     releases = [] if entries and is_whole else _releases(view, request, stacks)
     shown = [*entries, *releases]
+    whole = _history_entry(view, entries[0], limit, now) if entries and is_whole else None
     return Deployment(
         items=tuple(entries),
         releases=tuple(releases),
         built_stacks=tuple(sorted(_built_stacks(view, request, shown) & stacks)),
-        steps=steps_of(view, shown[0], stacks) if shown else (),
+        steps=steps_of(view, shown[0], stacks, whole) if shown else (),
+        entry=whole,
     )
+
+
+def _history_entry(view: View, revision: RevisionView, limit: StackLimit | None, now: Instant) -> HistoryEntryView | None:
+    query = EntryQuery(source=revision.source, commit=revision.commit)
+    if limit is not None:
+        query = query._replace(is_visible=partial(is_visible, LimitedAccess(view, limit)))
+    return find_entry(revision, history_entries(view, query, now))
 
 
 def _entries(view: View, request: DeploymentRequest) -> Iterator[RevisionView]:

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Set
 
+from msgspec.structs import replace
+
 from stackd.api.control.applications import CommitStepView
+from stackd.api.control.history import HistoryEntryView
 from stackd.api.control.revisions import EndingView, RevisionView
 from stackd.base.formatting import format_short_duration
 from stackd.engine.state.model.builds import BuildState
@@ -28,9 +31,16 @@ _RESULTS = {
 }
 
 
-def steps_of(view: View, entry: RevisionView, stacks: Set[str]) -> tuple[CommitStepView, ...]:
-    """Return the steps of an entry of the history. `stacks` are those of its source that the reader may see."""
+def steps_of(view: View, entry: RevisionView, stacks: Set[str], whole: HistoryEntryView | None) -> tuple[CommitStepView, ...]:
+    """Return the steps of a revision. `stacks` are those of its source that the reader may see.
+
+    `whole` is its entry in the history, which decides if the commit was deployed in several revisions or only in part.
+    """
     ending = entry.ending or EndingView(state=entry.result)
+    if whole is not None and whole.revisions:
+        ending = EndingView(state="converged" if whole.is_partial else whole.state, earlier_state=whole.earlier_state)
+        left = tuple(line.stack for line in whole.stacks if line.state != "converged")
+        entry = replace(entry, left=left, duration_seconds=whole.duration_seconds)
     steps = {
         "Push" if entry.source else "Apply": ("ok", entry.commit[:7]),
         "Build": _build(view, entry, stacks),

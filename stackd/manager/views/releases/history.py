@@ -12,6 +12,7 @@ from stackd.base.formatting import describe_principal
 from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import SECOND
 from stackd.base.waiting import AFTER_STACK_ROLLBACK
+from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.releases import Release, StackHold
 from stackd.engine.state.releases.history import release_images, releases_of
@@ -69,7 +70,13 @@ def release_view(view: View, history: Sequence[Release], release: Release) -> St
     before = [one for one in history if one.number < release.number][-1:]
     services = {view.full_service_name(stack, name) for one in (*before, release) for name in release_images(view, one)}
     shown = _with_details(view, shown, services)
-    return replace(shown, ending=ending_of_release(view, history, release, shown.ending))
+    ending = ending_of_release(view, history, release, shown.ending)
+    return replace(shown, ending=ending, is_last_working=release == _last_working(history), is_retry=ending.state in FAILURES)
+
+
+def _last_working(history: Sequence[Release]) -> Release | None:
+    worked = (release for release in reversed(history) if release.has_worked and not release.is_undone)
+    return next((release for release in worked if rollback_of(history, release) is None), None)
 
 
 def _with_details(view: View, shown: StackReleaseView, services: Set[str]) -> StackReleaseView:

@@ -154,11 +154,11 @@ def revision_view(view: View, revision: Revision) -> RevisionView:
         live_in=live_in,
         fix=_fix(view, revision),
         builds=_builds(view, revision),
-        healings=tuple(map(_healing_view, reversed(revision.healings))),
+        healings=tuple(map(healing_view, reversed(revision.healings))),
     )
 
 
-def _healing_view(healing: Healing) -> HealingView:
+def healing_view(healing: Healing) -> HealingView:
     return HealingView(stack=healing.stack, at=rfc3339(healing.at), changes=tuple(map(_change_view, healing.changes)))
 
 

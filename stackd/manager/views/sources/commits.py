@@ -87,11 +87,7 @@ _CHANGED_STACKS = Focus()
 def commit_result(view: View, source: Source, commit: str, now: Instant, focus: Focus = _CHANGED_STACKS) -> CommitResultView:
     """Return a commit's state in a source. A commit that the source doesn't know counts as superseded."""
     judged = _Commit(view, source, commit, now, focus)
-    found = judged.result()
-    carrier = commit
-    if found.state is CommitState.SUPERSEDED and (carried := judged.carried_results()):
-        found = worst_finding(carried)
-        carrier = carried[found]
+    found, carrier = judged.final_result()
     results = _service_results(view, source, {commit, carrier}, judged.stacks, found)
     deployments = _deployments(view, source, {commit, carrier}, judged.stacks, found)
     return CommitResultView(
@@ -112,6 +108,24 @@ def commit_result(view: View, source: Source, commit: str, now: Instant, focus: 
         removed=removals_of(view, source.name, carrier) if found.state is not CommitState.ROLLED_BACK else (),
         fix=fix_of_source(view, source).text if found.state in UNSUCCESSFUL else "",
     )
+
+
+def stack_findings(view: View, source: Source, result: CommitResultView, now: Instant, focus: Focus) -> dict[str, Finding]:
+    """Return the state of each stack that decides a commit's `result`."""
+    stacks = result.stacks or ()
+    if result.state is CommitState.CONVERGED:
+        return dict.fromkeys(stacks, CONVERGED)
+    status = view.source_statuses.get(source.name)
+    deferred = status.deferred if status is not None else ()
+    refused = {stack for changes in deferred if changes.commit == result.commit for stack in changes.refused}
+    findings = {}
+    for stack in stacks:
+        alone = focus._replace(stacks=frozenset({stack}), is_inherited=True)
+        found, _ = _Commit(view, source, result.commit, now, alone).final_result()
+        if found.state is CommitState.SUPERSEDED and stack in refused:
+            found = Finding(CommitState.REFUSED, "it was skipped for an error, and a newer commit has taken its place")
+        findings[stack] = found
+    return findings
 
 
 def _deployments(view: View, source: Source, commits: set[str], stacks: frozenset[str], found: Finding) -> list[Revision]:
@@ -199,7 +213,15 @@ class _Commit:
             return Finding(CommitState.BLOCKED, RESUMPTION.describe("the commit", self._source.name))
         return found
 
-    def carried_results(self) -> dict[Finding, str]:
+    def final_result(self) -> tuple[Finding, str]:
+        """Return the result, and the commit that has it: this one, or a later one that has taken over its waiting changes."""
+        found = self.result()
+        if found.state is not CommitState.SUPERSEDED or not (carried := self._carried_results()):
+            return found, self._commit
+        found = worst_finding(carried)
+        return found, carried[found]
+
+    def _carried_results(self) -> dict[Finding, str]:
         """Return the results of `stacks`, each with the commit that has taken over its waiting change, or else this one."""
         carriers = carriers_of(self._view, self._source.name, self._commit)
         if self.stacks.isdisjoint(carriers):

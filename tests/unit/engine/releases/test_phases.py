@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.time import SECOND
+from stackd.api.control.history import entry_of_revision
 from stackd.cli.commands.sources.history import format_revision
 from stackd.engine.admit.inputs import PutSource
 from stackd.engine.state.model import Source
@@ -34,4 +35,6 @@ def test_history_counts_each_moment_of_overlapping_tasks_once():
     cluster.settle()
     (revision,) = history(cluster.view)
     assert revision.duration_seconds == 19
-    assert " fetch 2 s, pull 3 s, migration 4 s, start 1 s, health 6 s, monitor 5 s\n" in format_revision(revision, cluster.now)
+    assert " fetch 2 s, pull 3 s, migration 4 s, start 1 s, health 6 s, monitor 5 s\n" in format_revision(
+        revision, entry_of_revision(revision), cluster.now
+    )

@@ -18,7 +18,7 @@ def test_history_lists_past_deployments_with_their_results(stackd: CliRunner) ->
         "1ce9ea75932b   main     2 minutes ago   rolling              ann      shop: web 1.26\n"
         "8c0d2e1f9a7b   main     2 minutes ago   rolled back   7.0s   ann      shop: web 1.26\n"
     )
-    assert stackd.control.calls == [(HISTORY, HistoryRequest(source="main", limit=2, passed=True))]
+    assert stackd.control.calls == [(HISTORY, HistoryRequest(source="main", limit=2, passed=True, entries=True))]
 
 
 def test_history_shows_the_ending(stackd: CliRunner) -> None:
@@ -33,7 +33,7 @@ def test_history_includes_rejected_and_superseded_commits(stackd: CliRunner) -> 
     nothing = {"id": "", "principal": "", "finished_at": None, "duration_seconds": None, "stacks": (), "changes": ()}
     refused = a_revision(commit="1ce9ea75932b5a95", result="refused", message="shop.yaml:3:5: unknown key", **nothing)
     passed = a_revision(commit="5a95e19d1ce9ea75", result="overtaken", newer="8c0d2e1f9a7b4c5d6e7f", message="late", **nothing)
-    stackd.control.revision_list = (refused, a_revision(), passed, a_revision(result="failed"))
+    stackd.control.revision_list = (refused, a_revision(), passed, a_revision(id="earlier", result="failed"))
     first, second, third = stackd("history").out.splitlines()[1:]
     assert first.split()[:6] == ["1ce9ea75932b", "main", "2", "minutes", "ago", "refused"]
     assert second.endswith("shop: web 1.26 (with 1 earlier commit)")
@@ -48,8 +48,8 @@ def test_history_includes_rejected_and_superseded_commits(stackd: CliRunner) -> 
 def test_history_wide_shows_the_approver(stackd: CliRunner) -> None:
     stackd.control.revision_list = (a_revision(approved_by="local-user:ben"),)
     head, row = stackd("history", "-o", "wide").out.splitlines()
-    assert head.split()[-3:] == ["APPROVED", "BY", "STACKS"]
-    assert row.split()[-2:] == ["local-user:ben", "shop"]
+    assert head.split()[-2:] == ["APPROVED", "BY"]
+    assert row.split()[-1] == "local-user:ben"
     assert " 2026-05-01 11:58:00 UTC " in row
 
 
