@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from stackd.base.time import SECOND
 from stackd.api.control.history import entry_of_revision
+from stackd.base.time import SECOND
 from stackd.cli.commands.sources.history import format_revision
 from stackd.engine.admit.inputs import PutSource
 from stackd.engine.state.model import Source

@@ -36,7 +36,7 @@ def test_problems_that_need_different_answers_stay_apart() -> None:
 def test_a_refusal_is_folded_only_as_text() -> None:
     error = SpecErrors(literals(40))
     assert len(format_error(error, as_json=False).splitlines()) == 2
-    assert len(json.loads(format_error(error, as_json=True))["problems"]) == 40
+    assert len(json.loads(format_error(error, as_json=True))["items"]) == 40
 
 
 def test_status_prints_one_stop_once() -> None:

@@ -65,13 +65,13 @@ def test_a_commit_with_a_skipped_stack_has_not_converged() -> None:
 
 def test_a_commit_converges_once_its_last_stack_is_approved() -> None:
     async def story(team):
-        await team.run("approve main --yes")
+        await team.run("approve main --yes --detach")
         await asyncio.sleep(60)
         commit = await team.push(shop=app("web:2"), blog=app("web:2"))
         entry = (await entries(team))[0]
         assert (entry["state"], states(entry)) == ("waiting", {"blog": "converged", "shop": "waiting"})
 
-        await team.run("approve main --yes", 0)
+        await team.run("approve main --yes --detach", 0)
         await asyncio.sleep(60)
         (entry,) = [entry for entry in await entries(team) if entry["commit"] == commit]
         assert (entry["state"], states(entry)) == ("converged", {"blog": "converged", "shop": "converged"})
