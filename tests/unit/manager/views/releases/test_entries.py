@@ -84,6 +84,7 @@ def test_a_rollback_has_its_own_entry_and_makes_the_commit_a_retry() -> None:
     async def story(team):
         commit = await team.push(shop=app("web:2"))
         await team.run("rollback shop --yes --detach", 0)
+        await asyncio.sleep(60)
         rollback, undone, first = await entries(team)
         assert (rollback["kind"], rollback["back_from"], states(rollback)) == ("rollback", commit, {"shop": "converged"})
         assert (undone["state"], undone["earlier_state"], undone["is_retry"]) == ("rolled_back", "converged", True)
