@@ -28,6 +28,12 @@ class ActionParams(msgspec.Struct, frozen=True, kw_only=True):
     value: int = 0
     plan: str = ""
     """The digest of the plan that the user has seen."""
+    origin: str = ""
+    """The `origin` of the dialog's first plan."""
+
+    @property
+    def stacks(self) -> tuple[str, ...]:
+        return (self.stack,) if self.stack else ()
 
 
 class ApprovalPlan(CommandPlan, frozen=True, kw_only=True):
@@ -36,15 +42,18 @@ class ApprovalPlan(CommandPlan, frozen=True, kw_only=True):
     commit: str
 
 
-ACTIONS = frozenset({"approve", *Action})
+_APPROVALS = ("approve", "hasten")
+"""The actions that stand for `stackd approve`, without and with `--now`."""
+
+ACTIONS = frozenset({*_APPROVALS, *Action})
 
 
 async def plan_action(cluster: ClusterClient, action: str, params: ActionParams) -> CommandPlan:
     """Ask the cluster what one of `ACTIONS` would do. Raises StackdError, also if the action would be refused."""
-    if action != "approve":
+    if action not in _APPROVALS:
         return await cluster.call(PLAN_ACTION, _request(action, params))
     try:
-        return await _plan_approval(cluster, params.source, params.commit)
+        return await _plan_approval(cluster, action, params, params.commit)
     except StackdError as error:
         if error.code != "source.stale":
             raise
@@ -53,11 +62,14 @@ async def plan_action(cluster: ClusterClient, action: str, params: ActionParams)
     awaited = next((source.awaits for source in status.sources if source.name == params.source), "")
     if not awaited:
         raise Refused("source.stale", f"source {params.source} has moved to another commit, which needs no approval")
-    return await _plan_approval(cluster, params.source, awaited)
+    return await _plan_approval(cluster, action, params, awaited)
 
 
-async def _plan_approval(cluster: ClusterClient, source: str, commit: str) -> ApprovalPlan:
-    plan = await cluster.call(PLAN_SOURCE, PlanSourceRequest(source=source, commit=commit, approves=True))
+async def _plan_approval(cluster: ClusterClient, action: str, params: ActionParams, commit: str) -> ApprovalPlan:
+    request = PlanSourceRequest(
+        source=params.source, commit=commit, stacks=params.stacks, approves=True, at_once=action == "hasten"
+    )
+    plan = await cluster.call(PLAN_SOURCE, request)
     if plan.refused:
         raise Refused("plan.refused", plan.refused, hint=plan.refused_hint or None)
     about = (f"{plan.commit.subject} ({plan.commit.author})", "") if plan.commit and plan.commit.subject else ()
@@ -66,8 +78,10 @@ async def _plan_approval(cluster: ClusterClient, source: str, commit: str) -> Ap
 
 def action_call(action: str, params: ActionParams) -> tuple[Unary[Any, Any], Any]:
     """Return the method and the request that run an action. The CLI's call for an approval takes a plan itself."""
-    if action == "approve":
-        return APPROVE_SOURCE, ApproveSourceRequest(name=params.source, commit=params.commit, plan=params.plan)
+    if action in _APPROVALS:
+        return APPROVE_SOURCE, ApproveSourceRequest(
+            name=params.source, commit=params.commit, at_once=action == "hasten", plan=params.plan, stacks=params.stacks
+        )
     return RUN_ACTION, _request(action, params)
 
 
@@ -81,4 +95,5 @@ def _request(action: str, params: ActionParams) -> ActionRequest:
         node=params.node,
         replicas=params.value,
         plan=params.plan,
+        origin=params.origin,
     )

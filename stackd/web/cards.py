@@ -18,7 +18,7 @@ _ACTIONS = {
     "given-up": ("restart", "rollback"),
     "held-back": ("prune",),
     "approval": ("approve",),
-    "held": ("follow",),
+    "held": ("retry",),
     "suspended": ("follow",),
 }
 """The actions of `actions.js` that each kind of problem offers."""

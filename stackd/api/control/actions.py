@@ -26,12 +26,13 @@ class Action(enum.StrEnum):
     DRAIN = "drain"
     ACTIVATE = "activate"
     ROLLBACK_STACK = "release"
+    RETRY = "retry"
 
 
 class ActionRequest(Message, frozen=True, kw_only=True):
     """An action and its object. A restart, stop or start can name a whole `stack` instead of a `service`. Services are changed
     as with `--override`. To run the action, `plan` must be the digest of its plan. For the rollback of a stack, `revision` is
-    the number of a release.
+    the number of a release. `origin` is that of the first plan that the user has seen.
     """
 
     action: Action
@@ -42,18 +43,30 @@ class ActionRequest(Message, frozen=True, kw_only=True):
     node: str = ""
     replicas: int = 0
     plan: str = ""
+    origin: str = ""
 
     @property
     def is_for_stack(self) -> bool:
         return bool(self.stack) and self.action in (Action.RESTART, Action.STOP, Action.START)
 
 
+class ActionPlan(CommandPlan, frozen=True, kw_only=True):
+    """The plan of an action. Later requests repeat its other fields, so that they can't mean anything else.
+
+    - `origin`: identifies the version that the action starts from, or is "" if the action is safe to repeat.
+    - `release`: for the rollback of a stack, the number of the release to which it returns.
+    """
+
+    origin: str = ""
+    release: int = 0
+
+
 def _targets(request: ActionRequest) -> Targets:
     match request.action:
         case Action.SYNC:
             return Targets(sources=(request.source,))
-        case Action.PRUNE | Action.RESUME_SOURCE | Action.ROLLBACK_REVISION:
-            return Targets(refused="prune, resume or roll back a whole source")
+        case Action.PRUNE | Action.RESUME_SOURCE | Action.RETRY | Action.ROLLBACK_REVISION:
+            return Targets(refused="prune, resume, retry or roll back a whole source")
         case Action.ROLLBACK_STACK:
             return Targets(stacks=(request.stack,))
         case Action.DRAIN | Action.ACTIVATE:
@@ -65,7 +78,7 @@ def _targets(request: ActionRequest) -> Targets:
 _SCOPE = Scope(_targets)
 
 PLAN_ACTION = Unary(
-    "Control.PlanAction", ActionRequest, CommandPlan, needs=UserRole.DEPLOYER, scope=_SCOPE, timeout_seconds=PLAN_SECONDS
+    "Control.PlanAction", ActionRequest, ActionPlan, needs=UserRole.DEPLOYER, scope=_SCOPE, timeout_seconds=PLAN_SECONDS
 )
 RUN_ACTION = Unary(
     "Control.RunAction", ActionRequest, Empty, needs=UserRole.DEPLOYER, scope=_SCOPE, timeout_seconds=PLAN_SECONDS

@@ -65,6 +65,8 @@ class PlanSourceRequest(Message, frozen=True, kw_only=True):
     at_once: bool = False
     rereads: bool = False
     """Plan `stackd sync --reread`."""
+    retries: bool = False
+    """Plan the commit as if it had not been rolled back."""
 
 
 class CommandPlan(View, frozen=True, kw_only=True):

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionRequest
-from stackd.api.control.plans import CommandPlan, PlanSourceRequest
+from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionPlan, ActionRequest
+from stackd.api.control.plans import PlanSourceRequest
 from stackd.api.control.releases import RollbackStackRequest
 from stackd.api.control.revisions import RollbackPreview, RollbackRevisionRequest
 from stackd.api.control.service import SyncRequest
@@ -18,9 +18,10 @@ from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.views import PlanView
 from stackd.base.errors import NotFound, Refused, StackdError
-from stackd.base.waiting import STACKS_SKIPPED, describe_deferrals
+from stackd.base.waiting import RESUMPTION, STACKS_SKIPPED, describe_deferrals
 from stackd.engine.admit.inputs import (
     ForceUpdate,
+    FreeStacks,
     Input,
     PauseService,
     RestoreStacks,
@@ -33,10 +34,12 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
 from stackd.engine.slots.ordering.start_order import dependencies_of, reachable
+from stackd.engine.state.model import Service
 from stackd.engine.state.sources.promotion import promotion_of
 from stackd.engine.state.values import Availability, Principal, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
+from stackd.manager.control.action_origins import origin_of_rollback, origin_of_services
 from stackd.manager.control.audit import sync_actions
 from stackd.manager.control.handlers import SourceControl
 from stackd.manager.control.held_losses import check_may_prune
@@ -50,6 +53,7 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.releases import ReleaseHandlers, plan_stack_rollback
 from stackd.manager.deploy.retries import retry_source
 from stackd.manager.deploy.revisions import RevisionHandlers, plan_rollback, rollback_command
+from stackd.manager.sources.handlers.commit_results import find_source
 from stackd.manager.sources.handlers.plans import PlanHandlers
 from stackd.manager.sources.handlers.sources import check_may_resume
 from stackd.manager.sources.plans.planner import SourcePlanner
@@ -61,7 +65,7 @@ _SIGNS = {"create": "+", "remove": "-"}
 
 
 class _Planned(NamedTuple):
-    plan: CommandPlan
+    plan: ActionPlan
     write: Write
 
 
@@ -88,7 +92,7 @@ class ActionHandlers:
         self._releases = ReleaseHandlers(writer, revisions)
 
     @handles(PLAN_ACTION)
-    async def plan(self, request: ActionRequest, caller: Caller) -> CommandPlan:
+    async def plan(self, request: ActionRequest, caller: Caller) -> ActionPlan:
         return (await self._plan(request, caller)).plan
 
     @handles(RUN_ACTION)
@@ -109,15 +113,17 @@ class ActionHandlers:
                 return await self._plan_sync(request.source, caller, prunes=request.action is Action.PRUNE)
             case Action.RESUME_SOURCE:
                 return await self._plan_resumption(request.source, caller)
+            case Action.RETRY:
+                return await self._plan_retry(request, caller)
             case Action.ROLLBACK_REVISION:
                 whole = RollbackRevisionRequest(revision=request.revision, source=request.source)
                 preview = await self._revisions.freshly(partial(self._revisions.preview, whole))
                 rollback_to = plan_rollback(view, replace(whole, revision=preview.target.id))
-                return self._plan_rollback(preview, rollback_command(view, rollback_to), caller)
+                return self._plan_rollback(request, preview, rollback_command(view, rollback_to), caller)
             case Action.ROLLBACK_STACK:
                 rollback = plan_stack_rollback(view, RollbackStackRequest(stack=request.stack, to=request.revision))
                 preview = await self._revisions.freshly(partial(self._releases.preview, rollback))
-                return self._plan_rollback(preview, rollback.command, caller)
+                return self._plan_rollback(request, preview, rollback.command, caller)
             case Action.DRAIN | Action.ACTIVATE:
                 if caller.role is not UserRole.ADMIN:
                     raise Refused("api.access.denied", f"only an admin may {request.action} a node")
@@ -126,28 +132,36 @@ class ActionHandlers:
                 command = UpdateNode(id=node, availability=availability, principal=principal)
                 return await self._plan_commands(Subject(node=node), [command])
             case _ if request.is_for_stack:
-                return await self._plan_commands(Subject(stacks=(request.stack,)), _stack_commands(view, request, principal))
+                commands = _stack_commands(view, request, principal)
+                origin = origin_of_services(request, _restartable_services(view, request.stack))
+                return await self._plan_commands(Subject(stacks=(request.stack,)), commands, origin)
             case _:
                 service = find_service(view, request.service)
                 commands = [_service_command(service.name, request, principal)]
-                plan, write = await self._plan_commands(Subject(stacks=(service.stack,)), commands)
+                origin = origin_of_services(request, [service])
+                plan, write = await self._plan_commands(Subject(stacks=(service.stack,)), commands, origin)
                 if request.action is Action.SCALE and (delay := self._sources.healing_delay(service.stack)):
                     line = f"self_heal undoes changes by hand in {service.stack} after {duration_text(delay)}"
                     plan = replace(plan, lines=(*plan.lines, line))
                 return _Planned(plan, write)
 
-    async def _plan_commands(self, subject: Subject, commands: Sequence[Input]) -> _Planned:
+    async def _plan_commands(self, subject: Subject, commands: Sequence[Input], origin: str = "") -> _Planned:
+        precondition = Precondition.of(self._writer.view, subject)  # before the first wait, like `origin`
         commands = await with_local_builds(self._writer.view, self._tags, commands)
         await self._gate.check(*commands)
-        writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, subject))
+        writer = ConditionalWriter(self._writer, precondition)
         plan = await self._plans.predict(lambda copy, abandoned: plan_commands(copy, commands, abandoned))
-        plan = replace(plan, lines=(*plan.lines, *build_warnings(self._writer.view, commands)))
-        return _Planned(plan, partial(writer.execute, *commands))
+        lines = (*plan.lines, *build_warnings(self._writer.view, commands))
+        digest = effect_digest(plan.digest, origin)
+        return _Planned(ActionPlan(lines=lines, digest=digest, origin=origin), partial(writer.execute, *commands))
 
-    def _plan_rollback(self, preview: RollbackPreview, command: RestoreStacks, caller: Caller) -> _Planned:
+    def _plan_rollback(
+        self, request: ActionRequest, preview: RollbackPreview, command: RestoreStacks, caller: Caller
+    ) -> _Planned:
         target, lines = preview.target, tuple(_rollback_lines(preview))
         precondition = Precondition.of(self._writer.view, Subject(source=command.source, stacks=target.stacks))
-        plan = CommandPlan(lines=lines, digest=effect_digest(target.id, preview.latest, lines))
+        origin = origin_of_rollback(self._writer.view, request, preview)
+        plan = ActionPlan(lines=lines, digest=effect_digest(target.id, origin, lines), origin=origin, release=preview.release)
         command = replace(command, principal=caller.principal, role=caller.role)
 
         async def write() -> None:
@@ -173,12 +187,8 @@ class ActionHandlers:
 
     async def _plan_resumption(self, name: str, caller: Caller) -> _Planned:
         check_may_resume(source := self._writer.view.sources.get(name), caller)
-        if source is not None and source.held_stacks and not (source.suspension or source.hold):  # its plan keeps them held
-            raise Refused(
-                "plan.stale",
-                f"source {name} is syncing already",
-                hint="run `stackd status` for the command that retries a stack",
-            )
+        if source is not None and source.suspension is None:
+            raise Refused("revision.stale", f"source {name} is syncing already")
         writer = ConditionalWriter(self._writer, Precondition.of(self._writer.view, Subject(source=name)))
         resume = partial(writer.execute, SuspendSource(name=name, principal=caller.principal, resume=True))
         try:
@@ -189,22 +199,42 @@ class ActionHandlers:
             if name not in writer.view.sources:
                 raise
             lines = (f"{name} is polled again, but can deploy nothing yet: {error.message}",)
-            return _Planned(CommandPlan(lines=lines, digest=effect_digest(name, error.code)), resume)
+            return _Planned(ActionPlan(lines=lines, digest=effect_digest(name, error.code)), resume)
 
-        async def write() -> None:
-            await resume()
-            commit = dataclasses.replace(precondition, subject=None)  # resuming has changed the source
-            try:
-                await self._sources.sync_now(name, approve_prune=False, adopt=False, insist=True, precondition=commit)
-            except StalePlan:
-                pass  # the source's own polls now deploy whatever is newer
-            except StackdError as error:
-                if error.code != STACKS_SKIPPED:  # the plan has named those, and the source is resumed all the same
-                    raise
+        return _Planned(plan, partial(self._release_and_sync, resume, name, precondition))
 
-        return _Planned(plan, write)
+    async def _plan_retry(self, request: ActionRequest, caller: Caller) -> _Planned:
+        """Plan another deployment of the commit from which a source was rolled back. Other rollbacks of its stacks stay."""
+        source = find_source(self._writer.view, request.source)
+        if source.suspension is not None:
+            message = f"cannot retry: {source.suspension.describe(source.name)}"
+            raise Refused("source.suspended", message, hint=RESUMPTION.hint(source.name))
+        if source.hold is None or request.origin not in ("", source.hold.commit):
+            raise Refused("revision.stale", f"the commit of {source.name} has already been retried or replaced")
+        command: Input = SuspendSource(name=source.name, principal=caller.principal, resume=True)
+        if stacks := tuple(hold.stack for hold in source.held_stacks if hold.commit == source.hold.commit):
+            command = FreeStacks(source=source.name, stacks=stacks, principal=caller.principal)
+        plan, precondition = await self._plan_commit(
+            PlanSourceRequest(source=source.name, retries=True, hide_passwords=True), caller
+        )
+        retry = partial(ConditionalWriter(self._writer, precondition).execute, command)
+        lines = (f"warning: {source.hold.commit[:7]} was rolled back, and is deployed again", *plan.lines)
+        plan = replace(plan, lines=lines, origin=source.hold.commit)
+        return _Planned(plan, partial(self._release_and_sync, retry, source.name, precondition))
 
-    async def _plan_commit(self, request: PlanSourceRequest, caller: Caller) -> tuple[CommandPlan, Precondition]:
+    async def _release_and_sync(self, release: Write, name: str, precondition: Precondition) -> None:
+        """End what keeps a source waiting with `release`, and deploy the planned commit."""
+        await release()
+        commit = dataclasses.replace(precondition, subject=None)  # that has changed the source
+        try:
+            await self._sources.sync_now(name, approve_prune=False, adopt=False, insist=True, precondition=commit)
+        except StalePlan:
+            pass  # the source's own polls now deploy whatever is newer
+        except StackdError as error:
+            if error.code != STACKS_SKIPPED:  # the plan has named those, and the source goes on all the same
+                raise
+
+    async def _plan_commit(self, request: PlanSourceRequest, caller: Caller) -> tuple[ActionPlan, Precondition]:
         """Plan the commit that a sync deploys. With `--after`, that is the promoted one, and not one that still waits."""
         view, name = self._writer.view, request.source
         precondition = Precondition.of(view, Subject(source=name))
@@ -219,7 +249,7 @@ class ActionHandlers:
         lines = (f"{plan.commit.id[:7]} {plan.commit.subject}".rstrip(), *_sync_lines(plan, caller.limit))
         digest = effect_digest(request, plan.commit.id, plan.digest, len(plan.deferred))
         precondition = dataclasses.replace(precondition, commit=plan.commit.id, deployment=deployment)
-        return CommandPlan(lines=lines, digest=digest), precondition
+        return ActionPlan(lines=lines, digest=digest), precondition
 
 
 def _service_command(name: str, request: ActionRequest, principal: Principal) -> Input:
@@ -242,12 +272,16 @@ def _stack_commands(view: View, request: ActionRequest, principal: Principal) ->
         return [SetStopped(stacks=(stack,), principal=principal, stopped=request.action is Action.STOP)]
     if stack not in view.stacks:
         raise NotFound("stack.unknown", f'no stack named "{stack}"', hint="run `stackd stack ls` to list stacks")
-    rows = [row for row in view.services_of_stack(stack) if not (row.iteration or row.stop or row.removing)]
-    rows.sort(key=lambda row: (len(reachable(row, partial(dependencies_of, view))), row.name))  # dependencies first
-    names = [row.name for row in rows]
+    names = [service.name for service in _restartable_services(view, stack)]
     if not names:
         raise Refused("service.stopped", f"cannot restart {stack}: it has only jobs and stopped services")
     return [ForceUpdate(name=name, principal=principal) for name in names]
+
+
+def _restartable_services(view: View, stack: str) -> list[Service]:
+    """Return the services that the restart of a stack covers, dependencies first."""
+    rows = [row for row in view.services_of_stack(stack) if not (row.iteration or row.stop or row.removing)]
+    return sorted(rows, key=lambda row: (len(reachable(row, partial(dependencies_of, view))), row.name))
 
 
 def _sync_lines(plan: PlanView, limit: StackLimit | None) -> tuple[str, ...]:

@@ -178,6 +178,10 @@ def test_changed_plan_is_shown_instead_of_being_run(team):
     team.browser.press("Enter")
     assert "nothing was done" in team.browser.wait_for("app:3")
     assert team.node.services()["shop_web"].image == "app:1"
+    team.browser.run("document.querySelector('dialog [type=submit]').click()")
+    assert sum("do/sync" in url for url in team.browser.requested_urls) == 1
+    team.browser.press(" ")
+    team.browser.press("Tab")
     team.confirm()
     assert team.node.services()["shop_web"].image == "app:3"
 
@@ -241,7 +245,7 @@ def test_source_and_node_actions_do_what_their_plans_say(team):
     team.act("", "Sync now", "app:4", runs("app:4"))
     team.release("app:5")
     team.act(f"deployment/main/{earlier}", "Roll back to this…", "app:5 -> app:4", runs("app:4"))
-    team.act("", "Resume source…", "app:5", runs("app:5"))
+    team.act("", "Retry…", "app:5", runs("app:5"))
     team.act("nodes", "Drain…", "0 started, 1 stopped", lambda web: web.running == 0)
     # Until the page shows that drain, the first "Activate…" is the follower's.
     team.node.eventually(lambda: "Drain…" not in team.browser.text(), "the page shows both nodes as drained")

@@ -23,6 +23,7 @@ pytestmark = pytest.mark.slow
 
 JOB = "  report: {image: 'app:1', deploy: {mode: replicated-job}, x-stackd: {run: {schedule: by-hand}}}\n"
 SLOW = "deploy: {replicas: 2, update_config: {delay: 1h}}"
+CLOSED = "windows: [{days: sun, from: '03:17', to: '03:27'}]"
 PLANS = {
     "scale": "tasks: 2 started, 0 stopped",
     "restart": "downtime",
@@ -34,8 +35,10 @@ PLANS = {
     "start": "tasks: 1 started, 0 stopped",
     "sync": "app:3",
     "prune": "- remove stack shop",
-    "follow": "app:2",
+    "follow": "app:3",
+    "retry": "app:2",
     "approve": "app:3",
+    "hasten": "app:3",
     "revision": "~ shop_web image: app:2 -> app:1",
     "release": "~ shop_web image: app:2 -> app:1",
     "drain": "tasks: 0 started, 1 stopped",
@@ -85,12 +88,14 @@ class Dashboard:
             source.commit({"shop.yaml": app(image, SLOW * (action in ("pause", "resume"))) + JOB})
             await source.sync()
             await asyncio.sleep(20)
-        if opposite := {"resume": "pause", "start": "stop", "follow": "revision", "activate": "drain"}.get(action):
+        if opposite := {"resume": "pause", "start": "stop", "retry": "revision", "activate": "drain"}.get(action):
             await self.run(opposite)
             await asyncio.sleep(20)
-        if action in ("sync", "approve", "prune"):
+        if action == "follow":
+            await self.manager.writer.execute(SuspendSource(name="main", principal=SYSTEM))
+        if action in ("sync", "approve", "hasten", "prune", "follow"):
             source.commit({"shop.yaml": None if action == "prune" else app("app:3"), "README.md": "ops"})
-        if action == "approve":
+        if action in ("approve", "hasten"):
             await source.add(needs_approval=True)
             await source.sync()
             self.params = replace(self.params, commit=(await source.snapshot()).label)
@@ -142,6 +147,79 @@ def test_action_does_nothing_if_its_effect_changes_just_before_the_write_and_run
         assert (refusal.value.code, manager.view.version) == ("plan.stale", versions[1])
         await dashboard.run(action)
         assert manager.view.version > versions[1]
+
+    play(story)
+
+
+@pytest.mark.parametrize("action", ["release", "revision", "rollback", "restart", "run", "retry", "follow"])
+def test_second_confirmation_of_a_dialog_says_that_it_is_done_and_does_nothing(action):
+    async def story(manager):
+        dashboard = await Dashboard(manager).ready_for(action)
+        if action == "release":
+            await dashboard.source.push({"shop.yaml": app("app:3") + JOB})
+            await asyncio.sleep(20)
+            dashboard.params = ActionParams(stack="shop")
+        if action == "revision":
+            first = min(manager.view.revisions.values(), key=lambda revision: revision.created_at)
+            dashboard.params = ActionParams(source="main", commit=first.id)
+        plan = await dashboard.plan(action)
+        dashboard.params = replace(dashboard.params, origin=plan.origin)
+        if action == "release":
+            assert plan.release == 2
+            dashboard.params = replace(dashboard.params, commit="2")
+
+        outcomes = await asyncio.gather(dashboard.run(action, plan), dashboard.run(action, plan), return_exceptions=True)
+        assert sorted(isinstance(outcome, Refused) for outcome in outcomes) == [False, True]
+        await asyncio.sleep(60)
+        version = manager.view.version
+        for attempt in (dashboard.plan(action), dashboard.run(action, plan)):
+            with pytest.raises(Refused, match="already"):
+                await attempt
+        assert manager.view.version == version
+
+    play(story)
+
+
+def test_rollback_is_refused_if_the_stack_has_got_another_release_since_its_dialog_opened():
+    async def story(manager):
+        dashboard = await Dashboard(manager).ready_for("release")
+        dashboard.params = replace(dashboard.params, origin=(await dashboard.plan("release")).origin)
+        await dashboard.source.push({"shop.yaml": app("app:3") + JOB})
+        with pytest.raises(Refused, match="shop has got another release"):
+            await dashboard.run("release")
+
+    play(story)
+
+
+def test_resuming_keeps_a_rollback_and_only_the_retry_ends_it():
+    async def story(manager):
+        dashboard = await Dashboard(manager).ready_for("retry")
+        before = manager.service("shop_web").spec
+        with pytest.raises(Refused, match="syncing already"):
+            await dashboard.run("follow")
+        await manager.writer.execute(SuspendSource(name="main", principal=SYSTEM))
+        with pytest.raises(Refused, match="suspended"):
+            await dashboard.run("retry")
+        await dashboard.run("follow")
+        assert (manager.view.sources.get("main").suspension, dashboard.source.images()["shop"]) == (None, "app:1")
+        assert "stay rolled back" not in str((await dashboard.plan("retry")).lines)
+        await dashboard.run("retry")
+        assert (manager.view.sources.get("main").hold, manager.service("shop_web").spec != before) == (None, True)
+
+    play(story)
+
+
+def test_deploying_one_stack_now_leaves_the_other_waiting_for_its_window():
+    async def story(manager):
+        dashboard = Dashboard(manager)
+        source = await dashboard.source.add()
+        await source.push({"shop.yaml": app("app:1"), "blog.yaml": app("app:1")})
+        await asyncio.sleep(20)
+        await source.push({".stackd.yaml": CLOSED, "shop.yaml": app("app:2"), "blog.yaml": app("app:2")})
+        dashboard.params = ActionParams(source="main", stack="shop", commit=(await source.snapshot()).label)
+        await dashboard.run("hasten")
+        await source.sync()
+        assert source.images() == {"shop": "app:2", "blog": "app:1"}
 
     play(story)
 
@@ -223,7 +301,7 @@ def test_source_with_a_broken_commit_can_be_resumed():
 
 def test_resuming_a_source_that_has_moved_on_retries_no_held_stack():
     async def story(manager):
-        dashboard = await Dashboard(manager).ready_for("follow")
+        dashboard = await Dashboard(manager).ready_for("retry")
         await dashboard.source.push({"blog.yaml": app()})
         with pytest.raises(Refused, match="syncing already"):
             await dashboard.run("follow")

@@ -155,8 +155,10 @@ class SourcePlanner:
         is planned as a poll deploys it, unless it `is_sync`, which also undoes all manual changes.
         """
         source = self._source(request.source)
-        if request.resumes:  # a hold outlasts a suspension
-            source = replace(source, suspension=None, hold=source.hold if source.suspension else None)
+        if request.resumes:
+            source = replace(source, suspension=None)
+        if request.retries and source.hold is not None:
+            source = without_hold_of(source, source.hold.commit)
         preview = await self.read(request, preview)
         latest = latest_revision(self._writer.view, source.name)
         is_new_commit = latest is not None and latest.label != preview.snapshot.label

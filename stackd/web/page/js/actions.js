@@ -27,16 +27,28 @@ const ACTIONS = {
   approve: {
     label: 'Approve…',
     role: 'deployer',
-    cli: ({ source, commit }) => `stackd approve ${source} ${shortHash(commit ?? '')}`,
-    title: ({ source, commit }) => `Deploy ${shortHash(commit ?? '')} to ${source}?`,
+    cli: ({ source, commit, stack }) => `stackd approve ${source} ${shortHash(commit ?? '')}${stack ? ` --stack ${stack}` : ''}`,
+    title: ({ source, commit, stack }) => `Deploy ${shortHash(commit ?? '')} to ${stack ?? source}?`,
     note: 'The changes are deployed as soon as their deployment windows allow.',
     awaited: ({ source }) => state.sources.get(source)?.awaits ?? '',
+  },
+  hasten: {
+    label: 'Deploy now…',
+    role: 'deployer',
+    cli: (params) => `${ACTIONS.approve.cli(params)} --now`,
+    title: ({ source, commit, stack }) => `Deploy ${shortHash(commit)} to ${stack ?? source} without waiting?`,
   },
   follow: {
     label: 'Resume source…',
     role: 'deployer',
     cli: ({ source }) => `stackd source resume ${source} && stackd sync ${source}`,
     title: ({ source }) => `Resume syncing ${source}?`,
+  },
+  retry: {
+    label: 'Retry…',
+    role: 'deployer',
+    cli: ({ source }) => `stackd sync ${source} --retry`,
+    title: ({ source }) => `Retry the commit of ${source} that was rolled back?`,
   },
   rollback: {
     label: 'Roll back…',
@@ -49,12 +61,13 @@ const ACTIONS = {
     label: 'Roll back',
     role: 'deployer',
     cli: ({ commit, source }) => `stackd rollback ${shortHash(commit)}${source ? ` --source ${source}` : ''}`,
-    title: ({ commit }) => `Roll back to ${shortHash(commit)}?`,
+    title: ({ commit, isRetry }) => (isRetry ? `Retry ${shortHash(commit)}?` : `Roll back to ${shortHash(commit)}?`),
     note: 'Each changed stack stays at that revision until its definition changes in its source.',
   },
   release: {
     label: 'Roll back',
     role: 'deployer',
+    isHidden: ({ stack, id }) => !id && state.stacks.get(stack)?.has_worked === false,
     cli: ({ stack, id }) => `stackd rollback ${stack}${id ? ` --to ${id}` : ''}`,
     title: ({ stack, id, isRetry }) =>
       isRetry ? `Retry release ${id} of ${stack}?` : `Roll ${stack} back to ${id ? `release ${id}` : 'its last working release'}?`,
@@ -153,15 +166,16 @@ const replicasField = (initial, onChange) =>
     }),
   );
 
-/** Render the box that unlocks a plan that has replaced another, so that a click meant for the old one approves nothing. */
-const reviewField = (commit, onChange) =>
+/** Render the box that unlocks a plan that has replaced another, so that a click meant for the old one does nothing. */
+const reviewField = (digest, news, onChange) =>
   h(
     'div',
-    { key: commit },
-    h('p', { role: 'alert' }, `A newer commit has arrived. This is now the plan of ${shortHash(commit)}.`),
+    { key: digest },
+    h('p', { role: 'alert' }, news),
     h('label', {}, h('input', { type: 'checkbox', onchange: ({ target }) => onChange(target.checked) }), ' I have read the new plan'),
   );
 
+/** Open the dialog of an action. It keeps to the release and the `origin` of its first plan, which the cluster enforces. */
 function confirmAction(name, params) {
   const action = ACTIONS[name],
     dialog = document.getElementById('dialog'),
@@ -170,7 +184,8 @@ function confirmAction(name, params) {
     awaited = action.awaited?.(params),
     plan,
     error,
-    isReplaced = false,
+    shownDigest,
+    news,
     isReviewed = true,
     isSending = false,
     requests = 0;
@@ -180,6 +195,7 @@ function confirmAction(name, params) {
     body = () => ({ ...params, commit: params.id ?? params.commit, value });
   const setValue = (number) => {
     value = number;
+    shownDigest = news = undefined; // the user has asked for another plan
     loadPlan(number === undefined && `Enter a whole number from 0 to ${MAX_REPLICAS}.`);
   };
   const setReviewed = (isChecked) => {
@@ -201,7 +217,7 @@ function confirmAction(name, params) {
           'footer',
           { key: 'footer' },
           error && h('p.error-message', { key: 'error', role: 'alert' }, error),
-          isReplaced && plan && !plan.error && reviewField(params.commit, setReviewed),
+          news && plan && !plan.error && reviewField(plan.digest, news, setReviewed),
           h(
             'p.actions',
             { key: 'buttons' },
@@ -210,7 +226,7 @@ function confirmAction(name, params) {
               { type: 'submit', 'aria-disabled': canSend() ? null : 'true' },
               params.isRetry ? 'Retry' : action.label.replace('…', ''),
             ),
-            h('button', { type: 'button', onclick: () => dialog.close() }, 'Cancel'),
+            h('button', { type: 'button', onclick: () => dialog.close() }, plan?.code === 'revision.stale' ? 'Close' : 'Cancel'),
           ),
         ),
       ),
@@ -223,15 +239,20 @@ function confirmAction(name, params) {
     const found = await post('plan/' + name, { ...body(), commit });
     if (request !== requests || !isShown()) return;
     plan = found;
-    if (error === plan.error) error = undefined;
+    if (error === plan.error || plan.code === 'revision.stale') error = undefined;
+    if (plan.origin) params = { ...params, origin: plan.origin };
+    if (plan.release) params = { ...params, id: String(plan.release) };
     if (plan.commit && plan.commit !== params.commit) {
       params = { ...params, commit: plan.commit };
-      isReplaced = true;
+      news = `A newer commit has arrived. This is now the plan of ${shortHash(plan.commit)}.`;
       error = undefined;
+    } else if (shownDigest && plan.digest && plan.digest !== shownDigest) {
+      news = 'The plan has changed since this dialog opened.';
     }
-    isReviewed = !isReplaced;
+    shownDigest = plan.digest ?? shownDigest;
+    isReviewed = !news;
     show();
-    if (!isReplaced) return;
+    if (!news) return;
     dialog.querySelector('[type=checkbox]')?.focus();
     dialog.scrollTop = 0;
   };
@@ -244,8 +265,10 @@ function confirmAction(name, params) {
     isSending = false;
     error = result.error;
     if (!isShown()) return;
-    if (!error) dialog.close();
-    else loadPlan(); // it has changed or, after a lost response, shows whether the action is still needed
+    if (error) return loadPlan(); // it has changed or, after a lost response, shows whether the action is still needed
+    dialog.close();
+    // Closing returns the focus to the dialog's button, which the action is about to remove.
+    document.getElementById('main').focus({ preventScroll: true });
   };
   const followAwaited = () => {
     if (!isShown()) return updates.removeEventListener('change', followAwaited);
@@ -253,7 +276,7 @@ function confirmAction(name, params) {
     awaited = action.awaited(params);
     if (awaited !== params.commit || !plan?.lines) loadPlan(!awaited && 'No commit waits for an approval any more.', awaited);
   };
-  if (action.awaited) updates.addEventListener('change', followAwaited);
+  if (action.awaited && !params.stack) updates.addEventListener('change', followAwaited);
   loadPlan();
   dialog.showModal();
 }
