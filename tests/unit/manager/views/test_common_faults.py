@@ -12,7 +12,7 @@ import pytest
 from stackd.api.views import ProblemView
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import PutSource, ReportSource
-from stackd.engine.state.model import Source
+from stackd.engine.state.model import Source, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeCondition, SourceKind
 from stackd.manager import views
@@ -193,3 +193,20 @@ def test_status_suggests_a_fix_for_an_unhealthy_node(reason: str, then: str) -> 
     (found,) = views.status_view(cluster.view, leader="host1", version="1", looks={}).problems or ()
     assert found.why == reason
     assert found.next.startswith(then)
+
+
+def test_task_between_two_crashes_of_a_paused_update_does_not_count_as_running() -> None:
+    cluster = ToyCluster()
+    wanted = settings(3, update=UpdateConfig(monitor_ns=60 * SECOND, failure_action=FailureAction.PAUSE))
+    cluster.run(a_spec("v1"), wanted)
+    cluster.rounds(70, SECOND)
+    cluster.run(a_spec("v2"), wanted)
+
+    def new_tasks() -> list[Task]:
+        return [task for task in cluster.running() if task.spec == cluster.service().spec]
+
+    cluster.until(lambda: bool(new_tasks()))
+    cluster.report(new_tasks()[0], TaskState.FAILED, error="task: non-zero exit (4)", exit_code=4)
+    cluster.until(lambda: bool(new_tasks()))
+    found = (views.status_view(cluster.view, leader="host1", version="1", looks={}).problems or ())[0]
+    assert found.effect.startswith("2 of 3 tasks running, 1 crashing on the new version")
