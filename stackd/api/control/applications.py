@@ -74,6 +74,8 @@ class ApplicationView(StackView, frozen=True, kw_only=True):
     newer: CommitSummary | None
     progress: str
     image_labels: dict[str, str]
+    has_worked: bool = True
+    """False if none of its releases has worked, so that there is nothing to roll back to."""
 
 
 class ApplicationStatus(Message, frozen=True, kw_only=True):

@@ -62,20 +62,32 @@ class _Applications:
                 self._waits[source.name, wait.stack].append(wait)
 
     def describe(self, stack: StackView, history: Sequence[Release]) -> ApplicationView:
-        waits = self._waits[stack.source, stack.name] + self._waits[stack.source, ""]
+        waits = self._waits[stack.source, stack.name]
+        if self._may_change(stack):
+            waits = waits + self._waits[stack.source, ""]
         live = live_release(self._view, stack, history)
         newer = self._newest_commit(stack, waits)
         if live is not None and newer is not None and newer.commit == live.label:
             newer = None
+        has_worked = any(release.has_worked or release.is_target for release in history)
         return ApplicationView(
             **asdict(stack),
-            state=self._state(stack, history[-1].state if live else None, waits),
+            state=self._state(stack, history[-1].state if live else None, waits, has_worked=has_worked),
             url=site_url(self._view, stack.name, self._routes[stack.name]),
             live=release_commit(self._view, live) if live else None,
             newer=newer,
             progress=next((wait.progress for wait in waits if wait.progress), ""),
             image_labels=self._labels.get(stack.name, {}),
+            has_worked=has_worked,
         )
+
+    def _may_change(self, stack: StackView) -> bool:
+        """Return False if the newest commit of a stack's source is known to leave it as it is."""
+        status = self._view.source_statuses.get(stack.source)
+        if status is None:
+            return True
+        known = (changes for changes in status.deferred if changes.commit == status.seen)
+        return all(stack.name in (*changes.stacks, *changes.inherited) for changes in known)
 
     def _newest_commit(self, stack: StackView, waits: Sequence[WaitView]) -> CommitSummary | None:
         """Return the commit that a stack should get, or None if it is known to have that."""
@@ -93,17 +105,21 @@ class _Applications:
         rescued = filter(None, map(self._view.service_named, rescued_services(self._view, stack)))
         return stack_hold(self._view, stack) is not None or any(is_rolled_back(self._view, service) for service in rescued)
 
-    def _state(self, stack: StackView, result: RevisionState | None, waits: Sequence[WaitView]) -> ApplicationState:
+    def _state(
+        self, stack: StackView, result: RevisionState | None, waits: Sequence[WaitView], *, has_worked: bool
+    ) -> ApplicationState:
         """Return the first state that applies. `result` is that of the stack's last release."""
         problems = self._problems[stack.name]
         kinds = {problem.kind for problem in problems}
         services = self._view.services_of_stack(stack.name)
         has_errors = "ready" in kinds and any(has_error_answer(self._view, service) for service in services)
+        is_failing = stack.health == "failed" or (stack.health == "degraded" and not has_worked)
+        awaits_removal = any(reason.kind == "removal" for reason in stack.reasons)
         applies = {
             ApplicationState.REMOVING: bool(services) and all(service.removing for service in services),
             ApplicationState.DOWN: any(problem.down for problem in problems),
             ApplicationState.STOPPED: stack.health == "stopped",
-            ApplicationState.DEPLOY_FAILED: stack.health == "failed" and result in FAILURES,
+            ApplicationState.DEPLOY_FAILED: is_failing and result in FAILURES,
             ApplicationState.FAILING: stack.health == "failed",
             ApplicationState.BUILD_FAILED: "build-failed" in kinds,
             ApplicationState.BUILDING: any(problem.build for problem in problems),
@@ -112,8 +128,8 @@ class _Applications:
             ApplicationState.ROLLED_BACK: "rolled-back" in kinds or self._is_kept_back(stack.name),
             ApplicationState.DEGRADED: stack.health == "degraded" or has_errors,
             ApplicationState.SYNC_FAILED: stack.sync == ERROR,
-            ApplicationState.NEEDS_APPROVAL: any(wait.reason == WaitReason.APPROVAL for wait in waits),
-            ApplicationState.WAITING: bool(waits),
+            ApplicationState.NEEDS_APPROVAL: awaits_removal or any(wait.reason == WaitReason.APPROVAL for wait in waits),
+            ApplicationState.WAITING: bool(waits or stack.reasons),
             ApplicationState.EMPTY: not services,
             ApplicationState.STARTING: stack.health == "progressing",
             ApplicationState.LIVE: stack.health == "healthy",

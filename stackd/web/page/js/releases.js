@@ -2,25 +2,28 @@
 
 import { actionButton } from './actions.js';
 import { h } from './dom.js';
-import { ago, authorOf, imageTags, labelled, resultBadge, showAllButton, table } from './format.js';
+import { ago, authorOf, imageTags, principalName, resultBadge, showAllButton, table } from './format.js';
 import { deploymentLink } from './links.js';
 import { loaded } from './requests.js';
 import { state } from './store.js';
 
 const SHOWN = 5;
 
-export function releasesSection(ui, stack, services) {
+export function findReleases(ui, stack, services) {
   const holds = state.sources.get(stack.source)?.held_stacks;
   const version = JSON.stringify([stack.updated_at, stack.sync, stack.converged, holds, services.map((one) => [one.version, one.outcome?.state])]);
-  const { items = [], error } = loaded(ui, 'releases', { stack: stack.name }, version) ?? {};
+  return loaded(ui, 'releases', { stack: stack.name }, version) ?? {};
+}
+
+export function releasesSection(ui, stack, { items = [], error }) {
   if (!(error || items.length)) return null;
   const id = 'releases ' + stack.name;
   const row = (release, at) => [
     String(release.number),
     imageTags(changedFirst(release, items[at + 1])),
     h('div', {}, h('p', {}, deploymentLink(release), ' ', release.subject), h('p.muted', {}, origin(release), ', ', ago(release.deployed_at))),
-    h('div', {}, resultBadge(release), release.is_held && labelled('warn', 'waiting for its files to change')),
-    [release.is_current && h('b', {}, 'Current '), (release.is_held || !release.is_current) && release.kept && returnButton(stack, release)],
+    h('div', {}, resultBadge(release), release.is_held && h('p.muted', {}, 'Waiting for its files to change'), release.is_last_working && !release.is_current && h('p.muted', {}, 'Last version that worked')),
+    [caption(stack, release), (release.is_held || !release.is_current) && release.kept && returnButton(stack.name, release)],
   ];
   return h(
     'section.wide.releases',
@@ -35,11 +38,25 @@ export function releasesSection(ui, stack, services) {
 function origin(release) {
   if (!release.restores) return authorOf(release);
   const exception = release.stayed?.length ? `, except for ${release.stayed.join(', ')}` : '';
-  return `back to release ${release.restores}${exception}`;
+  return `back to release ${release.restores}${exception}, by ${principalName(release.principal)}`;
 }
 
-const returnButton = (stack, { number, is_held: isRetry }) =>
-  actionButton('release', { stack: stack.name, id: String(number), isRetry }, isRetry ? `Retry ${number}…` : `Roll back to ${number}…`);
+/** Mark the release whose tasks run, and a newer one that hasn't replaced it, with the words at the top of the page. */
+function caption({ live }, release) {
+  const isLive = live ? live.commit === release.commit && live.at === release.deployed_at : release.is_current;
+  return (isLive || release.is_current) && h('b', {}, isLive ? 'Current ' : 'New ');
+}
+
+function returnButton(stack, release) {
+  const isRetry = release.is_held || release.is_retry;
+  return actionButton('release', { stack, id: String(release.number), isRetry }, `${isRetry ? 'Retry' : 'Roll back to'} ${release.number}…`);
+}
+
+/** Render the button that deploys the release again from which a stack was rolled back. */
+export function retryButton(stack, { items = [] }) {
+  const held = items.find((release) => release.is_held && release.kept);
+  return held && returnButton(stack, held);
+}
 
 /** Return a release's images, beginning with those that the release `before` it didn't have. */
 function changedFirst(release, before) {

@@ -11,7 +11,8 @@ import { logPane } from './logs.js';
 import { routeTable } from './names.js';
 import { rollout } from './overview.js';
 import { isRolling, problemSection } from './problems.js';
-import { releasesSection } from './releases.js';
+import { reasonsOf, reasonsSection } from './reasons.js';
+import { findReleases, releasesSection } from './releases.js';
 import { loaded } from './requests.js';
 import { cluster, slotsByService, state } from './store.js';
 import { topology } from './topology.js';
@@ -36,16 +37,22 @@ import {
   withImageLabels,
 } from './format.js';
 
+/** The kinds of problems that say no more than a reason does. */
+const WAITS = ['source', 'window', 'promotion', 'image', 'stack-order'];
+
 export function stackView(ui, name, only) {
   const stack = state.stacks.get(name);
   const all = [...state.services.values()]
     .filter((service) => service.stack === name)
     .filter((service) => service.name === only || !isFinishedCommand(service));
   const shown = only ? all.filter((service) => service.name === only) : all;
+  const reasons = stack && !only ? reasonsOf(stack) : [];
+  const isRepeated = (problem) => reasons.length > 0 && WAITS.includes(problem.kind);
   if (stack && !only && !shown.length)
     return [
       h('header.title', { key: 'title' }, h('h1', {}, name), stateBadge(stack)),
-      problemSection((problem) => problem.stack === name, true),
+      problemSection((problem) => problem.stack === name && !isRepeated(problem), true),
+      reasonsSection(reasons, {}),
       h('div.wide', { key: 'commits' }, commitLines(stack), h('p.muted', {}, 'No service is deployed.')),
     ];
   if (!stack || !shown.length)
@@ -59,6 +66,8 @@ export function stackView(ui, name, only) {
   const routes = (cluster().names ?? []).filter((route) => names.includes(route.service));
   const volumes = [...state.volumes.values()].filter((volume) => volume.used_by.some((task) => names.includes(serviceOf(task))));
   const subjects = new Set([...names, ...routes.flatMap((route) => [route.name, route.name.split('/')[0]]), ...volumes.map((volume) => volume.name)]);
+  const isOwn = (problem) => subjects.has(problem.subject) || (problem.stack === name && (!only || problem.subject === name));
+  const releases = only ? {} : findReleases(ui, stack, shown);
   return [
     h(
       'header.title',
@@ -85,7 +94,8 @@ export function stackView(ui, name, only) {
         shown.some((each) => each.stopped) && actionButton('start', target),
       ),
     ),
-    problemSection((problem) => subjects.has(problem.subject) || (problem.stack === name && (!only || problem.subject === name)), true),
+    problemSection((problem) => isOwn(problem) && !isRepeated(problem), true),
+    reasonsSection(reasons, releases),
     h('div.about', { key: 'about' }, links(ui, stack, shown, routes), commitLines(stack)),
     all.length > 1 &&
       h(
@@ -103,7 +113,7 @@ export function stackView(ui, name, only) {
         ),
       ),
     !only && topology(shown, routes, volumes),
-    !only && releasesSection(ui, stack, shown),
+    !only && releasesSection(ui, stack, releases),
     !only && variablesSection(ui, stack, shown),
     routes.length > 0 && h('section.wide', { key: 'routes' }, h('h2', {}, 'Host names'), routeTable(routes)),
     volumes.length > 0 && h('section.wide', { key: 'volumes' }, h('h2', {}, 'Volumes'), volumeTable(volumes)),
