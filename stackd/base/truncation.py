@@ -10,3 +10,8 @@ def truncate_middle(text: str, limit: int) -> str:
     """
     head = limit // 3
     return text if len(text) <= limit else f"{text[:head]}…{text[head + 1 - limit :]}"
+
+
+def truncate_end(text: str, limit: int) -> str:
+    """Truncate `text` to `limit` characters, of which the last is an ellipsis."""
+    return text if len(text) <= limit else f"{text[: limit - 1]}…"

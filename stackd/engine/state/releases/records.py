@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from stackd.base.ids import ManifestDigest, RevisionId
 from stackd.base.time import Instant
+from stackd.base.truncation import truncate_end
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision
 from stackd.engine.state.model.manifest import StackManifest
@@ -54,7 +55,7 @@ def next_release(view: View, history: Sequence[Release], stack: str, manifest: M
         source=revision.source,
         label=revision.label,
         author=revision.author,
-        subject=revision.subject[:SUBJECT_MAX],
+        subject=truncate_end(revision.subject, SUBJECT_MAX),
         principal=revision.principal,
         created_at=revision.created_at,
     )

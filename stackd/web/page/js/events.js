@@ -2,7 +2,7 @@
 
 import { h } from './dom.js';
 import { state } from './store.js';
-import { ago, principalName, withImageLabels } from './format.js';
+import { ago, principalName, withCode, withImageLabels } from './format.js';
 
 const KINDS = { '': 'All', users: 'Users and sources', bad: 'Failures' };
 const BAD = /failed|error|refused|paused|rolled_back|rollback_started|\.(unplaceable|unallocated|rejected|given_up|oom|stalled|frozen|down|stays)$/;
@@ -30,7 +30,7 @@ const isUserAction = (event) => !event.principal.startsWith('system:');
 
 /** Return an event's words as its row shows them, and as `stackd events` prints them. */
 const searchedText = (event) =>
-  [eventLabel(event), shortenHashes(`${event.subject} ${event.message}`), principalName(event.principal), event.kind, event.subject, event.message, event.principal]
+  [eventLabel(event), shortenHashes(`${event.subject} ${event.message}`).replaceAll('`', ''), principalName(event.principal), event.kind, event.subject, event.message, event.principal]
     .join(' ')
     .toLowerCase();
 
@@ -80,7 +80,7 @@ export function eventsView(ui) {
             h('span.muted', {}, ago(event.at)),
             h('span.kind', {}, eventLabel(event)),
             h('b', {}, shortenHashes(event.subject)),
-            h('span', {}, shortenHashes(event.message), event.count > 1 && h('strong', {}, `, ${event.count} times`)),
+            h('span', {}, withCode(shortenHashes(event.message)), event.count > 1 && h('strong', {}, `, ${event.count} times`)),
             h('span.muted', {}, principalName(event.principal)),
           ),
         ),

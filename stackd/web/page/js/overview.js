@@ -8,7 +8,7 @@ import { eventText, shortenHashes } from './events.js';
 import { deploymentLink } from './links.js';
 import { cardsOf, clusterStatus, isRolling, problemCard } from './problems.js';
 import { cluster, now, state } from './store.js';
-import { ago, duration, icon, labelled, lastRevisionOf, plural, principalName, showAllButton, squares, versions } from './format.js';
+import { ago, duration, icon, labelled, lastRevisionOf, plural, principalName, showAllButton, squares, versions, withCode } from './format.js';
 
 const CARDS_SHOWN = 6; // of each kind, so that many of one kind don't hide the others
 
@@ -94,7 +94,7 @@ function latest() {
             {},
             h('b', {}, shortenHashes(event.subject)),
             ' ',
-            withoutPrefix(eventText(event), event.subject + ' '),
+            withCode(withoutPrefix(eventText(event), event.subject + ' ')),
             !event.principal.startsWith('system:') && h('span.muted', {}, ` (${principalName(event.principal)})`),
           ),
         ),
