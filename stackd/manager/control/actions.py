@@ -211,9 +211,8 @@ class ActionHandlers:
             raise Refused("source.suspended", message, hint=RESUMPTION.hint(source.name))
         if source.hold is None or request.origin not in ("", source.hold.commit):
             raise Refused("revision.stale", f"the commit of {source.name} has already been retried or replaced")
-        command: Input = SuspendSource(name=source.name, principal=caller.principal, resume=True)
-        if stacks := tuple(hold.stack for hold in source.held_stacks if hold.commit == source.hold.commit):
-            command = FreeStacks(source=source.name, stacks=stacks, principal=caller.principal)
+        stacks = tuple(hold.stack for hold in source.held_stacks if hold.commit == source.hold.commit)
+        command = FreeStacks(source=source.name, stacks=stacks, principal=caller.principal)
         plan, precondition = await self._plan_commit(
             PlanSourceRequest(source=source.name, retries=True, hide_passwords=True), caller
         )
