@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import re
+from collections import defaultdict
+from collections.abc import Sequence
 
 import msgspec
 
-from stackd.api.views import ProblemView, StatusView
+from stackd.api.views import ProblemView, ReasonView, StatusView
 from stackd.api.views.problem_folding import fold_problems, mark_of
 
 _STATUS_OF_MARK = {"problem": "bad", "progress": "progress", "warning": "warn"}
@@ -30,8 +31,6 @@ _COMMIT_LINKS = {
 }
 
 _OR = "; or "
-_WITH_HINT = re.compile(r"(?P<text>.*?) \((?P<hint>(?!commit )(?:[^()]|\([^()]*\))*)\)(?P<commit> \(commit \w+\))?")
-"""An error as a source stores it, with its hint in parentheses."""
 
 
 class Cause(msgspec.Struct, frozen=True):
@@ -64,9 +63,14 @@ class Card(msgspec.Struct, frozen=True, kw_only=True):
 
 def cards_of(status: StatusView) -> tuple[Card, ...]:
     awaited = {wait.stack: wait.other for source in status.sources for wait in source.waits if wait.other}
+    errors: defaultdict[tuple[str, str], list[ReasonView]] = defaultdict(list)
+    for source in status.sources:
+        for reason in source.reasons:
+            if reason.stack and reason.kind in ("error", "data"):
+                errors[source.name, reason.stack].append(reason)
 
     def card(problem: ProblemView, consequences: tuple[ProblemView, ...] = ()) -> Card:
-        causes = _causes(problem)
+        causes = _causes(problem, errors[problem.source, problem.stack])
         hint = "" if problem.build else problem.next
         if problem.kind in ("hazard", "stack-order") and _OR in hint:
             causes = (Cause(problem.why, tuple(hint.split(_OR))),)
@@ -90,18 +94,14 @@ def status_of(problem: ProblemView) -> str:
     return "decision" if problem.kind in _DECISIONS else _STATUS_OF_MARK[mark_of(problem)]
 
 
-def _causes(problem: ProblemView) -> tuple[Cause, ...]:
-    """Split the error of a source into its hazards. Any other reason stays one text."""
-    if problem.kind != "source" or _OR not in problem.why:
+def _causes(problem: ProblemView, errors: Sequence[ReasonView]) -> tuple[Cause, ...]:
+    """Return the `errors` of a skipped stack, each with its choices. Any other problem has one text."""
+    if problem.kind != "source" or not errors:
         return (Cause(problem.why),)
-    causes = []
-    for part in problem.why.split("; and "):
-        found = _WITH_HINT.fullmatch(part)
-        if found is not None and _OR in found["hint"]:
-            causes.append(Cause(found["text"] + (found["commit"] or ""), tuple(found["hint"].split(_OR))))
-        else:
-            causes.append(Cause(part))
-    return tuple(causes)
+    return tuple(
+        Cause(": ".join(filter(None, (reason.place, reason.message))), tuple(choice.text for choice in reason.choices))
+        for reason in errors
+    )
 
 
 def _actions(problem: ProblemView) -> tuple[str, ...]:

@@ -8,9 +8,10 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from stackd.api.views import ProblemView
+from stackd.api.views import ChoiceView, ProblemView, ReasonView, SourceView
 from stackd.manager import views
-from stackd.web.cards import Cause
+from stackd.manager.views.contained import placeholder
+from stackd.web.cards import Cause, cards_of
 from stackd.web.summary import summarize, with_summary
 from tests.support.builders.engine import ToyCluster
 
@@ -57,11 +58,19 @@ def test_a_card_offers_the_actions_that_end_its_problem(problem, actions):
     [
         (a_problem("hazard", next="a; or b"), [Cause("", ("a", "b"))], ""),
         (a_problem("hazard", next="a"), [Cause("")], "a"),
-        (a_problem("source", why="x (y) (a (1); or b); and z (c)"), [Cause("x (y)", ("a (1)", "b")), Cause("z (c)")], ""),
-        (a_problem("source", why="x (a; or b) (commit f00)"), [Cause("x (commit f00)", ("a", "b"))], ""),
-        (a_problem("source", why="x; or (y; and z", next="fix it"), [Cause("x; or (y"), Cause("z")], "fix it"),
     ],
 )
 def test_a_card_lists_the_choices_of_each_hazard(problem, causes, hint):
     (card,) = summarize(a_status(problem)).cards
     assert (list(card.causes), card.hint) == (causes, hint)
+
+
+def test_the_card_of_a_skipped_stack_lists_its_own_reasons_with_their_choices():
+    def error(stack, message, *choices, place=""):
+        offered = tuple(ChoiceView(text=choice) for choice in choices)
+        return ReasonView(kind="error", code="", source="main", stack=stack, message=message, place=place, choices=offered)
+
+    reasons = (error("shop", "x (y); or z", "a", "b", place="shop.yaml:3"), error("shop", "w"), error("blog", "v"))
+    status = a_status(a_problem("source", source="main", stack="shop"))
+    (card,) = cards_of(replace(status, sources=(placeholder(SourceView, name="main", reasons=reasons),)))
+    assert card.causes == (Cause("shop.yaml:3: x (y); or z", ("a", "b")), Cause("w"))
