@@ -18,8 +18,8 @@ from pathlib import Path
 
 from stackd.base.disks import FILLING_PERCENT
 from stackd.base.errors import Retry, StackdError
-from stackd.base.truncation import truncate_middle
 from stackd.gitops.git.credentials import CredentialFiles, Credentials
+from stackd.gitops.git.failures import summarize
 from stackd.gitops.git.remote import Remote
 from stackd.util import oom_score
 from stackd.util.shielding import shielded
@@ -198,10 +198,7 @@ def _is_filling(path: Path) -> bool:
 
 
 def _failure(verb: str, status: int, stderr: str, file_limit_bytes: int | None) -> StackdError:
-    """Build an error from git's stderr: the first line (often from ssh) and the first fatal line.
-
-    The text may come from the remote, so it is sanitized and truncated.
-    """
+    """Build an error from git's stderr. The text may come from the remote, so it is sanitized and truncated."""
     if file_limit_bytes is not None and _FILE_TOO_LARGE in stderr:
         return StackdError(
             "source.too_large",
@@ -209,13 +206,10 @@ def _failure(verb: str, status: int, stderr: str, file_limit_bytes: int | None) 
             hint="free up space in the data directory, or move the stacks to a smaller repository",
             retry=Retry.LATER,
         )
-    lines = [line.strip() for line in stderr.splitlines()]
-    lines = [line for line in lines if line and not line.startswith("warning:")]
-    fatal = [line for line in lines if line.startswith("fatal:")]
-    detail = "; ".join(dict.fromkeys(line.removeprefix("fatal: ").rstrip(".") for line in (*lines[:1], *fatal[:1])))
+    detail = printable(summarize(stderr))
     return (SilentGitFailure if status == 1 and not detail else StackdError)(
         "source.git.failed",
-        f"git {verb}: {truncate_middle(printable(detail), 300) or f'exit status {status}'}",
+        f"git {verb}: {detail or f'exit status {status}'}",
         retry=Retry.LATER,
     )
 
