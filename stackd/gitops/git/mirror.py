@@ -152,7 +152,8 @@ class GitMirror:
 
     async def remote_refs(self, *patterns: str) -> dict[str, str]:
         """Return the commit ID for each remote ref that matches exactly. A signed tag's commit is under `NAME^{}`."""
-        output = await self._run("ls-remote", "--quiet", "--end-of-options", self._remote.url, *patterns)
+        options = _listing_options(patterns)
+        output = await self._run("ls-remote", "--quiet", *options, "--end-of-options", self._remote.url, *patterns)
         lines = (line.partition("\t") for line in output.decode(errors="replace").splitlines())
         return {name: commit for commit, _, name in lines if _OBJECT_ID.fullmatch(commit)}
 
@@ -335,6 +336,17 @@ def parse_tree(output: bytes) -> dict[str, TreeEntry]:
             mode, _, object_id, size = header.split()
             entries[path] = TreeEntry(mode, object_id, int(size) if size.isdigit() else sys.maxsize)
     return entries
+
+
+def _listing_options(patterns: Sequence[str]) -> list[str]:
+    """Return the options with which a server leaves out the other kinds of refs, such as one for every past pull request.
+
+    git applies patterns only to what it has received, and has no such option for HEAD.
+    """
+    options = {"refs/heads/": "--heads", "refs/tags/": "--tags"}
+    if not all(pattern.startswith(tuple(options)) for pattern in patterns):
+        return []
+    return [option for prefix, option in options.items() if any(pattern.startswith(prefix) for pattern in patterns)]
 
 
 def _parse_log(output: bytes) -> list[Commit]:
