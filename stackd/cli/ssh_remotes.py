@@ -13,8 +13,13 @@ from stackd.util import ssh
 _URL = re.compile(r"(?P<destination>ssh://(?:[^/]*@)?(?P<host>\[[^/]*\]|[^/:]+)(?::\d+)?)(?P<path>/.+)")
 _SCP = re.compile(r"(?P<destination>(?:[^/:]*@)?(?P<host>[^/:]+)):(?!//|:)(?P<path>.+)")
 
-_WEB_HOSTS = {"ssh.github.com": "github.com", "altssh.gitlab.com": "gitlab.com", "altssh.bitbucket.org": "bitbucket.org"}
-"""The names at which git hosts serve ssh on port 443, and so no HTTPS."""
+_WEB_HOSTS = {
+    "ssh.github.com": "github.com",
+    "altssh.gitlab.com": "gitlab.com",
+    "altssh.bitbucket.org": "bitbucket.org",
+    "ssh.bitbucket.org": "bitbucket.org",
+}
+"""The names at which git hosts serve only ssh, each with the name that serves HTTPS."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,3 +44,8 @@ def test_urls_work_without_the_settings_and_are_recognized_later(tmp_path, monke
 @pytest.mark.parametrize("url", ["https://forge.test/x", "/srv/a:b", "../x.git", "ext::program", "-v:x"])
 def test_other_remotes_are_not_for_ssh(url):
     assert SshRemote.parse(url) is None
+
+
+@pytest.mark.parametrize("host", ["bitbucket.org", "ssh.bitbucket.org", "altssh.bitbucket.org"])
+def test_every_ssh_address_of_bitbucket_leads_to_its_web_host(host):
+    assert SshRemote(host, "team/shop.git", {"hostname": host}).https_url() == "https://bitbucket.org/team/shop.git"
