@@ -207,7 +207,7 @@ class WireGuard:
         for address in wanted:
             if address not in present:
                 netlink.add_address(index, address)
-                netlink.add_unreachable_route(address.network)
+            netlink.add_unreachable_route(address.network)  # another program may have removed only the route
         if present != set(wanted):
             sync_firewall()
         self._addresses = wanted

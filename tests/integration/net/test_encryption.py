@@ -208,6 +208,19 @@ def test_hosts_in_neighbouring_stages_reach_each_other_and_the_last_stage_refuse
     assert not pair.delivers(0, seconds=0.5)
 
 
+@pytest.mark.long
+def test_unreachable_route_of_the_tunnel_returns_after_another_program_removes_it(hosts: list[Host], pair: TwoHosts) -> None:
+    pair.update(ON, ON)
+    assert pair.delivers(0)
+    before = hosts[0].run("ip", "route", "show", "type", "unreachable")
+    assert before
+    hosts[0].run("ip", "route", "flush", "type", "unreachable")
+    deadline = time.monotonic() + 60
+    while hosts[0].run("ip", "route", "show", "type", "unreachable") != before:
+        assert time.monotonic() < deadline, "the route has not returned"
+        time.sleep(0.2)
+
+
 def test_the_path_to_the_own_ipv6_address_of_a_host_can_be_measured(hosts: list[Host]) -> None:
     assert hosts[0].call(lambda: PathMtuCache().path_mtu(["::1"])) >= 1500
 
