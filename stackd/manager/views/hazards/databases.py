@@ -36,7 +36,20 @@ _USUAL_PORTS = {
 _DATABASES = {name: port for port, names in _USUAL_PORTS.items() for name in names.split()}
 """Unlike `tiers.is_known_store`, this leaves out brokers, object stores and HTTP caches, which often serve the public."""
 
-_SERVER_PROGRAMS = frozenset({"mariadbd", "mongod", "mysqld", "postgres", "redis-server", "valkey-server"})
+_SERVER_IMAGES = (
+    "/azure-sql-edge",
+    "/clickhouse-server",
+    "/mongodb-community-server",
+    "/mongodb-enterprise-server",
+    "/mssql/rhel/server",
+    "/mssql/server",
+    "/timescaledb-ha",
+)
+"""The endings of the makers' images whose last name isn't the product's."""
+
+_SERVER_PROGRAMS = frozenset(
+    {"mariadbd", "mongod", "mysqld", "postgres", "redis-server", "valkey-server", "/opt/mssql/bin/sqlservr"}
+)
 _STORAGE = LASTING_VOLUMES | {MountKind.DATA_FOLDER}
 
 
@@ -78,7 +91,8 @@ def _runs_server(container: ContainerSpec) -> bool:
 
 
 def _is_database_image(image: str) -> bool:
-    return _repository(image).rpartition("/")[2] in _DATABASES
+    repository = _repository(image)
+    return repository.rpartition("/")[2] in _DATABASES or f"/{repository}".endswith(_SERVER_IMAGES)
 
 
 def _repository(image: str) -> str:

@@ -344,3 +344,19 @@ def test_first_entry_node_does_not_publish_an_internal_route_that_already_runs(e
             check_first_entry(manager.view)
 
     play(story)
+
+
+@pytest.mark.parametrize(
+    ("image", "path", "stops"),
+    [
+        ("clickhouse/clickhouse-server:25", "/var/lib/clickhouse", True),
+        ("mcr.microsoft.com/mssql/server:2022-latest", "/var/opt/mssql", True),
+        ("mongodb/mongodb-community-server", "/data/db", True),
+        ("altinity/clickhouse-backup", "/var/lib/clickhouse", False),
+        ("acme/server", "/var/opt/mssql", False),
+    ],
+)
+def test_server_is_recognized_by_the_name_that_its_maker_gives_the_image(image, path, stops):
+    server = {"image": image, "volumes": [f"data:{path}"]}
+    text = json.dumps({"name": "shop", "services": {"db": server, "db2": server}, "volumes": {"data": {}}})
+    assert stops_on_new_cluster(text) == ["volume.second_database"] * stops
