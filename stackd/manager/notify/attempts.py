@@ -8,7 +8,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Collection, Container, Iterable, Mapping
 
 from stackd.base.errors import Retry, StackdError
-from stackd.base.time import HOUR, MINUTE, Clock, Instant, after
+from stackd.base.time import HOUR, MINUTE, SECOND, Clock, Instant, after
+from stackd.notify.http_post import RateLimited
 
 PATIENCE_SECONDS = 2.0
 """Time for which a pass waits for a request. A slower one continues in the background."""
@@ -30,6 +31,8 @@ class Attempts:
         self._delivered: set[tuple[str, str]] = set()
         self._errors: dict[tuple[str, str], StackdError] = {}
         self._not_before: dict[tuple[str, str], Instant] = {}
+        self._limits: dict[str, tuple[Instant, RateLimited]] = {}
+        """The end of each target's last rate limit, which holds back new messages too."""
         self._requests: dict[str, asyncio.Task[None]] = {}
 
     def begin(self, keys: Iterable[str]) -> None:
@@ -47,7 +50,9 @@ class Attempts:
         return (target, key) not in self._delivered
 
     def is_due(self, target: str, key: str) -> bool:
-        """Return True if a target lacks a message, and has not failed to take it recently."""
+        """Return True if a target lacks a message, and has neither failed to take it recently nor asked for a pause."""
+        if self._limit_of(target) is not None:
+            return False
         return self.lacks(target, key) and self._clock.now() >= self._not_before.get((target, key), 0)
 
     async def deliver(self, target: str, keys: Collection[str], send: Callable[[], Awaitable[None]]) -> Undelivered:
@@ -61,12 +66,20 @@ class Attempts:
                 self._requests.pop(target).result()
             else:
                 request.add_done_callback(lambda _: self._on_late_result())
-        return {key: self._errors.get((target, key)) for key in keys if self.lacks(target, key)}
+        return {key: self._limit_of(target) or self._errors.get((target, key)) for key in keys if self.lacks(target, key)}
+
+    def _limit_of(self, target: str) -> RateLimited | None:
+        if target not in self._limits:
+            return None
+        end, error = self._limits[target]
+        return error if self._clock.now() < end else None
 
     async def _request(self, target: str, keys: Collection[str], send: Callable[[], Awaitable[None]]) -> None:
         try:
             await send()
         except StackdError as error:
+            if isinstance(error, RateLimited):
+                self._limits[target] = after(self._clock.now(), int(error.seconds * SECOND)), error
             self._errors |= {(target, key): error for key in keys}
             self._not_before |= {(target, key): after(self._clock.now(), RETRY_DELAY) for key in keys}
         else:
@@ -74,11 +87,13 @@ class Attempts:
 
     def finished(self, results: Iterable[Undelivered], problems: Container[str]) -> set[str]:
         """Return the keys that need no retry, because they were delivered, have failed permanently or have been retried for an
-        hour. `problems` are retried until some target has received them.
+        hour. `problems` are retried until some target has received them, and every message outlasts a rate limit.
         """
         received, now = {key for _, key in self._delivered}, self._clock.now()
 
         def is_given_up(key: str, error: StackdError | None) -> bool:
+            if isinstance(error, RateLimited):
+                return False
             is_final = error is not None and (error.retry is Retry.NEVER or now - self._began[key] >= GIVE_UP_AFTER)
             return is_final and (key in received or key not in problems)
 

@@ -1,7 +1,7 @@
 """The leader's delivery of notifications and commit statuses.
 
 A notification is recorded in the store after it was sent. A failed delivery is retried every minute: for an hour, or,
-if a problem has reached no target at all, for as long as it lasts.
+if a problem has reached no target at all, for as long as it lasts. Commit statuses wait for the end of a forge's rate limit.
 """
 
 from __future__ import annotations
