@@ -40,10 +40,15 @@ class Outcome(enum.StrEnum):
 _STATE_NAMES = {
     Forge.GITHUB: ("pending", "pending", "success", "failure", "error"),
     Forge.GITLAB: ("pending", "running", "success", "failed", "canceled"),
-    Forge.GITEA: ("pending", "pending", "success", "failure", "warning"),
+    Forge.GITEA: ("pending", "pending", "success", "failure", "skipped"),
     Forge.FORGEJO: ("pending", "pending", "success", "failure", "warning"),
 }
-"""The commit status names of each git forge, in the order of the `Outcome` members."""
+"""The commit status names of each git forge, in the order of the `Outcome` members. Gitea counts `warning` as a failure, and
+Forgejo has had `skipped` only since 2026.
+"""
+
+_FOUR_BYTE_CHARACTER = re.compile(r"[\U00010000-\U0010ffff]")
+"""GitHub refuses a description with one of these, which include most emoji."""
 
 _KNOWN_HOSTS = {
     "github.com": Forge.GITHUB,
@@ -100,10 +105,13 @@ def build_status_request(
 
 def status_request(api: RepositoryApi, name: str, status: CommitStatus) -> PostRequest:
     """Build the request that sets the commit status named `stackd/NAME` through the API of a git hosting service."""
+    description = plain_line(status.description)[:MAX_DESCRIPTION_LENGTH]
+    if api.forge is Forge.GITHUB:
+        description = _FOUR_BYTE_CHARACTER.sub("\N{REPLACEMENT CHARACTER}", description)
     body = {
         "state": _STATE_NAMES[api.forge][list(Outcome).index(status.outcome)],
         "name" if api.forge is Forge.GITLAB else "context": f"stackd/{name}",
-        "description": plain_line(status.description)[:MAX_DESCRIPTION_LENGTH],
+        "description": description,
         **({"target_url": status.link} if status.link else {}),
         **({"pipeline_id": status.pipeline} if status.pipeline else {}),
     }

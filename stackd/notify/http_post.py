@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 from stackd.base.errors import Retry, StackdError
 from stackd.base.numbers import whole_number
-from stackd.util.http import follow_redirects, opener, tls_context
+from stackd.util.http import follow_redirects, opener, retry_after_seconds, tls_context
 
 TIMEOUT_SECONDS = 10.0
 
@@ -69,6 +69,10 @@ class Missing(Rejection):
     """Raised when a server answers that it has no such object."""
 
 
+class NotModified(Rejection):
+    """Raised when a server answers that an object still has the ETag in the request's `If-None-Match`."""
+
+
 def send(post: PostRequest, ca_pem: str = "") -> None:
     """Send an HTTP POST request with a JSON body, trusting the CA certificate `ca_pem` in addition to the system's. Raises
     StackdError with news.refused or news.unreachable.
@@ -100,6 +104,8 @@ def exchange(post: PostRequest, ca_pem: str = "", limit_bytes: int = MAX_RESPONS
 
 
 def _rejection(http_error: urllib.error.HTTPError, message: str) -> Rejection:
+    if http_error.code == HTTPStatus.NOT_MODIFIED:  # it may say that no requests remain, but needs none
+        return NotModified("news.refused", message)
     if _is_rate_limit(http_error, message):
         limited = RateLimited("news.refused", message, retry=Retry.LATER)
         limited.seconds = _rate_limit_seconds(http_error)
@@ -123,7 +129,7 @@ def _is_rate_limit(http_error: urllib.error.HTTPError, message: str) -> bool:
 def _rate_limit_seconds(http_error: urllib.error.HTTPError) -> float:
     headers = http_error.headers
     prefix = "X-RateLimit" if "X-RateLimit-Reset" in headers else "RateLimit"  # GitHub's and GitLab's, both in Unix time
-    delay = whole_number(headers.get("Retry-After", ""))
+    delay = retry_after_seconds(headers.get("Retry-After", ""))
     reset = whole_number(headers.get(f"{prefix}-Reset", ""))
     if headers.get(f"{prefix}-Remaining", "0") != "0":
         reset = None  # both send the end of the general window, even if another limit was exceeded

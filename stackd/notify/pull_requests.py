@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 from urllib.parse import quote
@@ -17,7 +17,7 @@ import msgspec
 from stackd.base.errors import Retry, StackdError
 from stackd.notify.comment_rights import may_comment
 from stackd.notify.commit_status import CommitStatus, Forge, RepositoryApi, is_duplicate_status, status_request
-from stackd.notify.http_post import Missing, PostRequest, Reply, exchange
+from stackd.notify.http_post import Missing, NotModified, PostRequest, Reply, exchange
 
 log = logging.getLogger(__name__)
 
@@ -26,6 +26,9 @@ T = TypeVar("T")
 PAGE_SIZE = 50
 MAX_PAGES = 20
 MAX_PAGE_BYTES = 8 * 1024 * 1024
+
+MAX_CACHED_DOCUMENTS = 2 * MAX_PAGES
+"""Enough for all that one poll reads. More accumulate only if the repository or its branch changes."""
 
 _COMMIT_ID = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
@@ -95,10 +98,45 @@ class _GitHubRef(msgspec.Struct, frozen=True):
     object: StatusTarget
 
 
-class ForgeClient:
-    """Reads and comments on the pull requests of one repository. All methods raise StackdError `news.*`."""
+class _GitLabPipeline(msgspec.Struct, frozen=True):
+    id: int
+    ref: str | None = None
 
-    def __init__(self, api: RepositoryApi, ca_pem: str = "") -> None:
+
+@dataclass(frozen=True, slots=True)
+class _Document:
+    """A decoded response. `has_next` is True if another page may follow."""
+
+    value: Any
+    etag: str
+    has_next: bool
+
+
+class DocumentCache:
+    """The responses that every poll reads again, by URL. GitHub doesn't count a request whose ETag still matches."""
+
+    def __init__(self) -> None:
+        self._documents: dict[str, _Document] = {}
+
+    def get(self, url: str) -> _Document | None:
+        return self._documents.get(url)
+
+    def put(self, url: str, document: _Document) -> None:
+        self._documents.pop(url, None)
+        if len(self._documents) >= MAX_CACHED_DOCUMENTS:
+            self._documents.clear()
+        if document.etag:
+            self._documents[url] = document
+
+
+class ForgeClient:
+    """Reads and comments on the pull requests of one repository. All methods raise StackdError `news.*`.
+
+    The clients of successive polls share a `cache`.
+    """
+
+    def __init__(self, api: RepositoryApi, ca_pem: str = "", cache: DocumentCache | None = None) -> None:
+        self._cache = cache or DocumentCache()
         self._api = api
         self._ca_pem = ca_pem
         self._is_gitlab = api.forge is Forge.GITLAB
@@ -112,14 +150,15 @@ class ForgeClient:
         return may_comment(self._api, self._ca_pem)
 
     def default_branch(self) -> str:
-        return _decode(self._request("GET", ""), _Repository).default_branch or ""
+        repository: _Repository = self._read("", _Repository, self._cache).value
+        return repository.default_branch or ""
 
     def open_pull_requests(self) -> list[PullRequest]:
         """List the open pull requests. On GitLab, those from forks are left out, because their commit statuses are stored in
         the fork.
         """
         if self._is_gitlab:
-            merges = list(self._pages("/merge_requests?state=opened&", list[_GitLabMerge]))
+            merges = list(self._pages("/merge_requests?state=opened&", list[_GitLabMerge], self._cache))
             if merges:
                 self._use_project_id(merges[0].target_project_id)
             found = [
@@ -130,7 +169,7 @@ class ForgeClient:
         else:
             found = [
                 PullRequest(one.number, one.head.sha, one.head.ref, one.base.ref, _is_fork(one))
-                for one in self._pages("/pulls?state=open&", list[_GitHubPull | None])
+                for one in self._pages("/pulls?state=open&", list[_GitHubPull | None], self._cache)
                 if one is not None  # Gitea lists null for a pull request that it fails to load
             ]
         return [one for one in found if _COMMIT_ID.fullmatch(one.commit)]
@@ -151,8 +190,9 @@ class ForgeClient:
         """List the entries of GitHub's merge queue for a branch. The queue waits for every required status on each of them."""
         if self._api.forge is not Forge.GITHUB:
             return []
+        path = f"/git/matching-refs/heads/gh-readonly-queue/{quote(target)}/pr-"
         try:
-            reply = self._request("GET", f"/git/matching-refs/heads/gh-readonly-queue/{quote(target)}/pr-")
+            refs: list[_GitHubRef] = self._read(path, list[_GitHubRef], self._cache).value
         except StackdError as error:
             if error.retry is not Retry.NEVER:
                 raise
@@ -160,9 +200,30 @@ class ForgeClient:
             return []
         return [
             PullRequest(0, one.object.sha, one.ref.removeprefix("refs/heads/"), target, is_fork=False, is_queued=True)
-            for one in _decode(reply, list[_GitHubRef])
+            for one in refs
             if _COMMIT_ID.fullmatch(one.object.sha)
         ]
+
+    def newest_pipelines(self, pulls: Sequence[PullRequest]) -> dict[PullRequest, int]:
+        """Return the ID of each merge request's newest pipeline, if that is among the project's newest. GitLab's list of merge
+        requests doesn't tell that one has a new pipeline.
+        """
+        if not self._is_gitlab or not pulls:
+            return {}
+        path = f"/pipelines?order_by=id&sort=desc&per_page={PAGE_SIZE}"
+        try:
+            pipelines: list[_GitLabPipeline] = self._read(path, list[_GitLabPipeline], self._cache).value
+        except StackdError as error:
+            if error.retry is not Retry.NEVER:
+                raise
+            log.debug("cannot list the pipelines: reason=%s", error.message)  # as in a project without CI
+            return {}
+        newest = {}
+        for pull in pulls:
+            refs = (pull.branch, *(f"refs/merge-requests/{pull.number}/{kind}" for kind in ("head", "merge", "train")))
+            if ids := [pipeline.id for pipeline in pipelines if pipeline.ref in refs]:
+                newest[pull] = max(ids)
+        return newest
 
     def status_target(self, pull: PullRequest) -> StatusTarget | None:
         """Return where to post a pull request's status, or None while a merge request has no pipeline. GitLab would create one
@@ -176,7 +237,7 @@ class ForgeClient:
     def find_comment(self, number: int, marker: str) -> Comment | None:
         """Return the oldest comment on a pull request that starts with `marker`."""
         order = "sort=asc&" if self._is_gitlab else ""
-        comments = self._pages(f"{self._comments_path(number)}?{order}", list[Comment])
+        comments = self._pages(f"{self._comments_path(number)}?{order}", list[Comment], DocumentCache())
         return next((one for one in comments if (one.body or "").startswith(marker)), None)
 
     def put_comment(self, number: int, existing: Comment | None, body: str) -> None:
@@ -202,16 +263,35 @@ class ForgeClient:
     def _comments_path(self, number: int) -> str:
         return f"/merge_requests/{number}/notes" if self._is_gitlab else f"/issues/{number}/comments"
 
-    def _pages(self, path: str, kind: type[list[T]]) -> Iterator[T]:
+    def _pages(self, path: str, kind: type[list[T]], cache: DocumentCache) -> Iterator[T]:
         size = "per_page" if self._api.forge in (Forge.GITHUB, Forge.GITLAB) else "limit"
         for page in range(1, MAX_PAGES + 1):
-            reply = self._request("GET", f"{path}{size}={PAGE_SIZE}&page={page}")
-            yield from _decode(reply, kind)
-            if 'rel="next"' not in reply.headers.get("link", "") and not reply.headers.get("x-next-page"):
+            document = self._read(f"{path}{size}={PAGE_SIZE}&page={page}", kind, cache)
+            yield from document.value
+            if not document.has_next:
                 return
         raise StackdError(
             "news.refused", f"the git hosting service lists more than {MAX_PAGES * PAGE_SIZE} pull requests or comments"
         )
+
+    def _read(self, path: str, kind: type[object], cache: DocumentCache) -> _Document:
+        """Get a document, or take it from `cache` if the forge says that it is unchanged."""
+        url = f"{self._api.url}{path}"
+        known = cache.get(url)
+        headers = dict(self._api.headers)
+        if known is not None:
+            headers["If-None-Match"] = known.etag
+        try:
+            reply = exchange(PostRequest(url, {}, headers, "GET"), self._ca_pem, MAX_PAGE_BYTES)
+        except NotModified:
+            if known is None:
+                raise
+            is_full_page = isinstance(known.value, list) and len(known.value) >= PAGE_SIZE
+            return replace(known, has_next=known.has_next or is_full_page)  # an ETag doesn't cover the link to a new page
+        has_next = 'rel="next"' in reply.headers.get("link", "") or bool(reply.headers.get("x-next-page"))
+        document = _Document(_decode(reply, kind), reply.headers.get("etag", ""), has_next)
+        cache.put(url, document)
+        return document
 
     def _request(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Reply:
         return exchange(

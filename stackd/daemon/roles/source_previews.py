@@ -109,7 +109,10 @@ class MirrorPreviews:
 
     def archive(self, digest: str) -> Mapping[str, bytes] | None:
         try:
-            path = self._contents().store.path(digest)
+            store = self._contents().store
+            if not store.has(digest):  # which also keeps the archive for the next plan of the same pull request
+                return None
+            path = store.path(digest)
             if path.stat().st_size > MAX_COMPARED_ARCHIVE_BYTES:
                 return None
             with tarfile.open(path, mode="r:") as entries:

@@ -30,7 +30,7 @@ from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.views.sources.commits import source_chain
 from stackd.notify.commit_status import CommitStatus, Outcome, detect_forge, repository_api
 from stackd.notify.http_post import RateLimited
-from stackd.notify.pull_requests import ForgeClient, PullRequest
+from stackd.notify.pull_requests import DocumentCache, ForgeClient, PullRequest, StatusTarget
 
 log = logging.getLogger(__name__)
 
@@ -42,14 +42,43 @@ MAX_INTERVAL = 5 * MINUTE
 REPLAN_INTERVAL = 15 * MINUTE
 """Interval at which unchanged pull requests are planned again, for changes of nodes, secrets and image tags."""
 
+PLANS_PER_FETCH = 24
+"""Intervals for which an unchanged pull request that passes isn't fetched again. One that fails is, as it may lack a key."""
+
+LOOKS_FOR_PIPELINE = 3
+"""Polls at which a merge request is read after a new pipeline is listed. GitLab links the two in the background."""
+
+MAX_FAILED_RETRIES = 3
+"""Pull requests that may fail again in one poll. The other failed ones wait, since a token without rights fails for all."""
+
 
 @dataclass(slots=True)
 class _Planned:
-    """The work done for one commit of a pull request. `merge` and `report` are kept with the inputs that they came from."""
+    """The work done for one commit of a pull request. `merge` and `report` are kept with the inputs that they came from.
+
+    `read_at` is the number of the last poll that has sent a request for it. `looks_left` counts the polls at which it is still
+    read, because `target` is older than the newest `pipeline`.
+    """
 
     merge: tuple[object, Preview | Refused] | None = None
     report: tuple[object, PlanReport] | None = None
+    fetched_in: int = 0
+    """The number of the `REPLAN_INTERVAL` in which `merge` was read."""
     posted: object = None
+    target: StatusTarget | None = None
+    read_at: int = 0
+    has_failed: bool = False
+    pipeline: int = 0
+    looks_left: int = 0
+
+    def notice_pipeline(self, pipeline: int) -> None:
+        if pipeline > self.pipeline:
+            self.pipeline = pipeline
+            self.looks_left = LOOKS_FOR_PIPELINE
+
+    @property
+    def awaits_pipeline(self) -> bool:
+        return self.looks_left > 0 and (self.target is None or self.target.id < self.pipeline)
 
 
 @dataclass(slots=True)
@@ -58,6 +87,8 @@ class _Progress:
 
     not_before: Instant = Instant(0)
     pulls: dict[PullRequest, _Planned] = field(default_factory=dict)
+    cache: DocumentCache = field(default_factory=DocumentCache)
+    polls: int = 0
 
 
 class PullRequestPlans:
@@ -112,26 +143,45 @@ class PullRequestPlans:
     async def _update_all(self, source: Source, settings: NotificationSettings, progress: _Progress) -> None:
         token = forge_token(self._writer.view, self._keys, source, settings)
         api = repository_api(detect_forge(source.location, settings.forge or ""), source.location, token, settings.api)
-        client = ForgeClient(api, unseal_credentials(source, self._keys).authority)
+        client = ForgeClient(api, unseal_credentials(source, self._keys).authority, progress.cache)
         found: list[PullRequest] = await self._off_loop(client.open_pull_requests)
         target = target_branch(source.ref) or (await self._off_loop(client.default_branch) if found else "")
         pulls = [one for one in found if one.target == target]
         pulls += await self._off_loop(client.merge_queue, target) if pulls else ()
         progress.pulls = {one: progress.pulls.get(one) or _Planned() for one in pulls}
+        progress.polls += 1
+        for pull, pipeline in (await self._off_loop(client.newest_pipelines, pulls)).items():
+            progress.pulls[pull].notice_pipeline(pipeline)
+        in_turn = sorted(progress.pulls.items(), key=lambda item: (item[1].has_failed, item[1].read_at))
         errors: list[Exception] = []
-        for pull, planned in progress.pulls.items():
+        failed_retries = 0
+        for index, (pull, planned) in enumerate(in_turn):
+            if failed_retries == MAX_FAILED_RETRIES:
+                break
             try:
-                await self._update_one(client, source, settings.pull_requests, pull, planned)
+                report = await self._report_of(source, pull, planned)
+                is_posted = planned.posted == (settings.pull_requests, planned.target, report)
+                # One is read in any case, for a pipeline that the list has missed. That is a request only on GitLab.
+                if index == 0 or planned.awaits_pipeline or not is_posted:
+                    planned.read_at = progress.polls
+                    await self._post(client, source, settings.pull_requests, pull, planned, report)
+                planned.has_failed = False
             except RateLimited:
                 raise
             except Exception as error:  # a locked pull request, or a bug that one triggers, must not block the others
                 errors.append(error)
+                failed_retries += planned.has_failed
+                planned.has_failed = True
+                planned.read_at = progress.polls
         if errors:
             raise min(errors, key=lambda error: isinstance(error, StackdError))  # an internal error first
 
-    async def _update_one(self, client: ForgeClient, source: Source, mode: str, pull: PullRequest, planned: _Planned) -> None:
-        report = await self._report_of(source, pull, planned)
-        target = await self._off_loop(client.status_target, pull)
+    async def _post(
+        self, client: ForgeClient, source: Source, mode: str, pull: PullRequest, planned: _Planned, report: PlanReport
+    ) -> None:
+        """Find out where a pull request's status belongs, and post the report unless it is there."""
+        target = planned.target = await self._off_loop(client.status_target, pull)
+        planned.looks_left = max(planned.looks_left - 1, 0)
         if planned.posted == (mode, target, report):
             return
         planned.posted = None
@@ -143,19 +193,23 @@ class PullRequestPlans:
         planned.posted = mode, target, report
 
     async def _report_of(self, source: Source, pull: PullRequest, planned: _Planned) -> PlanReport:
-        """Plan a pull request again if the cluster has changed, but fetch it again only if its target branch has."""
+        """Plan a pull request again if the cluster has changed, but rarely fetch it again unless its target branch has."""
         if pull.is_fork:
             return FORK_REPORT
         view = self._writer.view
         branch = view.source_statuses.get(source_chain(view, source)[-1].name)
-        of_git = (source, branch.seen if branch else "", self._clock.now() // REPLAN_INTERVAL)
-        inputs = (of_git, base_version(view))
+        of_git = (source, branch.seen if branch else "")
+        interval = self._clock.now() // REPLAN_INTERVAL
+        inputs = (of_git, interval, base_version(view))
         if planned.report is not None and planned.report[0] == inputs:
             return planned.report[1]
         request = PlanSourceRequest(source=source.name, ref=f"refs/heads/{pull.branch}", commit=pull.commit)
+        has_passed = planned.report is not None and planned.report[1].outcome is Outcome.DONE
+        is_old = interval - planned.fetched_in >= (PLANS_PER_FETCH if has_passed else 1)
         try:
-            if planned.merge is None or planned.merge[0] != of_git:
+            if planned.merge is None or planned.merge[0] != of_git or is_old:
                 planned.merge = of_git, await self._merge(source, request.ref)
+                planned.fetched_in = interval
             if isinstance(merge := planned.merge[1], Refused):
                 report = error_report(merge)
             else:

@@ -28,7 +28,7 @@ from stackd.manager.previews.failures import has_failed
 from stackd.manager.previews.forge import open_forge
 from stackd.manager.views.applications.previews import pull_request_previews
 from stackd.notify.http_post import RateLimited
-from stackd.notify.pull_requests import ForgeClient, PullRequest
+from stackd.notify.pull_requests import DocumentCache, ForgeClient, PullRequest
 from stackd.redaction.render import public_message
 from stackd.redaction.running_values import mask_of_stacks
 
@@ -49,6 +49,7 @@ class _Progress:
     settings: PreviewSettings | None = None
     location: str = ""
     client: ForgeClient | None = None
+    cache: DocumentCache = field(default_factory=DocumentCache)
     posted: dict[int, str] = field(default_factory=dict)
     failures: dict[int, str] = field(default_factory=dict)
 
@@ -87,7 +88,7 @@ class PullRequestPreviews:
             progress.posted.setdefault(number, "")
         failure = ""
         try:
-            progress.client = open_forge(self._writer.view, self._keys, source, source.previews)
+            progress.client = open_forge(self._writer.view, self._keys, source, source.previews, progress.cache)
             opened = await self._follow(source, progress, progress.client)
             await self._comment(name, progress, self._comments(name, progress, opened))
         except StackdError as error:

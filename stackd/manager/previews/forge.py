@@ -14,10 +14,12 @@ from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.core.source_secrets import unseal_credentials
 from stackd.manager.notify.sender import forge_token
 from stackd.notify.commit_status import Forge, detect_forge, repository_api
-from stackd.notify.pull_requests import ForgeClient
+from stackd.notify.pull_requests import DocumentCache, ForgeClient
 
 
-def open_forge(view: View, keys: BlobSealer, source: Source, settings: PreviewSettings) -> ForgeClient:
+def open_forge(
+    view: View, keys: BlobSealer, source: Source, settings: PreviewSettings, cache: DocumentCache | None = None
+) -> ForgeClient:
     """Return a client. What `settings` lack is taken from those of commit statuses. Raises StackdError."""
     status = view.source_statuses.get(source.name)
     outlets = status.outlets if status is not None else NotificationSettings()
@@ -37,7 +39,8 @@ def open_forge(view: View, keys: BlobSealer, source: Source, settings: PreviewSe
         message = f"cannot list the pull requests of {source.name}: there is no token for its forge"
         hint = "pass --token-file with a token that may read pull requests and comment on them"
         raise StackdError("news.token", message, hint=hint) from None
-    return ForgeClient(repository_api(forge, source.location, token, outlets.api), unseal_credentials(source, keys).authority)
+    api = repository_api(forge, source.location, token, outlets.api)
+    return ForgeClient(api, unseal_credentials(source, keys).authority, cache)
 
 
 def token_label(source: Source) -> BlobDigest:

@@ -58,6 +58,9 @@ def test_pull_requests_are_listed_merged_and_commented_on(gitea, tmp_path, monke
     client.post_status("ops/plan", CommitStatus(shop.commit, Outcome.DONE, "No changes"))
     (status,) = call(f"{api.url}/statuses/{shop.commit}", "GET")
     assert (status["context"], status["status"]) == ("stackd/ops/plan", "success")
+    client.post_status("ops/plan", CommitStatus(shop.commit, Outcome.SUPERSEDED, "superseded"))
+    combined = call(f"{api.url}/commits/{shop.commit}/status", "GET")
+    assert (combined["state"], [one["status"] for one in combined["statuses"]]) == ("success", ["skipped"])
 
 
 @pytest.mark.parametrize(("scopes", "expected"), [("", False), (",read:issue", False), (",write:issue", True)])

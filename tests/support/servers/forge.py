@@ -1,10 +1,10 @@
 """Loopback server with the pull request, comment and status APIs of GitHub, GitLab or Gitea, for the repository acme/ops.
 
-It serves one item per page. The repository was renamed from acme/old. It keeps these differences between the forges:
+It serves one item per page by default. The repository was renamed from acme/old. It keeps these differences between the forges:
 
 - GitHub redirects to the repository's ID. GitLab does so for GET, and refuses other methods. Gitea uses the new name.
 - GitLab lists the newest comments first by default, and refuses a status for the commit of a fork, or a second pending one.
-- Gitea lists all comments on one page.
+- Gitea lists all comments on one page, and has no ETags. GitHub refuses a status with a character of four bytes.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import json
 import re
 import ssl
 import threading
+import zlib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import ThreadingHTTPServer
@@ -28,7 +29,7 @@ _ROOTS = {"github": "/api/v3/repositories/1", "gitlab": "/api/v4/projects/1", "g
 _STATES = {
     "github": ("pending", "success", "failure", "error"),
     "gitlab": ("pending", "running", "success", "failed", "canceled", "skipped"),
-    "gitea": ("pending", "success", "failure", "error", "warning"),
+    "gitea": ("pending", "success", "failure", "error", "warning", "skipped"),
 }
 _LOGINS = {
     "github": ("Authorization", f"Bearer {TOKEN}"),
@@ -41,6 +42,7 @@ class FakeForge:
     """`failures` queues (status, headers, message) to answer with first. `writes` counts changes of comments.
 
     The token `may_comment`. Unless it `tells_scopes`, it is fine-grained on GitHub, and GitLab is too old to describe it.
+    `expiry` is its end, as the forge writes it. `requests` has the method, URL and status of each call of the API.
     """
 
     def __init__(self, kind: str) -> None:
@@ -56,6 +58,10 @@ class FakeForge:
         self.writes = 0
         self.may_comment = True
         self.tells_scopes = True
+        self.expiry: str | None = None
+        self.token = TOKEN
+        self.page_size = 1
+        self.requests: list[tuple[str, str, int]] = []
 
     def open(self, number: int, branch: str, commit: str, *, target: str = "main", fork: bool = False) -> None:
         self.comments.setdefault(number, [{"id": 100 * number, "body": "looks good"}])
@@ -72,23 +78,35 @@ class FakeForge:
         self.unlisted[number] = self.pulls.pop(number) | {"state": state}
 
     def answer(self, method: str, url: str, headers, body):
+        code, sent, document = self._answer(method, url, headers, body)
+        if (method, code) == ("GET", 200) and self.kind != "gitea":
+            sent["ETag"] = f'W/"{zlib.crc32(json.dumps(document).encode()):x}"'
+            if headers.get("If-None-Match") == sent["ETag"]:
+                code, sent = 304, {}
+        self.requests.append((method, url, code))
+        return code, sent, document
+
+    def _answer(self, method: str, url: str, headers, body):
         if self.failures:
             code, sent, message = self.failures.pop(0)
             return code, sent, {"message": message}
         name, value = _LOGINS[self.kind]
-        if headers.get(name) != value:
+        if headers.get(name) != value.replace(TOKEN, self.token):
             return 401, {}, {"message": "Bad credentials"}
         if url.startswith(_OLD_ROOTS[self.kind]):
             return self._redirect(method, _ROOTS[self.kind] + url.removeprefix(_OLD_ROOTS[self.kind]))
         if method != "GET" and not self.may_comment:
             return 403, {}, {"message": "the token lacks a scope"}
         if url == "/api/v4/personal_access_tokens/self":
-            return (200, {}, {"scopes": ["api" if self.may_comment else "read_api"]}) if self.tells_scopes else (404, {}, {})
+            token = {"scopes": ["api" if self.may_comment else "read_api"], "expires_at": self.expiry}
+            return (200, {}, token) if self.tells_scopes else (404, {}, {})
         if url.startswith(_ROOTS["gitea"]) and method == "PATCH" and not body:
             return 422, {}, {"message": "[Body]: Required"}
         code, sent, document = self._route(method, url, body)
         if self.kind == "github" and self.tells_scopes:
             sent["X-OAuth-Scopes"] = "read:org, repo" if self.may_comment else "read:org, repo:status"
+        if self.kind == "github" and self.expiry:
+            sent["GitHub-Authentication-Token-Expiration"] = self.expiry
         return code, sent, document
 
     def _redirect(self, method: str, path: str):
@@ -126,6 +144,9 @@ class FakeForge:
             pull = (self.unlisted | self.pulls).get(number)
             state = "opened" if self.kind == "gitlab" else "open"
             return pull and {"state": state, "head_pipeline": self.pipelines.get(number), **pull}
+        if route == "GET /pipelines" and self.kind == "gitlab":
+            listed = [{"ref": f"refs/merge-requests/{number}/head", **one} for number, one in self.pipelines.items() if one]
+            return sorted(listed, key=lambda pipeline: -pipeline["id"])
         if found := re.fullmatch("GET /git/matching-(refs/.*)", route):
             return [{"ref": ref, "object": {"sha": sha}} for ref, sha in self.queue.items() if ref.startswith(found[1])]
         return {"id": 1, "default_branch": "main"} if route == "GET " else None
@@ -133,6 +154,8 @@ class FakeForge:
     def _set_status(self, commit: str, body):
         if body["state"] not in _STATES[self.kind]:
             return 400 if self.kind == "gitlab" else 422, {}, {"message": "invalid state"}
+        if self.kind == "github" and any(len(character.encode()) == 4 for character in body["description"]):
+            return 422, {}, {"message": "Description doesn't accept 4-byte Unicode"}
         if self.kind == "gitlab":
             if any(one["sha"] == commit and one["source_project_id"] != 1 for one in self.pulls.values()):
                 return 404, {}, {"message": "404 References for commit Not Found"}
@@ -143,11 +166,11 @@ class FakeForge:
 
     def _page(self, items, query):
         page = int(query["page"][0])
-        has_next = page < len(items)
+        has_next = page * self.page_size < len(items)
         headers = {"Link": f'<{self.address}/?page={page + 1}>; rel="next"'} if has_next else {}
         if self.kind == "gitlab":
             headers["X-Next-Page"] = str(page + 1) if has_next else ""
-        return 200, headers, items[page - 1 : page]
+        return 200, headers, items[(page - 1) * self.page_size : page * self.page_size]
 
 
 @contextmanager
@@ -166,7 +189,7 @@ def forge_server(kind: str, repositories: Path | None = None, pair: tuple[Path, 
                 return
             sent = self.rfile.read(int(self.headers.get("Content-Length", 0)))
             code, headers, document = forge.answer(self.command, self.path, self.headers, json.loads(sent or "null"))
-            text = json.dumps(document).encode()
+            text = json.dumps(document).encode() if code != 304 else b""
             self.send_response(code)
             for name, value in {"Content-Length": str(len(text)), **headers}.items():
                 self.send_header(name, value)

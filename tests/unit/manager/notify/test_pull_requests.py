@@ -4,18 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import time
+from unittest import mock
 
 import pytest
 
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import Retry, StackdError
+from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ScaleService
 from stackd.gitops.git.credentials import Credentials
 from stackd.manager.core.source_secrets import seal_credentials
 from stackd.manager.notify.plan_report import PlanReport, comment_text, error_report
 from stackd.manager.notify.pull_requests import PullRequestPlans
 from stackd.manager.notify.sender import NotificationSender
+from stackd.notify import pull_requests
 from stackd.notify.commit_status import CommitStatus, Forge, Outcome, repository_api
 from stackd.notify.http_post import RateLimited
 from stackd.notify.pull_requests import ForgeClient
@@ -248,6 +251,98 @@ def test_controller_plans_an_open_pull_request_by_itself() -> None:
         await asyncio.sleep(10)
         running.cancel()
         assert forge.statuses[commit]["state"] == "success"
+
+    with forge_server("github") as forge:
+        play(story)
+
+
+async def with_many_pull_requests(manager, forge):
+    source, update = await with_pull_request(manager, forge)
+    for number in range(2, 9):
+        branch = f"change-{number}"
+        forge.open(number, branch, await source.branch(f"refs/heads/{branch}", {"shop.yaml": app(f"app:{number + 1}")}))
+    forge.page_size = 50
+    return update
+
+
+def answered(forge) -> list[tuple[str, str, int]]:
+    """Return and forget the requests so far, without the redirects from the repository's old name."""
+    requests, forge.requests = forge.requests, []
+    return [request for request in requests if request[2] != 301]
+
+
+@pytest.mark.parametrize(
+    ("kind", "codes"), [("github", [304, 304, 304]), ("gitlab", [304, 304, 304, 200]), ("gitea", [200, 200])]
+)
+def test_idle_pull_requests_cost_a_fixed_number_of_requests(kind: str, codes: list[int]) -> None:
+    async def story(manager) -> None:
+        update = await with_many_pull_requests(manager, forge)
+        await update()
+        assert len(forge.statuses) == 8
+        answered(forge)
+        await update()
+        assert [code for _, _, code in answered(forge)] == codes
+
+    with forge_server(kind) as forge:
+        play(story)
+
+
+def test_new_pipeline_of_an_idle_merge_request_gets_the_status_at_the_next_poll_or_else_in_turn() -> None:
+    async def story(manager) -> None:
+        update = await with_many_pull_requests(manager, forge)
+        await update()
+        forge.pipelines[8] = {"id": 88, "sha": "8" * 40}
+        forge.pipelines[5] = {"id": 55, "sha": "5" * 40, "ref": "not-recognized"}
+        await update()
+        assert (forge.statuses["8" * 40]["pipeline_id"], "5" * 40 in forge.statuses) == (88, False)
+        for _ in range(4):
+            await update()
+        assert forge.statuses["5" * 40]["pipeline_id"] == 55
+
+    with forge_server("gitlab") as forge:
+        play(story)
+
+
+def test_token_without_rights_retries_a_few_pull_requests_per_poll_and_all_once_it_has_them() -> None:
+    async def story(manager) -> None:
+        update = await with_many_pull_requests(manager, forge)
+        forge.may_comment = False
+        for expected in (8, 3):
+            with pytest.raises(StackdError, match="lacks a scope"):
+                await update()
+            assert [code for _, _, code in answered(forge)].count(403) == expected
+        forge.may_comment = True
+        await update()
+        assert len(forge.statuses) == 8
+
+    with forge_server("github") as forge:
+        play(story)
+
+
+def test_pull_request_on_a_new_page_is_found_behind_an_unchanged_one(monkeypatch) -> None:
+    monkeypatch.setattr(pull_requests, "PAGE_SIZE", 1)
+    with forge_server("github") as forge:
+        client = client_of(forge)
+        for number in (1, 2):
+            forge.open(number, "change", str(number) * 40)
+            assert len(client.open_pull_requests()) == number
+
+
+def test_status_with_an_emoji_reaches_github() -> None:
+    with forge_server("github") as forge:
+        client_of(forge).post_status("main", CommitStatus("1" * 40, Outcome.FAILED, 'unknown key "\N{ROCKET}ü"'))
+        assert forge.statuses["1" * 40]["description"] == 'unknown key "\N{REPLACEMENT CHARACTER}ü"'
+
+
+def test_pull_request_that_passes_is_fetched_again_only_after_hours() -> None:
+    async def story(manager) -> None:
+        source, update = await with_pull_request(manager, forge)
+        await update()
+        with mock.patch.object(source.planner.previews, "read", wraps=source.planner.previews.read) as read:
+            for seconds, fetches in ((16 * 60, 0), (6 * 3600, 1)):
+                with mock.patch.object(VirtualClock, "now", return_value=VirtualClock().now() + seconds * SECOND):
+                    await update()
+                assert read.call_count == fetches
 
     with forge_server("github") as forge:
         play(story)
