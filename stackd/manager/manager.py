@@ -47,6 +47,7 @@ from stackd.manager.jobs.scheduler import JobScheduler
 from stackd.manager.leader import LeaderRole
 from stackd.manager.notify.pull_requests import PullRequestPlans
 from stackd.manager.notify.sender import NotificationSender
+from stackd.manager.notify.token_expiries import TokenExpiries
 from stackd.manager.previews.controller import PullRequestPreviews
 from stackd.manager.rehearsal.runner import RehearsalRunner
 from stackd.manager.sources.cluster_file.drift import drift_watch
@@ -150,6 +151,7 @@ class Manager:
             sender.controller,
             *((PullRequestPlans(writer, key, clock, self.planner, sender.report_plan_error).controller,) if previews else ()),
             *((PullRequestPreviews(writer, key, clock).controller,) if previews else ()),
+            *((TokenExpiries(writer, key, clock).controller,) if previews else ()),
             PromotionWatch(writer, clock).controller,
             CanaryJudge(writer).controller,
             acme_orders.controller,

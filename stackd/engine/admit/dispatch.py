@@ -77,7 +77,7 @@ from stackd.engine.admit.commands.sources.lifecycle import (
     set_webhook,
 )
 from stackd.engine.admit.commands.sources.promotion import report_candidate
-from stackd.engine.admit.commands.sources.reports import report_notifications, report_source
+from stackd.engine.admit.commands.sources.reports import report_notifications, report_source, report_token_expiries
 from stackd.engine.admit.commands.volumes.backups import (
     move_volumes,
     record_restore,
@@ -166,6 +166,7 @@ from stackd.engine.admit.inputs import (
     ReportStackProblem,
     ReportSurvey,
     ReportTasks,
+    ReportTokenExpiries,
     ReportUpkeep,
     ReportUserCertificate,
     ReportVolumes,
@@ -439,6 +440,8 @@ def dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return approve_source(draft, given)
         case ReportSource():
             return report_source(draft, given)
+        case ReportTokenExpiries():
+            return report_token_expiries(draft, given)
         case ReportTagLookups():
             return report_tag_lookups(draft, given)
         case ReportNotifications():

@@ -56,6 +56,7 @@ from stackd.manager.views.sources.new_needs import new_need_problems
 from stackd.manager.views.sources.previews import forge_problems, mute_previews
 from stackd.manager.views.sources.problems import source_problems
 from stackd.manager.views.sources.skipped_tags import skipped_tag_problems
+from stackd.manager.views.sources.tokens import token_problems
 from stackd.manager.views.sources.webhooks import webhook_problems
 from stackd.manager.views.stacks.warnings import stack_problems
 from stackd.manager.views.users import user_expiry_problems, user_problems
@@ -103,6 +104,7 @@ FINDERS = (
     Finder("webhooks", lambda view, _now: webhook_problems(view)),
     Finder("release tags", lambda view, _now: skipped_tag_problems(view)),
     Finder("previews", lambda view, _now: forge_problems(view)),
+    Finder("tokens", token_problems),
     Finder("memory", oom_kill_problems),
     Finder("limits", lambda view, _now: limit_problems(view)),
     Finder("data", data_problems),

@@ -18,6 +18,7 @@ FOLLOWED_ELSEWHERE = {
     "older-commit": "tests/explore/test_notices.py",
     "pushed-images": "tests/age/life.py",
     "stack-order": "tests/explore/test_needed_stacks.py",
+    "token": "tests/unit/manager/notify/test_token_expiries.py",
 }
 
 WITHOUT_STORY = {

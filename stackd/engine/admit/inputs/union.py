@@ -84,6 +84,7 @@ from stackd.engine.admit.inputs.sources import (
     ReportNotifications,
     ReportPullRequests,
     ReportSource,
+    ReportTokenExpiries,
     SetPreviews,
     SetWebhook,
     SuspendSource,
@@ -144,6 +145,7 @@ Input = (
     | ReportSource
     | ReportHealingPlan
     | ReportNotifications
+    | ReportTokenExpiries
     | ReportTagLookups
     | RegisterNode
     | ReportNode
@@ -217,6 +219,7 @@ OBSERVATIONS = (
     ReportBuilderLack,
     ReportHealingPlan,
     ReportNotifications,
+    ReportTokenExpiries,
     ReportTagLookups,
     ReportAgreement,
     Wake,

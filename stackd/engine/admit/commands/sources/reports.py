@@ -12,6 +12,7 @@ from stackd.engine.admit.inputs import (
     DeployCommit,
     ReportNotifications,
     ReportSource,
+    ReportTokenExpiries,
 )
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
@@ -108,6 +109,14 @@ def report_notifications(draft: Draft, given: ReportNotifications) -> Applied:
     if status is None or (status.told, status.untold) == (given.told, given.untold):
         return Applied(changed=False)
     draft.put(msgspec.structs.replace(status, told=given.told, untold=given.untold))
+    return Applied(changed=True)
+
+
+def report_token_expiries(draft: Draft, given: ReportTokenExpiries) -> Applied:
+    status = draft.source_statuses.get(given.source)
+    if status is None or status.token_expiries == given.expiries:
+        return Applied(changed=False)
+    draft.put(msgspec.structs.replace(status, token_expiries=given.expiries))
     return Applied(changed=True)
 
 
