@@ -1,4 +1,4 @@
-"""What a forge has said about the end of a source's token."""
+"""The expiry of a source's token, as its forge has named it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from stackd.base.time import Instant
 
 
 class TokenUse(enum.StrEnum):
-    """Where a source keeps a token: in its credentials, in the secret of `commit_status.token`, or with its previews."""
+    """The place of a source's token: its credentials, the secret of `commit_status.token`, or the settings of its previews."""
 
     FETCH = "fetch"
     STATUSES = "statuses"
