@@ -6,9 +6,9 @@ import os
 import posixpath
 import stat
 from collections.abc import Container, Iterator
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
-from stackd.agent.executor.base import ImageBackend
+from stackd.images.model import ImageSettings
 from stackd.spec.stack import ContainerSpec
 
 
@@ -19,7 +19,15 @@ class Owner(NamedTuple):
     gid: int
 
 
-async def find_owner(images: ImageBackend, container: ContainerSpec, node_id: str) -> Owner | None:
+class ImageReader(Protocol):
+    """The part of an executor's `ImageBackend` that tells an image's users."""
+
+    async def find_settings(self, spec: ContainerSpec, node_id: str, /) -> ImageSettings | None: ...
+
+    async def read_file(self, spec: ContainerSpec, node_id: str, path: str, /) -> bytes | None: ...
+
+
+async def find_owner(images: ImageReader, container: ContainerSpec, node_id: str) -> Owner | None:
     """Return the service's `user`, or else the image's. None if the image lacks that name. Raises StackdError or OSError."""
     settings = None if container.user else await images.find_settings(container, node_id)
     user, _, group = (container.user if settings is None else settings.user).partition(":")
