@@ -58,6 +58,7 @@ class LayerLooks:
     def __init__(self) -> None:
         self._ready_at = _NEVER
         self._serving_at = _NEVER
+        self._is_listening = False
         self._start_logs = StartLogs()
         self.found: tuple[DataFolder, ...] | None = None
         """The result of the last look, or None before the first."""
@@ -70,8 +71,9 @@ class LayerLooks:
         elif status.state is TaskState.RUNNING:
             self._ready_at = min(self._ready_at, status.at)
 
-    def note_serving(self, moment: Instant) -> None:
+    def note_serving(self, moment: Instant, *, is_listening: bool) -> None:
         """Note that the program has been able to take requests since a moment."""
+        self._is_listening = is_listening
         self._serving_at = min(self._serving_at, moment)
 
     async def look(self, record: LayerRecord, task: Assignment, status: TaskStatus, entries: int = MAX_ENTRIES) -> Look:
@@ -109,6 +111,8 @@ class LayerLooks:
         else:
             settled_at = after(ready_at, SETTLING_TIME)
             serving_at = min(self._serving_at, settled_at)
+            if self._is_listening:  # a program that only rests may be waiting for its database, before it sets itself up
+                settled_at = min(settled_at, after(serving_at, CHECKED_SETTLING_TIME))
         if record.layer.foreign_since and not status.container_from:
             serving_at = Instant(0)  # nobody saw it get ready, and it may have had many starts
         found = record.report.folders if self.found is None else self.found

@@ -13,6 +13,7 @@ from stackd.agent.layers.watcher import LayerWatcher
 from stackd.agent.tasks.progress import TaskProgress
 from stackd.agent.tasks.start_end import until_started
 from stackd.base.time import Instant
+from stackd.engine.state.routes.listening import reachable_ports
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values.layers import DataFolder, without_disposable
 from stackd.spec.volumes.anonymous_volumes import is_cache_server
@@ -68,9 +69,11 @@ class OutsideData:
         """
         status = self._task.status
         moment = early_at or latest_serving_time(self._task.assignment, status)
+        is_listening = False
         if not is_checked(self._task.assignment, status):
             moment = await until_started(self._controller, status.pid, moment)
-        self._layers.note_serving(status.id, moment)
+            is_listening = bool(reachable_ports(self._controller.listeners(status.pid)))
+        self._layers.note_serving(status.id, moment, is_listening=is_listening)
         return moment
 
     def _recognized(self, folders: tuple[DataFolder, ...]) -> tuple[DataFolder, ...]:

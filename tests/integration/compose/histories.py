@@ -128,8 +128,7 @@ def differences_in(situation: Situation) -> list[Difference]:
     history = situation.history
     if situation.event in RELEASES:
         return []
-    # Without a port, the scan takes all writes of the first 30 seconds for a part of the start.
-    is_found = situation.has_data or (situation.has_other_files and history.has_port)
+    is_found = situation.has_data or situation.has_other_files
     rows = [PID_FILES]
     if not (history.restart or history.is_compose_dialect or situation.has_data):
         rows.append(NEW_CONTAINER)

@@ -23,8 +23,8 @@ from tests.support.images.rootfs import busybox_archive
 SECONDS = 240.0
 """Limit for one event. A crash loop backs off, and twenty histories share two cores."""
 
-SETTLING_SECONDS = 2.5
-"""The scan takes the writes of a task's first two seconds for a part of its start."""
+SETTLING_SECONDS = 4.0
+"""The scan takes writes for a part of the start until two seconds after the node has seen the program listen."""
 
 ASKED = 3
 SQLITE_HEADER = "SQLite format 3\0"
@@ -206,7 +206,8 @@ class Pair:
     def _answer(self, answer: Answer, question: str, at_stake: list[Kind]) -> None:
         """Take the paths from the question, as a user would."""
         if answer is Answer.DISPOSABLE:
-            self._disposable.update(re.findall(r"disposable: \[([^],]+)", question))
+            for paths in re.findall(r"disposable: \[([^]]+)", question):
+                self._disposable.update(paths.split(", "))
             return
         self._mounts.update(re.findall(r"volumes: \[\W?[\w-]+:(/[\w/]+)", question))
         for kind in at_stake:
