@@ -89,7 +89,8 @@ def refusal_error(plan: PlanView, files: Iterable[StackFile], code: str) -> Refu
             for one in plan.violations
         ]
         found = zip(plan.violations, positions, strict=True)
-        return Forbidden(in_file_order([Problem(one.code, one.message, location, one.hint) for one, location in found]))
+        problems = (Problem(one.code, one.message, place, one.hint, choices=(one.hint,)) for one, place in found)
+        return Forbidden(in_file_order(problems))
     return Refused(code, plan.refused, hint=plan.refused_hint or None) if plan.refused else None
 
 

@@ -23,11 +23,16 @@ def fold_repeats(problems: Iterable[Problem]) -> list[Problem]:
     shown = []
     for problem in problems:
         alike = by_cause[_cause_of(problem)]
-        if len(alike) <= MAX_PLACES:
+        if len(alike) <= MAX_PLACES or _needs_own_edit(problem):
             shown.append(problem)
         elif problem is alike[0]:
             shown.append(_folded(alike))
     return shown
+
+
+def _needs_own_edit(problem: Problem) -> bool:
+    """Return True for a mistake in a file, such as a malformed port. Its hint is general, and each one must be corrected."""
+    return problem.severity == "error" and problem.code.startswith("spec.") and not problem.choices
 
 
 def _cause_of(problem: Problem) -> tuple[str, ...]:
@@ -38,12 +43,14 @@ def _cause_of(problem: Problem) -> tuple[str, ...]:
 
 def _folded(alike: Sequence[Problem]) -> Problem:
     first, *others = alike
-    places = "; ".join(map(_place_of, others[: MAX_PLACES - 1]))
+    places = "; ".join(_place_of(other, first) for other in others[: MAX_PLACES - 1])
     message = f"{first.message} ({len(alike)} in all: also {places}; and {len(alike) - MAX_PLACES} more)"
     return replace(first, message=message)
 
 
-def _place_of(problem: Problem) -> str:
-    if problem.position is not None and problem.position.line:
+def _place_of(problem: Problem, first: Problem) -> str:
+    if problem.position == first.position and problem.subject:
+        return problem.subject
+    if problem.position is not None and problem.position.line and problem.position != first.position:
         return f"{problem.subject} at {problem.position}" if problem.subject else str(problem.position)
     return truncate_middle(problem.message, _PLACE_WIDTH)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 
 from stackd.api.views import ACT, ProblemView
 from stackd.base.errors import Position, Problem, SpecErrors
@@ -14,8 +15,9 @@ from stackd.spec.diagnostics.report import format_summarized
 
 
 def literals(number: int, hint: str | None = "write `dialect: compose`") -> list[Problem]:
+    hazard = Problem("spec.env_file.literal", "", hint=hint, choices=(hint,) if hint else ())
     return [
-        Problem("spec.env_file.literal", f"V{line} is taken literally", Position(".env", line, 1), hint, subject=f"V{line}")
+        replace(hazard, message=f"V{line} is taken literally", position=Position(".env", line, 1), subject=f"V{line}")
         for line in range(1, number + 1)
     ]
 
@@ -29,7 +31,8 @@ def test_a_cause_has_three_places_a_count_and_one_hint() -> None:
 
 
 def test_problems_that_need_different_answers_stay_apart() -> None:
-    problems = [*literals(3), *literals(2, "quote it"), *literals(5, None)]
+    ports = [Problem("spec.port.bad", f"port {line} is bad", Position("a.yaml", line, 1), "use 80:80") for line in range(1, 6)]
+    problems = [*literals(3), *literals(2, "quote it"), *literals(5, None), *ports]
     assert fold_repeats(problems) == problems
 
 
