@@ -75,6 +75,8 @@ def describe_result(entry: HistoryEntryView) -> str:
     if states.isdisjoint(("failed", "building")):
         return result
     phase = "build failed" if "failed" in states else "building"
+    if any(stack.state == "converged" for stack in entry.stacks) and entry.state != "converged":
+        return f"partly deployed, {phase}"
     return f"{result}, {phase}" if entry.revisions and result != "failed" else phase
 
 
@@ -92,7 +94,7 @@ def _subject(entry: HistoryEntryView) -> str:
         return f"(retry) {entry.subject}"
     if entry.kind == EntryKind.HEALING:
         services = ", ".join(dict.fromkeys(change.service for change in entry.changes))
-        return f"self_heal restored {services}"
+        return f"(self_heal) undid changes by hand to {services}"
     return entry.subject
 
 

@@ -17,7 +17,7 @@ from stackd.manager.auth.scope_filter import is_visible
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.overview import overview_of
-from stackd.manager.views.releases.entries import EntryQuery, history_entries
+from stackd.manager.views.sources.history_entries import EntryQuery, history_entries
 
 
 class StackHandlers:

@@ -20,10 +20,10 @@ from stackd.engine.state.view import View
 from stackd.manager.auth.scope_filter import is_visible
 from stackd.manager.views.applications.steps import steps_of
 from stackd.manager.views.contained import placeholder
-from stackd.manager.views.releases.entries import EntryQuery, history_entries
 from stackd.manager.views.releases.history import release_view
 from stackd.manager.views.releases.revisions import passed_view, revision_view
 from stackd.manager.views.sources.commits import error_for_stacks
+from stackd.manager.views.sources.history_entries import EntryQuery, history_entries
 
 RELEASES_LISTED = 20
 

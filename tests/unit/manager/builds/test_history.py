@@ -49,7 +49,7 @@ def test_a_commit_is_building_and_then_failed_and_history_keeps_that():
 def test_a_retry_clears_the_failure_of_a_partly_deployed_commit_and_its_time_counts_once():
     async def story(project, builder):
         await project.push({"shop/src/code": "2", "blog/stack.yaml": app("blog:2")})
-        assert "converged, build failed" in await project.run("history", 0)
+        assert "partly deployed, build failed" in await project.run("history", 0)
         builder.code = None
         await asyncio.sleep(60)
         await project.poll()
