@@ -20,6 +20,7 @@ from stackd.manager.views.routes.ingress import route_warnings
 from stackd.manager.views.routes.recovery import last_error_at
 from stackd.manager.views.services.ports import routed_ports, silent_task, unserved_ports
 from stackd.manager.views.services.problems import Troubles, service_problem
+from stackd.manager.views.sources.reasons import stacks_with_reasons
 from stackd.manager.views.stacks.listing import stack_view
 from stackd.manager.views.stacks.sharing import sharing_stacks
 
@@ -62,6 +63,7 @@ def overview_of(show: ContainedViews, troubles: Troubles | None = None) -> Overv
     known |= {row.id: show.condition(row) for row in services if row.id not in known}
     affected = show.whole("the shared routes and volumes", lambda: _affected_stacks(view, summaries), lambda _: set(summaries))
     affected.update(show.behind)
+    affected |= show.whole("the stacks that wait", lambda: stacks_with_reasons(view), lambda _: set(summaries))
 
     def shown(row: Stack, summary: _Summary | None) -> StackView:
         if summary is None or row.name in affected:

@@ -44,6 +44,11 @@ def stack_reasons(view: View, source_name: str, stack: str) -> tuple[ReasonView,
     return tuple(_Reasons(view, source).of_stacks(lambda name: name == stack))
 
 
+def stacks_with_reasons(view: View) -> set[str]:
+    """Return the stacks of all sources that have reasons of their own."""
+    return {reason.stack for source in view.sources.values() for reason in _Reasons(view, source).of_stacks(bool)}
+
+
 class _Reasons:
     def __init__(self, view: View, source: Source) -> None:
         self._view = view
