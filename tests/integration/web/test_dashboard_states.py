@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.engine.state.values import Role
 from tests.integration.web.delivery_support import TEXTS
 from tests.support.builders.sources import Repository
@@ -24,8 +25,20 @@ CARDS = """[...document.querySelectorAll('.problem')].map(card => ({
     needsAction: card.matches('.bad, .decision'),
     text: card.textContent,
 }))"""
-ROWS = """[...document.querySelectorAll('.revisions li')].map(row =>
-    ['a code', '.badge, .labelled', '.survivors'].map(part => row.querySelector(part)?.textContent ?? ''))"""
+ROWS = """[...document.querySelectorAll('.revisions > li')].map(row => [
+    ...['a code', '.badge, .labelled'].map(part => row.querySelector(part).textContent),
+    [...row.querySelectorAll('.stack-results li')]
+        .map(one => `${one.firstChild.textContent} ${one.querySelector('.badge').textContent}`).sort(),
+])"""
+LOSE_NEXT_RESPONSE = """{
+    const real = fetch;
+    window.fetch = async (path, options) => {
+        const response = await real(path, options);
+        if (!path.startsWith('do/')) return response;
+        window.fetch = real;
+        throw new TypeError('lost');
+    };
+}"""
 
 
 def stack_file(version, command="trap 'exit 0' TERM; sleep 3600 & wait", failure_action=""):
@@ -39,11 +52,9 @@ def stack_file(version, command="trap 'exit 0' TERM; sleep 3600 & wait", failure
 """
 
 
-def row_of(row):
-    ending = row.get("ending") or {"state": row["result"]}
-    earlier = ending.get("earlier_state")
-    result = f"{earlier}, then rolled back" if earlier else ending["state"].replace("_", " ")
-    return [row["commit"][:7], result, f"Still live in {', '.join(row['live_in'])}" if row["live_in"] else ""]
+def row_of(entry):
+    result = f"{entry.earlier_state}, then rolled back" if entry.earlier_state else entry.state.replace("_", " ")
+    return [entry.commit[:7], result, sorted(f"{line.stack} {line.state.replace('_', ' ')}" for line in entry.stacks)]
 
 
 class Story:
@@ -81,15 +92,31 @@ class Story:
             time.sleep(1)
         assert page == commands
         self.history = page["history"]
-        self.browser.screenshot(self.folder / f"{step}-history.png")
+        self.browser.screenshot(self.folder / f"{step[:20]}-history.png")
         self.browser.visit("", "Applications")
-        self.browser.screenshot(self.folder / f"{step}-overview.png")
+        self.browser.screenshot(self.folder / f"{step[:20]}-overview.png")
+
+    def look(self, view, text, name):
+        """Return the text of a view, which must fit a phone too. Leaves screenshots."""
+        self.browser.visit(view, text)
+        for width in (390, 1280):
+            self.browser.resize(width)
+            self.browser.screenshot(self.folder / f"{name}-{width}.png")
+            assert self.browser.run("document.documentElement.scrollWidth <= innerWidth")
+        return self.browser.text()
+
+    def open_dialog(self, button, text):
+        self.browser.run("document.getElementById('main').focus()")
+        self.browser.activate(button)
+        self.node.eventually(lambda: text in self.texts("dialog")[0] and self.texts("dialog .plan"), f"the plan says: {text}")
 
     def texts(self, selector):
         return self.browser.run(TEXTS % selector)
 
     def _told_by_commands(self):
-        self.status, history = (json.loads(self.node.cli(command, "-o", "json").out) for command in ("status", "history"))
+        self.status = json.loads(self.node.cli("status", "-o", "json").out)
+        with self.node.client() as client:
+            entries = client.call(HISTORY, HistoryRequest(passed=True, entries=True)).entries
         problems = self.status["problems"]
         (source,) = self.status["sources"]
         is_well = not problems and (self.status["health"], self.status["sync"]) == ("healthy", "synced")
@@ -99,7 +126,7 @@ class Story:
             "needs action": any(problem["level"] == "act" for problem in problems),
             "is well": is_well,
             "missing remedies": [],
-            "history": [row_of(row) for row in history["items"] if not row["newer"]],
+            "history": [row_of(entry) for entry in entries if not entry.newer],
         }
 
     def _told_by_page(self):
@@ -144,13 +171,13 @@ def story(tmp_path):
 def test_a_partial_revert_a_hazard_and_their_repair(story):
     broken = {"shop.yaml": stack_file(2, "exit 1"), "blog.yaml": stack_file(2)}
     commit = story.push("Break", broken, until="failed and was rolled back")
-    story.browser.visit("history", "Result")
+    story.browser.visit(f"deployment/main/{commit}", "Timeline")
     story.browser.wait_for("Still live in blog", PATIENCE_SECONDS)
     story.compare("Revert", until="shop is back on release")
-    assert [commit[:7], "Still live in blog"] in [[row[0], row[2]] for row in story.history]
+    assert [commit[:7], ["blog converged", "shop rolled back"]] in [[row[0], row[2]] for row in story.history]
 
     commit = story.push("Hazard", {"shop.yaml": stack_file("${UNSET} ${OTHER}")}, until="was skipped")
-    assert story.history[0] == [commit[:7], "refused", ""]
+    assert story.history[0][:2] == [commit[:7], "refused"]
     choices = story.texts("[aria-label=Choices]")
     assert ["${UNSET:-}" in choices[0], "${OTHER:-}" in choices[1]] == [True, True]
     events = json.dumps([line for line in story.node.cli("events").out.splitlines() if commit[:7] in line])
@@ -166,7 +193,7 @@ def test_a_partial_revert_a_hazard_and_their_repair(story):
 def test_a_refused_commit_and_a_stack_that_waits_for_another(story):
     browser = story.browser
     commit = story.push("Typo", {".stackd.yaml": "revert_grup: alone\n"}, until="cannot be synced")
-    assert story.history[0] == [commit[:7], "refused", ""]
+    assert story.history[0][:2] == [commit[:7], "refused"]
     browser.press("k", control=True)
     browser.write("no such thing")
     browser.wait_for("Nothing was found")
@@ -212,7 +239,8 @@ def test_an_approval_and_the_rollback_of_its_commit(story):
     assert story.node.cli("source", "update", "main", "--approval", "manual").code == 0
     files = {"shop.yaml": stack_file(1) + "    environment: {MODE: live}\n"}
     commit = story.push("Wait", files, until="1 decision is waiting")
-    assert story.history[0] == [commit[:7], "waiting", ""]
+    assert story.history[0][:2] == [commit[:7], "waiting"]
+    assert story.texts(".state") == ["Live", "Needs approval"]
     browser.activate("Changes")
     assert "Waiting changes" in browser.wait_for("MODE")
     browser.screenshot(story.folder / "plan.png")
@@ -230,3 +258,58 @@ def test_an_approval_and_the_rollback_of_its_commit(story):
     browser.wait_for("all services have converged after the rollback")
     browser.write(" and more")
     browser.wait_for("No event matches")
+
+
+@pytest.mark.long
+def test_a_rollback_whose_response_is_lost_and_the_reasons_that_follow(story):
+    browser = story.browser
+    for version in (2, 3):
+        story.repair({"shop.yaml": stack_file(version)})
+    commit = story.push(
+        "Break", {".stackd.yaml": "on_failure: keep\n", "shop.yaml": stack_file(4, "exit 1", "pause")}, until="paused"
+    )
+    story.look("stack/shop", "Last version that worked", "paused")
+    assert story.texts(".releases td:last-child b").count("Current ") == 1
+
+    story.open_dialog("Roll back…", "Roll shop back to release 3?")
+    browser.run(LOSE_NEXT_RESPONSE)
+    browser.press("Enter")
+    browser.wait_for("shop is already back on release 3")
+    browser.screenshot(story.folder / "already.png", whole=False)
+    browser.run("document.querySelector('dialog [type=submit]').click()")
+    browser.activate("Close")
+    assert sum("do/release" in url for url in browser.requested_urls) == 1
+
+    assert story.node.cli("source", "suspend", "main").code == 0
+    story.look("stack/shop", "Resume source…", "reasons")
+    assert story.texts(".reasons button") == ["Resume source…", "Retry 4…"]
+    story.open_dialog("Resume source…", "stay rolled back")
+    browser.press("Enter")
+    story.node.eventually(lambda: story.texts(".reasons button") == ["Retry 4…"], "only the rollback is left")
+    story.node.eventually(lambda: browser.run("document.activeElement.id") == "main", "the page has the focus")
+
+    story.compare("Resumed", until="rolled back")
+    shown = story.look("history", "Last version that worked", "history")
+    assert ("Rollback: " in shown, "by root" in shown) == (True, True)
+    browser.run(f"document.querySelector('[aria-label=\"Compare from {commit[:7]}\"]:not(li:first-child *)').click()")
+    browser.wait_for(f"Retry {commit[:7]}…")
+
+
+@pytest.mark.long
+def test_a_stack_that_has_never_worked_and_a_commit_that_is_deployed_in_steps(story):
+    browser = story.browser
+    name = "reporting" * 5
+    files = {".stackd.yaml": "stacks: {shop: {approval: manual}}\n", "shop.yaml": stack_file(2), "blog.yaml": stack_file(2)}
+    commit = story.push("Steps " + "and more " * 20, files, until="1 decision is waiting")
+    story.look("stack/shop", "Approve…", "approval")
+    story.open_dialog("Approve…", "shop_web")
+    browser.press("Enter")
+    story.compare("Approved", until="All stacks are healthy")
+    assert [row for row in story.history if row[0] == commit[:7]] == [
+        [commit[:7], "converged", ["blog converged", "shop converged"]]
+    ]
+    story.look(f"deployment/main/{commit}", "Timeline", "steps")
+    assert {"blog_web", "shop_web"} <= set(story.texts(".changes a"))
+
+    story.push("New", {f"{name}.yaml": stack_file(1, "exit 1")}, until="Deployment failed")
+    assert "Roll back" not in story.look(f"stack/{name}", "Releases", "new")

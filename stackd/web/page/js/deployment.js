@@ -7,7 +7,8 @@ import { pipeline, pipelines } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
 import { planDetails } from './forecasts.js';
-import { ago, authorOf, badge, clock, duration, evidence, ownResult, plural, principalName, resultBadge, shortHash, showAllButton, survivors, withCode } from './format.js';
+import { ago, authorOf, badge, clock, duration, endingOf, evidence, ownResult, plural, principalName, resultBadge, shortHash, showAllButton, survivors, withCode } from './format.js';
+import { redeployButton, stackLines } from './history.js';
 import { deploymentHref, deploymentLink, externalLink, forgeLink } from './links.js';
 import { rollout } from './overview.js';
 import { isRolling, summary } from './problems.js';
@@ -19,7 +20,9 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
   const found = findDeployment(ui, name, commit, id);
   if (!found) return h('p.loading', {}, 'Loading…');
   const source = state.sources.get(name);
+  const { entry } = found;
   const [revision, ...others] = [...(found.items ?? []), ...(found.releases ?? [])];
+  const earlierSteps = others.filter((other) => entry?.revisions.includes(other.id));
   const sources = pipelines().find((one) => one.includes(source));
   const present = sources && h('section', { key: 'now' }, h('h2', {}, 'The source now'), h('div.pipelines', {}, pipeline(sources)));
   const approve = commit && source?.awaits.startsWith(commit) && actionButton('approve', { source: name, commit: source.awaits });
@@ -40,12 +43,13 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
       'header.title',
       { key: 'title' },
       h('h1.subject', { title: revision.subject }, revision.subject || `Deployment ${shortHash(revision.commit)}`),
-      resultBadge(revision),
+      resultBadge(entry ? { ending: entry, builds: entry.builds } : revision),
       survivors(revision),
-      h('p.actions', {}, approve, rollbackButtons(revision, source, live)),
+      h('p.actions', {}, approve, rollbackButtons(revision, entry, source, live)),
     ),
     steps(found.steps),
-    (revision.id || !plan) && outcome(revision),
+    (revision.id || !plan) && outcome(entry ? { ...revision, ending: entry, message: entry.message } : revision),
+    entry?.stacks.length > 1 && h('div.wide.outcome', { key: 'stacks' }, stackLines(entry)),
     h(
       'div.columns',
       { key: 'deployment' },
@@ -56,10 +60,10 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
         failures(revision),
         buildsSection(ui, builds, builtStacks),
         plan,
-        revision.id && changes(revision),
+        revision.id && changes([...earlierSteps.toReversed(), revision]),
         !hasDetails && present,
       ),
-      h('div', {}, facts(ui, revision, live, others), revision.id && timeline(revision), hasDetails && present),
+      h('div', {}, facts(ui, revision, entry ?? endingOf(revision), live, others), revision.id && timeline(revision), hasDetails && present),
     ),
   ];
 }
@@ -96,7 +100,7 @@ function findDeployment(ui, source, commit, id) {
 }
 
 /** Render the buttons that undo a failed deployment, or that return to an earlier one that worked. */
-function rollbackButtons(revision, source, live) {
+function rollbackButtons(revision, entry, source, live) {
   const { id, commit } = revision;
   const cards = summary().cards.flatMap((card) => [card, ...card.consequences]);
   const broken = cards.filter((card) => card.is_undone_by_rollback && card.problem.failure.startsWith(id + '-')).map((card) => card.problem);
@@ -104,7 +108,7 @@ function rollbackButtons(revision, source, live) {
   if (stacks.length) return stacks.map((stack) => h('span', { key: stack }, actionButton('release', { stack }, `Roll back ${stack}…`)));
   if (!revision.kept || ownResult(revision) !== 'converged') return null;
   if (revision.number) return !live.length && actionButton('release', { stack: revision.stacks[0], id: String(revision.number) }, 'Roll back to this…');
-  return source?.label !== commit && actionButton('revision', { source: revision.source, commit, id }, 'Roll back to this…');
+  return source?.label !== commit && redeployButton(entry ?? revision, entry?.revisions.at(-1) ?? id, 'this');
 }
 
 /** Render why a deployment waits or has failed, and what remains of it. A build explains itself. */
@@ -121,15 +125,16 @@ function outcome(revision) {
 
 const STACKS_SHOWN = 12;
 
-function facts(ui, revision, live, others) {
+function facts(ui, revision, ending, live, others) {
   const stackLink = (name, i) => [i > 0 && ', ', state.stacks.has(name) ? h('a', { href: '#/stack/' + name }, name) : name];
   const sites = live.filter((stack) => stack.url).slice(0, STACKS_SHOWN);
   const rows = {
-    Result: ownResult(revision) === 'converged' && withCode(shortenHashes(revision.message)),
+    Result: ownResult({ ending }) === 'converged' && withCode(shortenHashes(revision.message)),
     Tag: revision.tag && h('code', {}, revision.tag),
     Commit: [h('code', {}, shortHash(revision.commit)), ' ', forgeLink(revision)],
     Site: sites.length > 0 && sites.map((stack) => h('p.site', {}, externalLink(stack.url))),
-    Author: authorOf(revision),
+    Author: revision.author ? authorOf(revision) : !revision.back_from && principalName(revision.principal),
+    'Rolled back by': revision.back_from && principalName(revision.principal),
     Source: revision.source || 'applied by hand',
     'Approved by': principalName(revision.approved_by),
     Undoes: deploymentLink({ source: revision.source, commit: revision.back_from }),
@@ -139,7 +144,7 @@ function facts(ui, revision, live, others) {
       (ui.open.has('stacks') ? revision.stacks : revision.stacks.slice(0, STACKS_SHOWN)).map(stackLink),
       revision.stacks.length > STACKS_SHOWN && [' ', showAllButton(ui, 'stacks', revision.stacks.length)],
     ],
-    'Left waiting': revision.left.length > 0 && revision.left.map(stackLink),
+    'Left waiting': !ending.stacks && revision.left.length > 0 && revision.left.map(stackLink),
     'Newer commit': deploymentLink({ source: revision.source, commit: revision.newer }),
     'Same commit':
       others.length > 0 &&
@@ -160,14 +165,16 @@ const failures = (revision) =>
     ]),
   );
 
-const changes = (revision) =>
-  h(
+function changes(revisions) {
+  const more = revisions.reduce((sum, revision) => sum + revision.more_changes, 0);
+  return h(
     'section',
     { key: 'changes' },
     h('h2', {}, 'Changes'),
-    changeList(revision.changes) || h('p', {}, 'No service changed.'),
-    revision.more_changes > 0 && h('p.muted', {}, `And ${plural(revision.more_changes, 'more change')}.`),
+    changeList(revisions.flatMap((revision) => revision.changes)) || h('p', {}, 'No service changed.'),
+    more > 0 && h('p.muted', {}, `And ${plural(more, 'more change')}.`),
   );
+}
 
 const PHASES = {
   fetch: 'Fetching the commit',
@@ -203,7 +210,7 @@ function timeline(revision) {
       'ol.timeline',
       {},
       step(start, 'Started by ', principalName(revision.principal)),
-      events.map((event) => step(event.at, h('b', {}, event.subject), ' ', eventText(event))),
+      events.map((event) => step(event.at, h('b', {}, event.subject), ' ', withCode(eventText(event)))),
       end && step(end, badge(ownResult(revision))),
     ),
     phases((revision.phases ?? []).filter((phase) => phase.seconds)),
