@@ -50,17 +50,6 @@ class ActionRequest(Message, frozen=True, kw_only=True):
         return bool(self.stack) and self.action in (Action.RESTART, Action.STOP, Action.START)
 
 
-class ActionPlan(CommandPlan, frozen=True, kw_only=True):
-    """The plan of an action. Later requests repeat its other fields, so that they can't mean anything else.
-
-    - `origin`: identifies the version that the action starts from, or is "" if the action is safe to repeat.
-    - `release`: for the rollback of a stack, the number of the release to which it returns.
-    """
-
-    origin: str = ""
-    release: int = 0
-
-
 def _targets(request: ActionRequest) -> Targets:
     match request.action:
         case Action.SYNC:
@@ -78,7 +67,7 @@ def _targets(request: ActionRequest) -> Targets:
 _SCOPE = Scope(_targets)
 
 PLAN_ACTION = Unary(
-    "Control.PlanAction", ActionRequest, ActionPlan, needs=UserRole.DEPLOYER, scope=_SCOPE, timeout_seconds=PLAN_SECONDS
+    "Control.PlanAction", ActionRequest, CommandPlan, needs=UserRole.DEPLOYER, scope=_SCOPE, timeout_seconds=PLAN_SECONDS
 )
 RUN_ACTION = Unary(
     "Control.RunAction", ActionRequest, Empty, needs=UserRole.DEPLOYER, scope=_SCOPE, timeout_seconds=PLAN_SECONDS

@@ -70,10 +70,18 @@ class PlanSourceRequest(Message, frozen=True, kw_only=True):
 
 
 class CommandPlan(View, frozen=True, kw_only=True):
-    """The predicted effect of a command, in words. `digest` changes when that effect does."""
+    """The predicted effect of a command, in words. `digest` changes when that effect does.
+
+    A dialog of the dashboard repeats these in its later requests, so that they can't mean anything else:
+
+    - `origin`: identifies the version that the action starts from, or is "" if the action is safe to repeat.
+    - `release`: for the rollback of a stack, the number of the release to which it returns.
+    """
 
     lines: tuple[str, ...]
     digest: str
+    origin: str = ""
+    release: int = 0
 
 
 class PlanNodeLossRequest(Message, frozen=True, kw_only=True):

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionPlan, ActionRequest
-from stackd.api.control.plans import PlanSourceRequest
+from stackd.api.control.actions import PLAN_ACTION, RUN_ACTION, Action, ActionRequest
+from stackd.api.control.plans import CommandPlan, PlanSourceRequest
 from stackd.api.control.releases import RollbackStackRequest
 from stackd.api.control.revisions import RollbackPreview, RollbackRevisionRequest
 from stackd.api.control.service import SyncRequest
@@ -65,7 +65,7 @@ _SIGNS = {"create": "+", "remove": "-"}
 
 
 class _Planned(NamedTuple):
-    plan: ActionPlan
+    plan: CommandPlan
     write: Write
 
 
@@ -92,7 +92,7 @@ class ActionHandlers:
         self._releases = ReleaseHandlers(writer, revisions)
 
     @handles(PLAN_ACTION)
-    async def plan(self, request: ActionRequest, caller: Caller) -> ActionPlan:
+    async def plan(self, request: ActionRequest, caller: Caller) -> CommandPlan:
         return (await self._plan(request, caller)).plan
 
     @handles(RUN_ACTION)
@@ -153,7 +153,7 @@ class ActionHandlers:
         plan = await self._plans.predict(lambda copy, abandoned: plan_commands(copy, commands, abandoned))
         lines = (*plan.lines, *build_warnings(self._writer.view, commands))
         digest = effect_digest(plan.digest, origin)
-        return _Planned(ActionPlan(lines=lines, digest=digest, origin=origin), partial(writer.execute, *commands))
+        return _Planned(CommandPlan(lines=lines, digest=digest, origin=origin), partial(writer.execute, *commands))
 
     def _plan_rollback(
         self, request: ActionRequest, preview: RollbackPreview, command: RestoreStacks, caller: Caller
@@ -161,7 +161,7 @@ class ActionHandlers:
         target, lines = preview.target, tuple(_rollback_lines(preview))
         precondition = Precondition.of(self._writer.view, Subject(source=command.source, stacks=target.stacks))
         origin = origin_of_rollback(self._writer.view, request, preview)
-        plan = ActionPlan(lines=lines, digest=effect_digest(target.id, origin, lines), origin=origin, release=preview.release)
+        plan = CommandPlan(lines=lines, digest=effect_digest(target.id, origin, lines), origin=origin, release=preview.release)
         command = replace(command, principal=caller.principal, role=caller.role)
 
         async def write() -> None:
@@ -199,7 +199,7 @@ class ActionHandlers:
             if name not in writer.view.sources:
                 raise
             lines = (f"{name} is polled again, but can deploy nothing yet: {error.message}",)
-            return _Planned(ActionPlan(lines=lines, digest=effect_digest(name, error.code)), resume)
+            return _Planned(CommandPlan(lines=lines, digest=effect_digest(name, error.code)), resume)
 
         return _Planned(plan, partial(self._release_and_sync, resume, name, precondition))
 
@@ -233,7 +233,7 @@ class ActionHandlers:
             if error.code != STACKS_SKIPPED:  # the plan has named those, and the source goes on all the same
                 raise
 
-    async def _plan_commit(self, request: PlanSourceRequest, caller: Caller) -> tuple[ActionPlan, Precondition]:
+    async def _plan_commit(self, request: PlanSourceRequest, caller: Caller) -> tuple[CommandPlan, Precondition]:
         """Plan the commit that a sync deploys. With `--after`, that is the promoted one, and not one that still waits."""
         view, name = self._writer.view, request.source
         precondition = Precondition.of(view, Subject(source=name))
@@ -248,7 +248,7 @@ class ActionHandlers:
         lines = (f"{plan.commit.id[:7]} {plan.commit.subject}".rstrip(), *_sync_lines(plan, caller.limit))
         digest = effect_digest(request, plan.commit.id, plan.digest, len(plan.deferred))
         precondition = dataclasses.replace(precondition, commit=plan.commit.id, deployment=deployment)
-        return ActionPlan(lines=lines, digest=digest), precondition
+        return CommandPlan(lines=lines, digest=digest), precondition
 
 
 def _service_command(name: str, request: ActionRequest, principal: Principal) -> Input:
