@@ -62,9 +62,7 @@ class _Applications:
                 self._waits[source.name, wait.stack].append(wait)
 
     def describe(self, stack: StackView, history: Sequence[Release]) -> ApplicationView:
-        waits = self._waits[stack.source, stack.name]
-        if self._may_change(stack):
-            waits = waits + self._waits[stack.source, ""]
+        waits = self._waits[stack.source, stack.name] + self._waits[stack.source, ""]
         live = live_release(self._view, stack, history)
         newer = self._newest_commit(stack, waits)
         if live is not None and newer is not None and newer.commit == live.label:
@@ -80,14 +78,6 @@ class _Applications:
             image_labels=self._labels.get(stack.name, {}),
             has_worked=has_worked,
         )
-
-    def _may_change(self, stack: StackView) -> bool:
-        """Return False if the newest commit of a stack's source is known to leave it as it is."""
-        status = self._view.source_statuses.get(stack.source)
-        if status is None:
-            return True
-        known = (changes for changes in status.deferred if changes.commit == status.seen)
-        return all(stack.name in (*changes.stacks, *changes.inherited) for changes in known)
 
     def _newest_commit(self, stack: StackView, waits: Sequence[WaitView]) -> CommitSummary | None:
         """Return the commit that a stack should get, or None if it is known to have that."""
