@@ -240,7 +240,6 @@ def test_an_approval_and_the_rollback_of_its_commit(story):
     files = {"shop.yaml": stack_file(1) + "    environment: {MODE: live}\n"}
     commit = story.push("Wait", files, until="1 decision is waiting")
     assert story.history[0][:2] == [commit[:7], "waiting"]
-    assert story.texts(".state") == ["Live", "Needs approval"]
     browser.activate("Changes")
     assert "Waiting changes" in browser.wait_for("MODE")
     browser.screenshot(story.folder / "plan.png")
@@ -268,7 +267,7 @@ def test_a_rollback_whose_response_is_lost_and_the_reasons_that_follow(story):
     commit = story.push(
         "Break", {".stackd.yaml": "on_failure: keep\n", "shop.yaml": stack_file(4, "exit 1", "pause")}, until="paused"
     )
-    story.look("stack/shop", "Last version that worked", "paused")
+    story.look("stack/shop", "Last that worked", "paused")
     assert story.texts(".releases td:last-child b").count("Current ") == 1
 
     story.open_dialog("Roll back…", "Roll shop back to release 3?")

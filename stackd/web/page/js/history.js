@@ -81,10 +81,11 @@ const KINDS = { rollback: 'Rollback', retry: 'Retry', healing: 'Healing' };
 function description(entry) {
   const kind = KINDS[entry.kind];
   const who = kind ? principalName(entry.principal) : authorOf(entry);
+  const isOfOneStack = entry.back_from === entry.commit; // its source stays on the commit that it undoes
   return h(
     'div',
     {},
-    h('p', {}, kind && h('b', {}, kind, ': '), entryLink(entry), ' ', entry.subject),
+    h('p', {}, kind && h('b', {}, kind, ': '), !isOfOneStack && entryLink(entry), ' ', entry.subject),
     h(
       'p.muted',
       {},
@@ -94,7 +95,7 @@ function description(entry) {
       who,
       ', ',
       ago(entry.at),
-      entry.back_from && ['; undoes ', h('code', {}, shortHash(entry.back_from))],
+      entry.back_from && ['; undoes ', isOfOneStack ? entryLink(entry) : h('code', {}, shortHash(entry.back_from))],
       entry.approved_by && `; approved by ${principalName(entry.approved_by)}`,
     ),
     entry.kind === 'healing' && changeList(entry.changes),

@@ -21,8 +21,8 @@ export function releasesSection(ui, stack, { items = [], error }) {
   const row = (release, at) => [
     String(release.number),
     imageTags(changedFirst(release, items[at + 1])),
-    h('div', {}, h('p', {}, deploymentLink(release), ' ', release.subject), h('p.muted', {}, origin(release), ', ', ago(release.deployed_at))),
-    h('div', {}, resultBadge(release), release.is_held && h('p.muted', {}, 'Waiting for its files to change'), release.is_last_working && !release.is_current && h('p.muted', {}, 'Last version that worked')),
+    h('div', {}, h('p', {}, deploymentLink(release), ' ', release.subject), h('p.muted', {}, origin(release), ', ', ago(release.deployed_at)), note(release)),
+    resultBadge(release),
     [caption(stack, release), (release.is_held || !release.is_current) && release.kept && returnButton(stack.name, release)],
   ];
   return h(
@@ -33,6 +33,11 @@ export function releasesSection(ui, stack, { items = [], error }) {
     table(['Release', 'Images', 'Commit', 'Result', 'Action'], (ui.open.has(id) ? items : items.slice(0, SHOWN)).map(row)),
     items.length > SHOWN && showAllButton(ui, id, items.length),
   );
+}
+
+function note(release) {
+  if (release.is_held) return h('p.muted', {}, 'Waiting for its files to change');
+  return release.is_last_working && !release.is_current && h('p.muted', {}, 'Last that worked');
 }
 
 function origin(release) {
