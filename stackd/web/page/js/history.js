@@ -39,7 +39,9 @@ export function historyView(ui) {
   const entries = found.entries.filter((entry) => sourcePasses(entry.source));
   const deployed = entries.filter(idOf);
   const earlier = deployed.slice(1).filter((entry) => entry.source === deployed[0].source && !KINDS[entry.kind]);
-  const before = earlier.find((entry) => entry.is_last_working) ?? earlier.find((entry) => !entry.is_retry) ?? earlier[0] ?? deployed[1];
+  const working = earlier.find((entry) => entry.is_last_working) ?? earlier.find((entry) => !entry.is_retry);
+  const isBack = working?.commit === deployed[0]?.commit; // then show what the rollback has changed
+  const before = (isBack ? undefined : working) ?? earlier[0] ?? deployed[1];
   const isListed = (id) => deployed.some((entry) => idOf(entry) === id);
   const [to, from] = ui.pair?.every(isListed) ? ui.pair : [deployed[0], before].map((entry) => entry && idOf(entry));
   const pick = (which, id) => ui.set({ pair: which ? [to, id] : [id, from] });
