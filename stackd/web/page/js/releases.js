@@ -21,7 +21,7 @@ export function releasesSection(ui, stack, { items = [], error }) {
   const row = (release, at) => [
     String(release.number),
     imageTags(changedFirst(release, items[at + 1])),
-    h('div', {}, h('p', {}, deploymentLink(release), ' ', release.subject), h('p.muted', {}, origin(release), ', ', ago(release.deployed_at)), note(release)),
+    h('div', {}, h('p', {}, deploymentLink(release), ' ', release.subject), h('p.muted', {}, origin(release), ', ', ago(release.deployed_at)), note(stack, release)),
     resultBadge(release),
     [caption(stack, release), (release.is_held || !release.is_current) && release.kept && returnButton(stack.name, release)],
   ];
@@ -35,9 +35,9 @@ export function releasesSection(ui, stack, { items = [], error }) {
   );
 }
 
-function note(release) {
+function note(stack, release) {
   if (release.is_held) return h('p.muted', {}, 'Waiting for its files to change');
-  return release.is_last_working && !release.is_current && h('p.muted', {}, 'Last that worked');
+  return release.is_last_working && !release.is_current && !isLive(stack, release) && h('p.muted', {}, 'Last that worked');
 }
 
 function origin(release) {
@@ -47,10 +47,9 @@ function origin(release) {
 }
 
 /** Mark the release whose tasks run, and a newer one that hasn't replaced it, with the words at the top of the page. */
-function caption({ live }, release) {
-  const isLive = live ? live.commit === release.commit && live.at === release.deployed_at : release.is_current;
-  return (isLive || release.is_current) && h('b', {}, isLive ? 'Current ' : 'New ');
-}
+const caption = (stack, release) => (isLive(stack, release) ? h('b', {}, 'Current ') : release.is_current && h('b', {}, 'New '));
+
+const isLive = ({ live }, release) => (live ? live.commit === release.commit && live.at === release.deployed_at : release.is_current);
 
 function returnButton(stack, release) {
   const isRetry = release.is_held || release.is_retry;
