@@ -25,7 +25,8 @@ from stackd.gitops.layout.environments import OTHER_ENVIRONMENT, environment_pro
 from stackd.gitops.layout.file_lists import declared_stacks, stacks_at
 from stackd.gitops.layout.load_options import excluded_stack
 from stackd.gitops.layout.not_stacks import LoadOutcome, files_to_skip
-from stackd.gitops.settings.file import NO_SETTINGS, load_settings
+from stackd.gitops.settings.file import NO_SETTINGS, SETTINGS_FILE, load_settings
+from stackd.gitops.settings.misnamed import misnamed_settings
 from stackd.gitops.settings.partial import load_valid_settings
 from stackd.gitops.trees.directory import DirectoryFiles, DirectoryTree
 
@@ -48,7 +49,7 @@ def find_stacks(
         raise SelectionError("no stack files specified")
     read_variable_files(selection.env_files)  # a missing one is an error of the command, not of each stack
     candidates: list[Candidate] = []
-    problems = list(_settings_mistakes(selection.paths, is_strict=is_strict))
+    problems = [*_misnamed_settings(selection.paths), *_settings_mistakes(selection.paths, is_strict=is_strict)]
     skipped: dict[str, str] = {}
     declared: set[tuple[Path, str]] = set()
     undecided: list[Candidate] = []
@@ -90,6 +91,20 @@ def _declared_at(path: Path, selection: StackSelection) -> tuple[list[Candidate]
 
     own, sharing = stacks_at(declared_stacks(settings, partial(_is_file_in, root)), os.path.relpath(path, root))
     return list(map(candidate, own)), list(map(candidate, sharing))
+
+
+def _misnamed_settings(paths: Iterable[str]) -> Iterator[Problem]:
+    """Yield an error for each `.stackd.yml` or such cluster file at a place where a `.stackd.yaml` would apply to `paths`."""
+    folders: dict[Path, None] = {}
+    for path in map(Path, paths):
+        start = Path(os.path.abspath(path if path.is_dir() else path.parent))
+        for folder in (start, *start.parents):
+            folders[folder] = None
+            if _is_file_in(folder, SETTINGS_FILE) or os.path.exists(folder / ".git"):
+                break
+    for folder in folders:
+        for problem in misnamed_settings(partial(_is_file_in, folder)):
+            yield relative_to_root(Path(os.path.relpath(folder)), problem)
 
 
 def _settings_mistakes(paths: Iterable[str], *, is_strict: bool) -> Iterator[Problem]:

@@ -128,6 +128,8 @@ class CopiedTree:
         return self._copy.paths
 
     def names_in(self, folder: str) -> list[str]:
+        if not folder:
+            return self._copy.names.get("", [])  # 2.0 lists the top only for its environments, and a reader always asks for it
         if folder not in self._copy.names:
             raise NotCopied(f"the list of files in {folder}/")
         return self._copy.names[folder]

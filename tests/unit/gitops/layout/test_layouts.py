@@ -61,6 +61,19 @@ def test_invalid_settings_stop_the_whole_commit(tmp_path, settings):
 
 
 @pytest.mark.parametrize(
+    ("files", "hint"),
+    [
+        ({".stackd.yml": "approval: manual"}, "rename it to .stackd.yaml"),
+        ({".stackd-cluster.yml": "{}"}, "rename it to .stackd-cluster.yaml"),
+        ({".stackd.yml": "approval: manual", ".stackd.yaml": "{}"}, "move its settings into .stackd.yaml, and delete it"),
+    ],
+)
+def test_settings_with_the_short_ending_stop_the_whole_commit(tmp_path, files, hint):
+    found = read(tmp_path, {**files, "shop.yaml": STACK})
+    assert [(problem.code, problem.hint) for problem in found.problems] == [("source.settings.name", hint)]
+
+
+@pytest.mark.parametrize(
     ("file", "files"),
     [
         ("shop.yaml", {"shop.yaml": "title: Shop\n"}),
