@@ -9,9 +9,11 @@ import os
 import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.cli.override_files import are_layers
 from stackd.cli.stack_loading import Candidate, load_candidate, named_environment, read_inputs
 from stackd.cli.stack_loading import StackFile as StackFile
 from stackd.cli.stack_search import find_stacks, relative_to_root
@@ -112,17 +114,27 @@ def check_stacks(
     checks_settings: bool = False,
     builds: bool = False,
 ) -> StackLoadResult:
-    """Load the selected stack files and collect all problems. If a stack name is given, merge the files in order into one
-    stack.
+    """Load the selected stack files and collect all problems. If a stack name is given, or a later file can't stand alone,
+    merge the files in order into one stack.
 
     Errors in `.stackd.yaml` are warnings, unless `checks_settings` is set.
 
     Raises SelectionError if no path is given, and StackdError (`source.unreadable` or `spec.file.missing`) if a path or an
     env file can't be read.
     """
+    check = partial(_check_stacks, selection, environment, checks_settings=checks_settings, builds=builds)
     is_named = selection.name is not None or selection.project_name is not None
-    candidates, problems, skipped, excluded = find_stacks(selection, environment, is_strict=checks_settings, merges=is_named)
-    if is_merged := bool(candidates) and is_named:
+    findings = check(merges=is_named)
+    if findings.errors and not is_named and are_layers(selection, environment):
+        return check(merges=True)
+    return findings
+
+
+def _check_stacks(
+    selection: StackSelection, environment: Mapping[str, str], *, checks_settings: bool, builds: bool, merges: bool
+) -> StackLoadResult:
+    candidates, problems, skipped, excluded = find_stacks(selection, environment, is_strict=checks_settings, merges=merges)
+    if is_merged := bool(candidates) and merges:
         candidates = [_merged(selection, candidates)]
     stacks: list[StackFile] = []
     for candidate in candidates:
@@ -136,7 +148,7 @@ def check_stacks(
             stacks.append(stack)
             problems += _unused_name(selection, stack.spec.name, stack.position("name"))
     problems += _duplicate_stack_problems(stacks)
-    if not is_named:
+    if not merges:
         is_complete = all(problem.severity != "error" for problem in problems)
         names = [*(stack.spec.name for stack in stacks), *excluded] if is_complete else []
         problems += _need_problems(selection, candidates, names, skipped)

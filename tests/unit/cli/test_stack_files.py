@@ -151,7 +151,7 @@ def test_name_option_warns_if_the_file_sets_another_name(stackd: CliRunner, file
         assert "cli.name.unused" not in stackd(*command, "-f", "shop.yaml", *same).err
 
 
-def test_compose_override_file_is_an_error_if_found_in_a_directory_and_suggests_merging_if_named(
+def test_compose_override_file_is_an_error_if_found_in_a_directory_and_is_merged_if_named(
     stackd: CliRunner, files: Path
 ) -> None:
     write(files, {"compose.yaml": WEB, "compose.override.yaml": "services: {web: {user: u}}\n"})
@@ -159,7 +159,7 @@ def test_compose_override_file_is_an_error_if_found_in_a_directory_and_suggests_
     assert (found.code, found.out.count("[source.override.ignored]")) == (1, 1)
     assert "error[source.override.ignored]: compose.override.yaml is ignored" in found.out
     both = ("-f", "compose.yaml", "-f", "compose.override.yaml")
-    assert "use -n NAME to merge the files" in stackd("validate", *both).out
+    assert stackd("validate", *both).code == 0
     assert long_form(stackd("config", *both, "-o", "json"))["services"]["web"]["user"] == "u"
 
 
@@ -211,3 +211,36 @@ def test_stack_deploy_sends_the_defaults(stackd: CliRunner, files: Path) -> None
     (request,) = (one for one in stackd.control.requests if isinstance(one, ApplyRequest))
     (web,) = request.stacks[0].services
     assert (web.settings.update.failure_action, web.task.executor) == ("rollback", "container")
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "users"),
+    [
+        ("extra.yaml", "services: {web: {user: u}}", {"shop": ["u"]}),
+        ("extra.yaml", "volumes: {data: }", {"shop": [""]}),
+        ("blog.yaml", "services: {web: {image: a, user: u}}", {"shop": [""], "blog": ["u"]}),
+    ],
+)
+def test_second_file_is_merged_only_if_it_cannot_stand_alone(stackd, files, name, text, users):
+    write(files, {"shop.yaml": WEB, name: text})
+    ended = stackd("apply", "--detach", "-f", "shop.yaml", "-f", name)
+    assert ended.code == 0, ended.err
+    stacks = stackd.control.requests[-1].stacks
+    assert {stack.name: [service.task.container.user for service in stack.services] for stack in stacks} == users
+
+
+@pytest.mark.parametrize(("name", "head"), [("blog/stack.yaml", ""), ("blog.yaml", "name: blog\n")])
+def test_another_stack_with_a_mistake_is_not_merged(stackd, files, name, head):
+    (files / "blog").mkdir()
+    write(files, {"shop.yaml": WEB, name: head + "services: {web: {user: u}}"})
+    assert "spec.image.missing" in stackd("validate", "-f", "shop.yaml", "-f", name).out
+
+
+@pytest.mark.parametrize("name", [".stackd", ".stackd-cluster"])
+@pytest.mark.parametrize("command", [("validate", "-f", "."), ("apply", "--detach", "-f", "shop/stack.yaml")])
+def test_settings_with_the_short_ending_are_refused(stackd, files, name, command):
+    write(files / "shop", {"stack.yaml": WEB})
+    write(files, {f"{name}.yml": "approval: manual"})
+    ended = stackd(*command)
+    assert ended.code != 0
+    assert f"rename it to {name}.yaml" in ended.out + ended.err
