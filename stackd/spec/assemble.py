@@ -16,6 +16,7 @@ import msgspec
 
 from stackd.spec.based_on import with_bases
 from stackd.spec.compose import dialect as compose_dialect
+from stackd.spec.compose.jobs import move_jobs_to_services
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.diagnostics.source_map import SourceMap
 from stackd.spec.document import Located, ServiceDocument, StackDocument
@@ -161,7 +162,9 @@ class _Assembler:
         return msgspec.structs.replace(merged, networks=objects.networks, volumes=objects.volumes)
 
     def _interpolate(self, root: Node, place: FileContext) -> None:
-        if self._as_compose and "PWD" not in place.environment:
+        move_jobs_to_services(root, self._problems)
+        is_for_compose = self._as_compose or (not self._load_context.dialect and compose_dialect.uses_working_directory(root))
+        if is_for_compose and "PWD" not in place.environment:
             compose_dialect.resolve_working_directory(root, place.folder)
         environment = RecordingEnvironment(place.environment)
         secret = place.environment.encrypted

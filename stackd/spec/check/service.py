@@ -163,9 +163,6 @@ class _Checker:
     def check_healthcheck(self, item: HealthcheckDocument) -> None:
         """Validate `healthcheck`. Docker Engine rejects durations below 1 ms, except 0 for the default (semantics 27)."""
         path = f"{self._path}.healthcheck"
-        if item.disable and item.test and item.test != ("NONE",):
-            message = f"{path} sets both test and disable"
-            self._problems.key_error("spec.healthcheck.bad", message, f"{path}.disable", "remove either test or disable")
         for name in ("interval", "timeout", "start_period", "start_interval"):
             if 0 < (getattr(item, name) or 0) < MILLISECOND:
                 at = f"{path}.{name}"

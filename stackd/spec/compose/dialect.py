@@ -1,6 +1,7 @@
 """Reads a stack file as Docker Compose does where that differs from `docker stack deploy`. Does no I/O.
 
 This applies only to stacks with `dialect: compose` or `env_file: compose`, so the meaning of other files doesn't change.
+The exception is an unset `$PWD`, which has no useful meaning under Swarm.
 `dotenv` has the syntax of their env files, and `interpolate` the rule for a lone dollar sign.
 
 `COMPOSE_PROJECT_NAME` doesn't name the stack, because choosing the dialect would then rename stacks and their volumes.
@@ -16,11 +17,13 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from stackd.spec.compose.braces import with_compose_braces
 from stackd.spec.compose.depends_on import awaited_to_complete
 from stackd.spec.document import NetworkDocument, RestartDocument, ServiceDocument, StackDocument, VolumeDocument
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence
 from stackd.spec.overlays.merge import merge_records, merge_services
-from stackd.spec.stack import RestartCondition, ServiceMode
+from stackd.spec.stack import RestartCondition, RestartPolicy, ServiceMode
+from stackd.spec.syntax import shorthand
 
 Definition = TypeVar("Definition", NetworkDocument, VolumeDocument)
 
@@ -48,9 +51,6 @@ _SETS = (
 
 _WORKING_DIRECTORY = re.compile(r"\$(?:PWD|\{PWD\})(?=[/:]|$)")
 
-_OWN_TEMPLATE = re.compile(r'\{\{[^{}]{0,200}(?:\.(?:Service|Node|Task)\b|\b(?:config|secret|variable)\s+["`]|["`]\{\{)')
-"""Matches a Go template that is meant for stackd: it uses one of stackd's fields or functions, or escapes `{{`."""
-
 
 def listed_files(variables: abc.Mapping[str, str]) -> list[str]:
     """Return the paths of the files that COMPOSE_FILE tells Compose to merge."""
@@ -62,6 +62,11 @@ def written_text(root: Node, *path: str) -> str:
     """Return the string at the key `path` of a stack file's YAML tree, or "" if there is none."""
     node = _child(root, *path)
     return node.value if isinstance(node, Scalar) and isinstance(node.value, str) else ""
+
+
+def uses_working_directory(root: Node) -> bool:
+    """Return True if a file path in a stack file's YAML tree starts with `$PWD`."""
+    return any(isinstance(node, Scalar) and _WORKING_DIRECTORY.match(str(node.value)) for node in _file_paths(root))
 
 
 def resolve_working_directory(root: Node, folder: str) -> None:
@@ -165,7 +170,7 @@ def with_compose_meaning(document: StackDocument) -> StackDocument:
     """Return `document` with the settings that make its services behave as they do under Compose."""
     awaited = awaited_to_complete(document)
     services = {name: _as_job(one) if name in awaited else one for name, one in document.services.items()}
-    return replace(document, services={name: _with_literal_braces(_with_restart(one)) for name, one in services.items()})
+    return with_compose_braces(replace(document, services={name: _with_restart(one) for name, one in services.items()}))
 
 
 def _with_restart(service: ServiceDocument) -> ServiceDocument:
@@ -177,6 +182,22 @@ def _with_restart(service: ServiceDocument) -> ServiceDocument:
     )
 
 
+def with_combined_restart(service: ServiceDocument) -> ServiceDocument:
+    """Take from `restart` what `deploy.restart_policy` leaves open."""
+    policy = service.deploy.restart_policy
+    if policy is None or not service.restart:
+        return service
+    short = shorthand.parse_or_default(shorthand.restart, service.restart, None) or RestartPolicy(
+        condition=RestartCondition.NONE
+    )
+    condition = policy.condition or str(short.condition)
+    attempts = policy.max_attempts
+    if attempts is None and condition == short.condition:
+        attempts = short.max_attempts or None
+    policy = replace(policy, condition=condition, max_attempts=attempts)
+    return replace(service, deploy=replace(service.deploy, restart_policy=policy))
+
+
 def _as_job(service: ServiceDocument) -> ServiceDocument:
     """Turn a service into a job if other services wait for it to complete.
 
@@ -185,13 +206,3 @@ def _as_job(service: ServiceDocument) -> ServiceDocument:
     if service.deploy.mode or service.deploy.restart_policy is not None:
         return service
     return replace(service, deploy=replace(service.deploy, mode=str(ServiceMode.REPLICATED_JOB)))
-
-
-def _with_literal_braces(service: ServiceDocument) -> ServiceDocument:
-    """Escape `{{` in the environment values that hold another program's template, since Compose passes these on unchanged."""
-    foreign = {
-        name: value.replace("{{", '{{"{{"}}')
-        for name, value in service.environment.items()
-        if value and "{{" in value and not _OWN_TEMPLATE.search(value)
-    }
-    return replace(service, environment=service.environment | foreign) if foreign else service

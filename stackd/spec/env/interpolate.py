@@ -146,7 +146,10 @@ class Interpolation:
             scalar.value = text if scalar.broken else expanded
         except _InterpolationError as error:
             scalar.broken = True
-            self._problems.error(error.code, error.message, _expression_position(scalar, error.expression), error.hint)
+            hint = error.hint
+            if not self._as_compose and error.code == "spec.variable.syntax" and _is_valid_for_compose(text):
+                hint = f"{hint}, or, for a Compose file, set `dialect: compose` in .stackd.yaml or x-stackd"
+            self._problems.error(error.code, error.message, _expression_position(scalar, error.expression), hint)
 
     def _expand(self, template: _Template, scalar: Scalar) -> str:
         pieces = [part if isinstance(part, str) else self._value(part, scalar) for part in template]
@@ -264,3 +267,11 @@ def _expression_position(scalar: Scalar, expression: str) -> Position:
         if column >= 0:
             return scalar.source.position(line, column, len(expression))
     return scalar.position()
+
+
+def _is_valid_for_compose(text: str) -> bool:
+    try:
+        _parse(_LITERAL_DOLLAR.sub("$$", text), 0, 0)
+    except _InterpolationError:
+        return False
+    return True

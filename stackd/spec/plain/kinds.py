@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
 from stackd.base.formatting import format_exact_size
 from stackd.base.records import pairs
+from stackd.spec.nodes import Scalar
 from stackd.spec.syntax import shorthand
+from stackd.spec.yaml.scalars import resolve
 from stackd.spec.yaml.value import Value
 
 MAX_MICROSECONDS = 2**31 - 1
+MAX_UMASK = 0o777
 
 Check = Callable[[str], object]
 """A function that raises StackdError for an invalid string."""
@@ -124,8 +128,32 @@ def _read_microseconds(value: Value) -> int:
     return value.parsed(shorthand.duration, 0) // 1000
 
 
+def _read_umask(value: Value) -> int | None:
+    """Read a mask. A string such as "027" is parsed like a YAML number, so that quoting does not change the value."""
+    if value.is_empty():
+        return None
+    mask = resolve(value.text()) if value.is_text() else value.integer(0, MAX_UMASK)
+    if not isinstance(mask, int) or isinstance(mask, bool) or not 0 <= mask <= MAX_UMASK:
+        value.error("spec.value.form", f"{value.path} must be a mask from 0 to 0777", "write it in octal, such as 027")
+        return None
+    written = str(value.node.value if value.is_text() else value.node.written) if isinstance(value.node, Scalar) else ""
+    if re.fullmatch(r"[1-7][0-7]{1,2}", written):
+        message = f"{value.path}: {written} is a decimal number, which is the mask 0{mask:o}"
+        value.warning("spec.mode.decimal", message, f"did you mean 0{written}?")
+    return mask
+
+
 FLAG = Kind("boolean", Value.boolean, _any_of(False, _definition("boolean")), bool)
 OPTIONAL_FLAG = replace(FLAG.with_default(None), keeps_false=True)
+
+UMASK = Kind(
+    "0 to 0777",
+    _read_umask,
+    _any_of(None, {"type": "integer", "minimum": 0, "maximum": MAX_UMASK}, {"type": ["string", "null"]}),
+    int,
+    bounds=(0, MAX_UMASK),
+    keeps_false=True,
+)
 
 TEXT = Kind("string", Value.text, {"default": "", "type": "string"}, str)
 CPU_LIST = replace(_scalar(shorthand.cpu_list), enforced=shorthand.cpu_list)

@@ -44,6 +44,13 @@ PLAIN_KEYS = (
         _ANYWHERE,
     ),
     PlainKey(
+        "umask",
+        kinds.UMASK,
+        "The file mode creation mask of the container's processes, such as 027. Under Docker, it needs Engine 29.8.",
+        DockerField(_HOST, "Umask", api=(1, 56)),
+        _ANYWHERE,
+    ),
+    PlainKey(
         "init",
         kinds.OPTIONAL_FLAG,
         "If true, runs an init process in the container that reaps zombie processes.",

@@ -1038,6 +1038,7 @@ def _compose() -> tuple[Key, ...]:
             Key(f"ContainerSpec.{name}", name, Note("if the host supports it"), Note("refused: needs Docker Engine"))
             for name in ("blkio_config", "cpu_rt_period", "cpu_rt_runtime", "oom_kill_disable", "storage_opt")
         ),
+        Key("ContainerSpec.umask", "umask", Note("from Docker Engine 29.8; refused before"), Note("applied")),
         Key(
             "ContainerSpec.domainname",
             "domainname",

@@ -119,7 +119,8 @@ def load_folder(folder: Path) -> LoadedDocument:
     """Load the directory's stack file as a document, even if it has errors."""
     text = (folder / "stack.yml").read_bytes()
     # `docker stack` does not read `.env`.
-    return load_document(text, LoadContext("stack.yml", STACK, StackFiles(folder), ENVIRONMENT, variable_files=()))
+    context = LoadContext("stack.yml", STACK, StackFiles(folder), ENVIRONMENT, variable_files=(), dialect="swarm")
+    return load_document(text, context)
 
 
 def _loaded(folder: Path) -> LoadedDocument:

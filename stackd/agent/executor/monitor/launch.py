@@ -136,8 +136,8 @@ class Launcher:
         for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP, 32, 33}:
             signal.signal(number, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        os.umask(0o022)
         rights = self._plan.rights
+        os.umask(rights.umask)
         for limit, soft, hard in rights.limits:
             kernel.set_rlimit(limit, soft, hard)
         write("/proc/self/oom_score_adj", b"%d" % rights.oom_score_adj)  # even 0: the monitor's protection must end here

@@ -83,6 +83,7 @@ class PrivilegesPlan:
     oom_score_adj: int = 0
     seccomp: bytes = field(default=b"", repr=False)
     apparmor: str = ""
+    umask: int = 0o022
 
 
 @dataclass(frozen=True, slots=True)

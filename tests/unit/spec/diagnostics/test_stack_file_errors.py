@@ -108,7 +108,6 @@ from tests.support.builders.spec import load, problem_of, problems_of, service_f
             "start the list with one of CMD",
         ),
         ("healthcheck: {test: [CMD]}", "spec.healthcheck.bad", "has no command", None),
-        ("healthcheck: {test: x, disable: true}", "spec.healthcheck.bad", "sets both test and disable", None),
         ("healthcheck: {interval: 10us}", "spec.value.range", "must be at least 1ms", None),
         # Ports
         ("ports: [80a]", "spec.port.bad", '"80a" is not a valid port specification', "[ip:][published:]target"),

@@ -20,6 +20,7 @@ from tests.support.builders.spec import as_yaml, load
 SAMPLES = {
     "annotations": ({"team": "shop"}, "HostConfig.Annotations", {"team": "shop"}),
     "cgroup_parent": ("batch.slice", "HostConfig.CgroupParent", "batch.slice"),
+    "umask": ("027", "HostConfig.Umask", 0o27),
     "cpu_rt_period": ("1ms", "HostConfig.CpuRealtimePeriod", 1000),
     "cpu_rt_runtime": (400, "HostConfig.CpuRealtimeRuntime", 400),
     "cpu_shares": ("512", "HostConfig.CpuShares", 512),

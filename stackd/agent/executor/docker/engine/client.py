@@ -52,6 +52,9 @@ log = logging.getLogger(__name__)
 CALL_SECONDS = 120
 """Timeout after which a Docker call counts as a connection failure. A container start takes seconds on a loaded machine."""
 PING_SECONDS = 3
+UMASK_API = "1.56"
+"""The first version that has `HostConfig.Umask`. Older ones ignore the field without an error."""
+
 NEWEST_TESTED_API = "1.51"
 """The API version of the newest Docker Engine that `make test-current` has run. Later versions may lack fields."""
 READ_BYTES = 65536
@@ -171,6 +174,8 @@ class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
         self._streams: set[Any] = set()
         self._components: set[str] = set()
         """The names of all components (containerd, runc) that dockerd has reported so far."""
+        self.newest_api = ""
+        """The newest API version that the engine offers, which may be newer than the negotiated one."""
         super().__init__(base_url=base_url, version="auto", timeout=timeout_seconds)
         self.trust_env = not base_url.startswith("unix:")  # looking for a proxy is a quarter of the work of a call
 
@@ -181,10 +186,18 @@ class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
             newest: str = offered["ApiVersion"]
         except (KeyError, requests.RequestException) as error:
             raise DockerException(f"Error while fetching server API version: {error}") from error
+        self.newest_api = newest
         if version_lt(newest, NEWEST_TESTED_API):
             return newest
         oldest: str = offered.get("MinAPIVersion") or NEWEST_TESTED_API
         return oldest if version_lt(NEWEST_TESTED_API, oldest) else NEWEST_TESTED_API
+
+    def create_container_from_config(self, config: Body, name: str | None = None, platform: str | None = None) -> Any:
+        """Create a container. One with a umask needs a newer API version than the other requests use."""
+        if "Umask" not in config.get("HostConfig", {}) or not version_lt(self.api_version, UMASK_API):
+            return super().create_container_from_config(config, name, platform)
+        url = self._url(f"/v{UMASK_API}/containers/create", versioned_api=False)
+        return self._result(self._post_json(url, data=config, params={"name": name, "platform": platform}), json=True)
 
     def managed_plugins(self) -> list[Body]:
         """Return the plugins of `docker plugin ls`, which `GET /info` omits. Podman has no such list."""

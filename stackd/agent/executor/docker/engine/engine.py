@@ -163,10 +163,10 @@ class DockerEngine:
 
     @property
     def api(self) -> ApiVersion:
-        """Return the Docker API version. Raises TaskFault while Docker is unavailable."""
+        """Return the newest API version of the engine. Raises TaskFault while Docker is unavailable."""
         if self._client is None:
             raise engine_unavailable("no connection")
-        major, _, minor = self._client.api_version.partition(".")
+        major, _, minor = self._client.newest_api.partition(".")
         return int(major), int(minor)
 
     def ping(self, *, thorough: bool = False) -> Future[None]:

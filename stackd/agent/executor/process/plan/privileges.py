@@ -49,6 +49,8 @@ _NO_OP_SECURITY_OPTIONS = ("apparmor=unconfined", "label=disable", "label:disabl
 
 _OPEN_FILES = 1 << 20
 
+_USUAL_UMASK = 0o022
+
 _CONFINED, _UNCONFINED = "seccomp=builtin", "seccomp=unconfined"
 
 
@@ -65,6 +67,7 @@ def privileges_of(container: ContainerSpec, *, has_image: bool = False) -> Privi
             *(_limit(limit) for limit in container.ulimits),
         ),
         oom_score_adj=container.oom_score_adj or workload_score(),
+        umask=_USUAL_UMASK if container.umask is None else container.umask,
     )
 
 
