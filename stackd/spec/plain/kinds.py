@@ -17,6 +17,8 @@ from stackd.spec.yaml.value import Value
 MAX_MICROSECONDS = 2**31 - 1
 MAX_UMASK = 0o777
 
+_UMASK_TEXT = "0o?[0-7]{1,3}|[1-9]?[0-9]"
+
 Check = Callable[[str], object]
 """A function that raises StackdError for an invalid string."""
 
@@ -130,12 +132,12 @@ def _read_microseconds(value: Value) -> int:
 
 def _read_umask(value: Value) -> int | None:
     """Read a mask. A string such as "027" is parsed like a YAML number, so that quoting does not change the value."""
-    if value.is_empty():
+    if isinstance(value.node, Scalar) and value.node.value is None:
         return None
-    mask = resolve(value.text()) if value.is_text() else value.integer(0, MAX_UMASK)
-    if not isinstance(mask, int) or isinstance(mask, bool) or not 0 <= mask <= MAX_UMASK:
+    if value.is_text() and not re.fullmatch(_UMASK_TEXT, value.text()):
         value.error("spec.value.form", f"{value.path} must be a mask from 0 to 0777", "write it in octal, such as 027")
         return None
+    mask = int(resolve(value.text()) or 0) if value.is_text() else value.integer(0, MAX_UMASK)
     written = str(value.node.value if value.is_text() else value.node.written) if isinstance(value.node, Scalar) else ""
     if re.fullmatch(r"[1-7][0-7]{1,2}", written):
         message = f"{value.path}: {written} is a decimal number, which is the mask 0{mask:o}"
@@ -149,7 +151,11 @@ OPTIONAL_FLAG = replace(FLAG.with_default(None), keeps_false=True)
 UMASK = Kind(
     "0 to 0777",
     _read_umask,
-    _any_of(None, {"type": "integer", "minimum": 0, "maximum": MAX_UMASK}, {"type": ["string", "null"]}),
+    _any_of(
+        None,
+        {"type": "integer", "minimum": 0, "maximum": MAX_UMASK},
+        {"type": ["string", "null"], "pattern": rf"^({_UMASK_TEXT})$|\$"},
+    ),
     int,
     bounds=(0, MAX_UMASK),
     keeps_false=True,

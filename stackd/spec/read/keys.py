@@ -205,7 +205,7 @@ DEPLOY = replace(
 )
 
 STACK = _keys(
-    f"version name include services jobs networks volumes configs secrets {EXTENSION}",
+    f"version name include services networks volumes configs secrets {EXTENSION}",
     "models",
     elsewhere=dict.fromkeys(SERVICE.known, "move the key into a service, under services")
     | dict.fromkeys(
