@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 
 from stackd.base.errors import Position, Problem
-from stackd.spec.overlays.undecided import OVERRIDE_IGNORED, undecided_override
+from stackd.spec.compose.undecided import OVERRIDE_IGNORED, undecided_override
 
 SUFFIXES = (".yaml", ".yml")
 _NAMED_AFTER_FOLDER = ("stack", "compose", "docker-compose")
