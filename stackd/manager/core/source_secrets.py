@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Protocol
+from urllib.parse import urlsplit
 
 from stackd.base.ids import BlobDigest
 from stackd.base.records import decoder, encode
@@ -10,6 +11,7 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.values import SealedCredentials
 from stackd.gitops.git.credentials import HOOK, NO_CREDENTIALS, Credentials
 from stackd.manager.core.interfaces import OpenBlob, SecretSealer
+from stackd.notify.commit_status import Forge, repository_api
 
 _read_credentials = decoder(Credentials)
 
@@ -61,3 +63,9 @@ def hook_secret(source: Source, open_blob: OpenBlob) -> str:
 
 def webhook_label(source: str) -> BlobDigest:
     return BlobDigest(f"webhook of source {source}")
+
+
+def preview_token_label(source: Source) -> BlobDigest:
+    """Return the label under which the previews' token is sealed. It names the server, so that no other ever gets it."""
+    server = urlsplit(repository_api(Forge.GITEA, source.location, "").url)
+    return BlobDigest(f"token of source {source.name} for {server.scheme}://{server.netloc}")

@@ -18,10 +18,9 @@ from stackd.engine.state.values import SourceKind
 from stackd.engine.state.values.token_expiry import TokenExpiry, TokenUse
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
-from stackd.manager.core.source_secrets import unseal_credentials
+from stackd.manager.core.source_secrets import preview_token_label, unseal_credentials
 from stackd.manager.core.writer import Writer
 from stackd.manager.notify.sender import forge_token
-from stackd.manager.previews.forge import token_label
 from stackd.notify.commit_status import repository_api
 from stackd.notify.token_expiry import forge_to_ask, read_expiry
 
@@ -96,7 +95,10 @@ class TokenExpiries:
                 yield TokenUse.STATUSES, forge_token(self._writer.view, self._keys, source, status.outlets)
         if source.previews is not None and source.previews.sealed_token:
             with suppress(StackdError):
-                yield TokenUse.PREVIEWS, self._keys.open_blob(source.previews.sealed_token, token_label(source)).decode()
+                yield (
+                    TokenUse.PREVIEWS,
+                    self._keys.open_blob(source.previews.sealed_token, preview_token_label(source)).decode(),
+                )
 
     async def _ask(self, source: Source, status: SourceStatus, token: str, known: Instant | None) -> _Answer:
         """Ask the forge. A failure leaves what is `known`, because an expired token can't ask."""

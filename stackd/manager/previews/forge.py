@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-from urllib.parse import urlsplit
-
 from stackd.base.errors import StackdError
-from stackd.base.ids import BlobDigest
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import NotificationSettings
 from stackd.engine.state.values.source_previews import PreviewSettings
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import BlobSealer
-from stackd.manager.core.source_secrets import unseal_credentials
+from stackd.manager.core.source_secrets import preview_token_label, unseal_credentials
 from stackd.manager.notify.sender import forge_token
 from stackd.notify.commit_status import Forge, detect_forge, repository_api
 from stackd.notify.pull_requests import DocumentCache, ForgeClient
@@ -30,7 +27,7 @@ def open_forge(
         raise StackdError(error.code, message, hint=f"pass --forge with one of {', '.join(Forge)}") from None
     try:
         if settings.sealed_token:
-            token = keys.open_blob(settings.sealed_token, token_label(source)).decode()
+            token = keys.open_blob(settings.sealed_token, preview_token_label(source)).decode()
         else:
             token = forge_token(view, keys, source, outlets)
     except StackdError as error:
@@ -41,9 +38,3 @@ def open_forge(
         raise StackdError("news.token", message, hint=hint) from None
     api = repository_api(forge, source.location, token, outlets.api)
     return ForgeClient(api, unseal_credentials(source, keys).authority, cache)
-
-
-def token_label(source: Source) -> BlobDigest:
-    """Return the label under which the token is sealed. It names the server, so that no other ever gets the token."""
-    server = urlsplit(repository_api(Forge.GITEA, source.location, "").url)
-    return BlobDigest(f"token of source {source.name} for {server.scheme}://{server.netloc}")
