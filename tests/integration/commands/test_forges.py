@@ -2,6 +2,7 @@
 
 import hmac
 import json
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -85,6 +86,33 @@ def test_a_pull_request_has_a_preview_until_previews_are_turned_off(stackd, node
 
         stackd("source previews shop --off --yes")
         node.until(lambda services: list(services) == ["shop_web"], "the preview is gone")
+
+
+@pytest.mark.long
+@pytest.mark.commands("source update", "secret update", "source previews")
+def test_each_token_that_expires_is_a_problem_until_its_hint_is_followed(stackd, node, tmp_path):
+    def problems():
+        return [problem for problem in stackd.json("status")["problems"] if problem["kind"] == "token"]
+
+    repository, authority = Repository(tmp_path / "acme/old.git"), Authority(tmp_path)
+    settings = "commit_status: {forge: github, token: forge}\n"
+    repository.commit({".stackd.yaml": settings, "shop.yaml": a_stack({"web": a_service(replicas=0)})})
+    Path("token").write_text(TOKEN)
+    with stackd.beside(forge_server("github", tmp_path, authority.issue("forge"))) as forge:
+        forge.expiry = f"{datetime.now(UTC) + timedelta(days=10):%Y-%m-%d %H:%M:%S} UTC"
+        stackd("secret create forge token")
+        url = f"{forge.address.replace('://', '://deploy@')}/acme/old.git"
+        stackd(f"source add shop --git {url} --ref main --token-file token --ca {authority.certificate}")
+        stackd("sync --wait")
+        stackd("source previews shop --domain 'pr-{number}.preview.test' --token-file token")
+        node.eventually(lambda: len(problems()) == 3, "each use of the token is a problem")
+
+        forge.token, forge.expiry = "new-token", None
+        Path("FILE").write_text(forge.token)
+        for problem in problems():
+            stackd(problem["next"].split("`")[1].removeprefix("stackd "))
+        node.eventually(lambda: not problems(), "the problems have ended")
+        stackd("source previews shop --off --yes")
 
 
 @pytest.mark.needs("haproxy")

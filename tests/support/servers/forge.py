@@ -80,11 +80,17 @@ class FakeForge:
     def answer(self, method: str, url: str, headers, body):
         code, sent, document = self._answer(method, url, headers, body)
         if (method, code) == ("GET", 200) and self.kind != "gitea":
-            sent["ETag"] = f'W/"{zlib.crc32(json.dumps(document).encode()):x}"'
+            sent["ETag"] = self._etag(url, sent, document)
             if headers.get("If-None-Match") == sent["ETag"]:
                 code, sent = 304, {}
         self.requests.append((method, url, code))
         return code, sent, document
+
+    def _etag(self, url: str, sent, document) -> str:
+        """Hash the body, as the forges do. They also fill every page but the last, so a page cut short has its link hashed."""
+        asked = int(parse_qs(urlsplit(url).query).get("per_page", ["0"])[0])
+        link = sent.get("Link", "") if self.page_size < asked else ""
+        return f'W/"{zlib.crc32((json.dumps(document) + link).encode()):x}"'
 
     def _answer(self, method: str, url: str, headers, body):
         if self.failures:
@@ -185,6 +191,7 @@ def forge_server(kind: str, repositories: Path | None = None, pair: tuple[Path, 
 
         def respond(self) -> None:
             if repositories is not None and not self.path.startswith("/api/"):
+                self.token = forge.token
                 super().do_GET()
                 return
             sent = self.rfile.read(int(self.headers.get("Content-Length", 0)))
