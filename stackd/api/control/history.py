@@ -19,7 +19,7 @@ class EntryKind(enum.StrEnum):
 
 
 class EntryStackView(View, frozen=True, kw_only=True):
-    """What has become of an entry's change to one stack.
+    """The outcome of an entry's change to one stack.
 
     - `state`, `message`: as in `HistoryEntryView`.
     - `revision`: the ID of the revision that has deployed the change, or "".
