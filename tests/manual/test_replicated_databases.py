@@ -125,7 +125,7 @@ def bad_release(user, database):
 
 def patch_day(user, database):
     for node in user.cluster.nodes[:3]:
-        user.follow(PAGE["Patch the servers"], 0, words={"drain": "drain --yes", "node1": node.name})
+        user.follow(PAGE["Patch the servers"], 0, words={"node1": node.name})
         node.stop()
         node.start()
         user.until(lambda node=node: not node.waiting_for, "the node is back")

@@ -163,6 +163,8 @@ class NodeLossView(View, frozen=True, kw_only=True):
     """The sources that would lose their builder or their watched directory."""
     stops: tuple[DrainStopView, ...] = ()
     """For a drain, the anonymous volumes and the data in containers whose tasks would stop until the node returns."""
+    databases: tuple[str, ...] = ()
+    """For a drain, the tasks of databases that would stop until the node returns."""
 
 
 def _plan_targets(request: PlanSourceRequest) -> Targets:

@@ -61,3 +61,5 @@ class NodeView(View, frozen=True, kw_only=True):
     """The missing members for which others stay on it."""
     traffic_address: str = ""
     """The IP address at which other nodes reach its tasks."""
+    awaited_moves: tuple[str, ...] = ()
+    """The services that are leaving the drained node, and for which those that they depend on stay."""

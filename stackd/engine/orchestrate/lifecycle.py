@@ -32,8 +32,9 @@ from stackd.engine.slots.jobs.attempts import next_review
 from stackd.engine.slots.nodes.silent_peers import release_wait, replaces_working_task
 from stackd.engine.slots.nodes.stranded import may_strand
 from stackd.engine.slots.nodes.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
+from stackd.engine.slots.ordering.drain_order import awaited_moves, move_abandoned_at, stops_with_database
 from stackd.engine.slots.ordering.recovery_order import is_failure_excused
-from stackd.engine.slots.ordering.stop_order import may_delay_eviction, stays_for_database, waits_for_dependents
+from stackd.engine.slots.ordering.stop_order import may_delay_eviction, waits_for_dependents
 from stackd.engine.slots.readiness import is_running_and_healthy, takes_over_at
 from stackd.engine.slots.restart_attempts import (
     attempts_after,
@@ -127,6 +128,8 @@ def _finish_moves(slots: SlotSet, slot: Slot) -> None:
             slots.stop(left, "the replacement task did not start in time")
         elif left is not None and _lacks_room(slots, left, replacement):
             slots.stop(left, "no other node has room for the replacement task")
+        elif left is not None and _lacks_dependency(slots, left, replacement):
+            slots.stop(left, "the replacement task doesn't start while a service that it depends on has no node")
         elif left is not None:
             draft.wake(replacement.overlap_until, slots.service.id)
         if runs:
@@ -138,6 +141,16 @@ def _lacks_room(slots: SlotSet, left: Task, replacement: Task) -> bool:
     draft = slots.draft
     is_optional = not slots.service.settings.drain_start_first
     return is_optional and is_unplaceable(draft, replacement) and bool(task_eviction_reason(draft, left))
+
+
+def _lacks_dependency(slots: SlotSet, left: Task, replacement: Task) -> bool:
+    """Return True if a drain should stop waiting for a replacement whose dependency stays down, or set a timer for that."""
+    draft = slots.draft
+    if not task_eviction_reason(draft, left):
+        return False
+    due = move_abandoned_at(draft, slots.service, replacement)
+    draft.wake(due, slots.service.id)
+    return 0 < due <= draft.now
 
 
 def _evict(slots: SlotSet, slot: Slot) -> None:
@@ -152,15 +165,17 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
         reason = "" if has_completed(draft, task) else task_eviction_reason(draft, task)
         if task not in slot.live or _stays_for_others(slots, task, must_leave=bool(reason)) or not reason:
             continue
+        failed = None
         if not is_lost(draft, task):
             if any(is_move_replacement(other) and other.replaces == task.id for other in slot.live):
                 continue  # the task is stopped once its replacement is running
-            if (failed := failed_move_replacement(draft, slot, task)) is not None:
+            failed = failed_move_replacement(draft, slot, task)
+            if failed is not None and not _lacks_dependency(slots, task, failed):
                 draft.wake(failed.overlap_until, service.id)
                 continue
         own = _claim_slot(slots, slot, task, is_moving=True)
         leaving = msgspec.structs.replace(task, is_displaced=is_planned_eviction(draft, task))
-        if may_move(own, slot, leaving):
+        if failed is None and may_move(own, slot, leaving):
             move_task(own, slot, task, task.restarts, reason)
             draft.event(
                 "task.moved", task_name(service, task), f"moving the task to another node: {reason}", stack=service.stack
@@ -174,16 +189,28 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
 
 
 def _stays_for_others(slots: SlotSet, task: Task, *, must_leave: bool) -> bool:
-    """Record and return whether a task's eviction waits: for a migration, a missing member, its database or its dependents."""
+    """Record and return whether a task's eviction waits: for a migration, a missing member, its dependents or its database."""
     draft = slots.draft
     attempts = attempts_holding_eviction(draft, slots.service, task) if must_leave else []
     stays = bool(attempts or (must_leave and members_holding_eviction(draft, slots.service, task)))
     if must_leave and not stays and may_delay_eviction(draft, task):
-        stays = stays_for_database(draft, slots.service, task) or waits_for_dependents(slots, task)
+        stays = (
+            _waits_for_moves(slots, task)
+            or stops_with_database(draft, slots.service, task)
+            or waits_for_dependents(slots, task)
+        )
     if stays or task.held_since:
         slots.change(task, held_since=eviction_version(draft, task) if stays else 0)
         draft.wake(next_review(draft, attempts), slots.service.id)
     return stays
+
+
+def _waits_for_moves(slots: SlotSet, task: Task) -> bool:
+    """Return True if a task stays until its dependents have moved, and set a timer for one of them."""
+    move = next(awaited_moves(slots.draft, slots.service, task), None)
+    if move is not None:
+        slots.draft.wake(move.until, slots.service.id)
+    return move is not None
 
 
 def _leave_failed_pulls(slots: SlotSet, slot: Slot) -> None:

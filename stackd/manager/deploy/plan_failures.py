@@ -36,7 +36,7 @@ from stackd.manager.core.lookup import node_name
 from stackd.manager.views.loss_costs import NO_OTHER_ENTRY, loss_costs, quorum_loss
 from stackd.manager.views.nodes.members import drain_warnings
 from stackd.manager.views.replica_counts import desired_task_count
-from stackd.manager.views.volumes.drain_stops import drain_stops
+from stackd.manager.views.volumes.drain_stops import drain_stops, stopped_databases
 from stackd.manager.views.volumes.host_groups import data_left_behind
 from stackd.spec.stack import FailureAction, ServiceMode, TaskSpec, UpdateOrder, WhenLost
 
@@ -118,6 +118,7 @@ def node_loss(state: Store, node: NodeId, abandoned: Abandoned = lambda: False, 
             left_behind=left_behind,
             members=tuple(drain_warnings(view, node)),
             stops=drain_stops(view, node),
+            databases=stopped_databases(view, node),
         )
     quorum = quorum_loss(view, node)
     return NodeLossView(

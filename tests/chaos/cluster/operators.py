@@ -76,7 +76,7 @@ class Operator:
     async def _drain(self, node: str) -> bool:
         self._recorder.begin_drain(node)
         expected = self._recorder.availability[node]
-        result = await self._request(expected, "drain", "node", "update", "--availability", "drain", "--detach", node)
+        result = await self._request(expected, "drain", "node", "update", "--availability", "drain", "--yes", "--detach", node)
         await self._verify(node, "availability", expected)
         return result.is_acknowledged
 

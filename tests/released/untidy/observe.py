@@ -74,7 +74,7 @@ async def _take_step(cluster, stack, step):
     [(host, _)] = Counter(process.host for process in processes if process.service == first_service).most_common(1)
     leaving = [process for process in processes if process.host is host]
     if step == "drain":
-        return (await cluster.run("node", "update", host.hostname, "--availability", "drain")).exit_code, leaving
+        return (await cluster.run("node", "update", host.hostname, "--availability", "drain", "--yes")).exit_code, leaving
     await cluster.power_off(host)
     return 0, leaving
 

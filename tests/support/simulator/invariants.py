@@ -10,7 +10,9 @@ from collections.abc import Callable, Iterator
 
 from stackd.base.ids import ServiceId, SpecDigest, TaskId
 from stackd.base.time import SECOND, Instant
+from stackd.engine.slots.ordering.start_order import reachable
 from stackd.engine.state.model import Revision, Service, Task
+from stackd.engine.state.releases.stack_needs import all_dependent_stacks
 from stackd.engine.state.services.member_groups import has_members
 from stackd.engine.state.status import NodeStatus, Rollout, TaskStatus
 from stackd.engine.state.store import Changes
@@ -134,12 +136,21 @@ def _may_be_moved(view: View, task: Task) -> bool:
         return False
     if task.held_since and has_members(view, service):
         return False
+    if task.held_since and _has_dependent_on_node(view, service, task):
+        return False
     attempts = (one for one in view.transitioning_tasks(service.id) if one.replaces == task.id)
     if service.settings.update.order is UpdateOrder.START_FIRST and any(
         one.order is UpdateOrder.START_FIRST for one in attempts
     ):
         return False  # it is being moved start-first
     return task.desired <= TaskState.COMPLETE and TaskState.ASSIGNED <= view.status_of(task.id).state <= TaskState.RUNNING
+
+
+def _has_dependent_on_node(view: View, service: Service, task: Task) -> bool:
+    """Return True if a service that depends on `service` has or had a task on the same node, and so may be moving first."""
+    stacks = all_dependent_stacks(view, service.stack)
+    dependents = [*reachable(service, view.dependents_of), *(one for one in view.services.values() if one.stack in stacks)]
+    return any(other.node_id == task.node_id for one in dependents for other in view.tasks_of_service(one.id))
 
 
 def _runs_job(view: View, service: Service) -> bool:

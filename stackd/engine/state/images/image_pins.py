@@ -44,7 +44,7 @@ def describe_data(
             targets.add(mount.target)
     if data := sorted(target for target in targets if _is_data(settings, container, posixpath.normpath(target))):
         return f"keeps data in {', '.join(data)}"
-    return "is a database" if _is_database(container) else ""
+    return "is a database" if runs_known_store(container) else ""
 
 
 def _is_data(settings: ServiceSettings, container: ContainerSpec, target: str) -> bool:
@@ -58,7 +58,7 @@ def _is_data(settings: ServiceSettings, container: ContainerSpec, target: str) -
     return target not in settings.shared_mounts and name not in UPLOAD_FOLDERS
 
 
-def _is_database(container: ContainerSpec) -> bool:
+def runs_known_store(container: ContainerSpec) -> bool:
     # The service's name is left out: `db-migrate` and `queue` run an application's image, and would hold all of it back.
     entrypoint = container.entrypoint or ()
     command = container.command or ()

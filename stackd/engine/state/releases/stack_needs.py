@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from functools import partial
 
 from stackd.engine.state.model import Service, Source
 from stackd.engine.state.releases.history import current_release
@@ -29,10 +31,26 @@ def dependent_stacks(view: View, name: str) -> list[str]:
 
 def all_dependent_stacks(view: View, stack: str) -> list[str]:
     """Return the stacks that need a stack, directly or through others."""
-    found = [stack]
-    for name in found:
-        found += [dependent for dependent in dependent_stacks(view, name) if dependent not in found]
-    return sorted(found[1:])
+    dependents: defaultdict[str, list[str]] = defaultdict(list)
+    for row in view.stacks.values():
+        for needed in needed_stacks(view, row.name) if row.needs else ():
+            dependents[needed].append(row.name)
+    return _reachable(stack, dependents.__getitem__)
+
+
+def all_needed_stacks(view: View, stack: str) -> list[str]:
+    """Return the stacks that a stack needs, directly or through others."""
+    return _reachable(stack, partial(needed_stacks, view))
+
+
+def _reachable(stack: str, neighbours: Callable[[str], list[str]]) -> list[str]:
+    found = {stack}
+    unvisited = [stack]
+    while unvisited:
+        new = set(neighbours(unvisited.pop())) - found
+        found |= new
+        unvisited += new
+    return sorted(found - {stack})
 
 
 def needed_services(view: View, stack: str) -> Iterator[Service]:

@@ -1,7 +1,7 @@
-"""Lists the tasks that a drain would stop for the sake of data that no stack file declares. Read-only.
+"""Lists the tasks that `stackd node update` stops for a drain only with consent, even in a script. Read-only.
 
-Their owners may not know that they can't move, so `stackd node update` asks first. A task that a named volume, a host folder or
-its constraints keep on the node is no surprise, and is left out.
+These are databases, which take other services down with them, and tasks with data that no stack file declares, whose owners may
+not know that they can't move. Any other task that a named volume, a host folder or its constraints keep there is left out.
 """
 
 from __future__ import annotations
@@ -12,17 +12,54 @@ from stackd.api.control.plans import DrainStopView
 from stackd.base.ids import NodeId
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.schedule.volume_affinity import way_to_move
-from stackd.engine.slots.slots import is_live, spec_of
+from stackd.engine.slots.ordering.drain_order import can_move, has_dependents
+from stackd.engine.slots.ordering.members import members_of
+from stackd.engine.slots.ordering.stop_order import runs_program
+from stackd.engine.slots.slots import is_live, is_lost, spec_of
+from stackd.engine.slots.volumes.watched_data import has_known_database
+from stackd.engine.state.images.image_pins import runs_known_store
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values.layers import DataFolder
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import copy_on, node_argument
 from stackd.engine.state.volumes.outside_data import containers_with_data
-from stackd.engine.state.volumes.task_data import DataKind, holder_of, kind_of, pinning_data
+from stackd.engine.state.volumes.service_data import ServiceData
+from stackd.engine.state.volumes.task_data import DataKind, holder_of, is_pinned, kind_of, pinning_data
 from stackd.spec.stack import TaskSpec, WhenLost
 
 _MAY_START_EMPTY = "if the files may be lost, set `x-stackd: {volumes: {when_lost: empty}}`"
+
+
+def stopped_databases(view: View, node_id: NodeId) -> tuple[str, ...]:
+    """Return the names of the running tasks of databases that can't leave a node, and for which no other member answers."""
+    names = set()
+    for task in view.tasks_of_node(node_id):
+        service = view.services.get(task.service_id)
+        if service is None or service.iteration or not is_live(task) or not runs_program(view, task):
+            continue
+        if _is_database(view, service, task) and not can_move(view, task) and not _runs_elsewhere(view, service, task):
+            names.add(f"{service.name}.{task.slot}" if task.slot else service.name)
+    return tuple(sorted(names))
+
+
+def _is_database(view: View, service: Service, task: Task) -> bool:
+    """Return True if a task mounts a known database's files, or has data of its own and is a known store or has dependents."""
+    spec = spec_of(view, task.spec)
+    if has_known_database(view, service, spec):
+        return True
+    if not is_pinned(view, task) or not ServiceData.of_task(view, service, task).exclusive:
+        return False
+    return runs_known_store(spec.container) or (has_dependents(view, service) and not routes_of(view, service))
+
+
+def _runs_elsewhere(view: View, service: Service, task: Task) -> bool:
+    """Return True if another node runs a member of a task's replicated system, or a task of its global service."""
+    others = [other for member in members_of(view, service).all for other in member.serving]
+    if not task.slot:
+        others += (other for other in view.each_task_of_service(service.id) if is_live(other) and runs_program(view, other))
+    return any(other.node_id != task.node_id for other in others)
 
 
 def drain_stops(view: View, node_id: NodeId) -> tuple[DrainStopView, ...]:
@@ -32,7 +69,7 @@ def drain_stops(view: View, node_id: NodeId) -> tuple[DrainStopView, ...]:
         service = view.services.get(task.service_id)
         if service is None or not task.slot or service.iteration or service.one_off is not None:
             continue
-        if service.settings.when_lost is not WhenLost.EMPTY:
+        if service.settings.when_lost is not WhenLost.EMPTY and not is_lost(view, task):
             stops += _stops_of(view, service, task)
     return tuple(sorted(set(stops), key=lambda stop: (stop.task, stop.data)))
 

@@ -7,8 +7,9 @@ import json
 import pytest
 
 from stackd.api.cluster import UpdateNodeRequest
+from stackd.api.control.actions import PLAN_ACTION
 from stackd.api.control.backups import MOVE_VOLUME, MovedView, MoveProgress
-from stackd.api.control.plans import PLAN_NODE_LOSS, DrainStopView, NodeLossView
+from stackd.api.control.plans import PLAN_NODE_LOSS, CommandPlan, DrainStopView, NodeLossView
 from stackd.api.control.service import SERVICES, Services
 from stackd.api.control.volumes import ReleaseVolumeRequest, RemoveVolumeRequest
 from stackd.api.views import BackupView, VolumeView
@@ -113,3 +114,17 @@ def test_script_needs_yes_to_drain_a_node_with_undeclared_data(stackd: CliRunner
     assert ended.code == code
     assert ended.err.splitlines()[1] == "  shop_web.1 has the anonymous volume at /www: move; or lose"
     assert any(isinstance(request, UpdateNodeRequest) for request in stackd.control.requests) is (code == 0)
+
+
+@pytest.mark.parametrize(("options", "code"), [((), 3), (("--yes",), 0), (("--dry-run",), 0)])
+def test_script_needs_yes_to_drain_a_node_with_a_database(stackd: CliRunner, options, code) -> None:
+    stackd.control.node_list = (a_node(id="east" * 5, hostname="east"),)
+    stackd.control.volume_list = (a_copy(),)
+    loss = NodeLossView(node="east", services=(), databases=("shop_db.1", "wiki_db"))
+    stackd.control.handlers[PLAN_NODE_LOSS] = lambda _: loss
+    stackd.control.handlers[PLAN_ACTION] = lambda _: CommandPlan(lines=("~ shop_db",), digest="")
+    ended = stackd("node", "update", "--availability", "drain", "east", "--detach", *options)
+    assert ended.code == code
+    assert "  shop_db.1: `stackd volume move shop_data --to NODE`\n  wiki_db is a database that no other" in ended.err
+    assert ("needs --yes to stop shop_db.1, wiki_db" in ended.err) is (options == ("--dry-run",))
+    assert any(isinstance(request, UpdateNodeRequest) for request in stackd.control.requests) is (options == ("--yes",))
