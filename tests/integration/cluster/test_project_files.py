@@ -37,7 +37,7 @@ def test_project_starts_beside_its_folder_and_its_uploads_follow_a_drain(tmp_pat
         write(project, {"conf/site": "edited "})
         assert seen() == "one two node3"
 
-        drain = here.cli("node", "update", "--availability", "drain", "node3")
+        drain = here.cli("node", "update", "--availability", "drain", "--yes", "node3")
         assert f"copy the folder and run `stackd volume abandon {project}/data " in drain.err
         assert (list(here.running_tasks("shop_db")), "data/state" in here.cli("volume", "ls").out) == ([], False)
         assert here.cli("volume", "abandon", f"{project}/data", "--to", "node1").code == 0
