@@ -131,10 +131,12 @@ def approve(
                 APPROVE_SOURCE, ApproveSourceRequest(name=one.name, commit=waiting, at_once=now, plan=digest, stacks=stacks)
             )
         click.echo(f"Approved: {waiting[:COMMIT_DIGITS]} of {one.name}.", err=True)
-        if one.promotes_stacks or stacks:
+        is_by_stack = one.promotes_stacks or bool(stacks)
+        awaited = _approved_stacks(one, stacks, now=now) if is_by_stack else _approved_among_others(one, now=now)
+        if is_by_stack or awaited:
             _poll(daemon, one.name)
             if not detach:
-                approved = CommitResultRequest(source=one.name, commit=waiting, stacks=_approved_stacks(one, stacks, now=now))
+                approved = CommitResultRequest(source=one.name, commit=waiting, stacks=awaited)
                 _wait_for_stacks(daemon, invocation, approved, timeout)
         else:
             _deploy_approved(daemon, one.name)
@@ -186,6 +188,17 @@ def _approved_stacks(source: SourceView, named: tuple[str, ...], *, now: bool) -
         return tuple(name.removesuffix(source.suffix) + source.suffix for name in named)
     passing = ("", "linked", "healthy") if now else ("", "linked")
     return tuple(one.stack for one in source.waits if one.stack and one.trial in passing)
+
+
+def _approved_among_others(source: SourceView, *, now: bool) -> tuple[str, ...]:
+    """Return the stacks that an approval lets through, if others go on waiting for reasons of their own, or else ()."""
+    ended = ("approval", "window", "image") if now else ("approval",)
+    present = [reason for reason in source.reasons if not reason.is_next]
+    if any(not reason.stack for reason in present):
+        return ()
+    approved = {reason.stack for reason in present if reason.kind in ended}
+    others = {reason.stack for reason in present if reason.kind != "needs"} - approved  # a stack that needs one follows it
+    return tuple(sorted(approved)) if others else ()
 
 
 def _wait_for_stacks(daemon: Daemon, invocation: Invocation, request: CommitResultRequest, timeout: Duration) -> None:
