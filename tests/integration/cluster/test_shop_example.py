@@ -160,7 +160,7 @@ def _rename_the_stack(shop: Shop) -> None:
     shop.folder = shop.folder.rename(shop.folder.with_name("store"))
     held = shop.deploy("rename the stack", code=1)
     assert "`name: shop_pgdata`" in held.err
-    assert "stack store of source ops was skipped" in shop.problems()
+    assert "stack store of source ops is waiting for a decision about data" in shop.problems()
     assert shop.request() == "version 2: 2 orders, 2 shipped"
     shop.edit("pgdata: {}", "pgdata: {name: shop_pgdata}")
     shop.deploy("keep the data")

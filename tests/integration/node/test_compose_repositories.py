@@ -33,7 +33,7 @@ def test_imported_compose_repository_with_mixed_layouts_deploys_and_lists_skippe
         assert run(node, "vault_app", 'echo "$URL $MODE"') == "postgres://db/app local"
         assert run(node, "notes_app", "cat /data/welcome.txt; getent hosts my-notes > /dev/null") == "hello"
         status = node.cli("status").out
-        assert "stack broken of source main was skipped" in status
+        assert "stack broken of source main is waiting for a correction" in status
         assert "mkdocs.yml: matches /mkdocs.yml under exclude" in status
 
 

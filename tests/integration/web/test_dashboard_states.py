@@ -176,7 +176,7 @@ def test_a_partial_revert_a_hazard_and_their_repair(story):
     story.compare("Revert", until="shop is back on release")
     assert [commit[:7], ["blog converged", "shop rolled back"]] in [[row[0], row[2]] for row in story.history]
 
-    commit = story.push("Hazard", {"shop.yaml": stack_file("${UNSET} ${OTHER}")}, until="was skipped")
+    commit = story.push("Hazard", {"shop.yaml": stack_file("${UNSET} ${OTHER}")}, until="is waiting for a correction")
     assert story.history[0][:2] == [commit[:7], "refused"]
     choices = story.texts("[aria-label=Choices]")
     assert ["${UNSET:-}" in choices[0], "${OTHER:-}" in choices[1]] == [True, True]

@@ -9,11 +9,11 @@ from typing import NamedTuple
 from stackd.engine.admit.commands.sources.lifecycle import WAITING
 from stackd.engine.admit.inputs import DeployCommit, Rejected, Reply
 from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.values import Wait
 from stackd.engine.state.values.pending_changes import Consent, SyncProgress
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.sources.cluster_file.draft import ClusterDraft
-from stackd.manager.sources.deciding.facts import NO_DATA_HOLD, DataHold
 from stackd.manager.sources.deciding.gates import NO_WAITS, GateVerdict
 from stackd.manager.sources.deciding.pending_changes import CommitChanges
 from stackd.manager.sources.deciding.selection import Selection
@@ -42,7 +42,8 @@ class Decision:
     - `consents`: those of the request, by stack.
     - `losses`: for a plan, what the commit would take away.
     - `path_losses`: the data that services may no longer find at its path.
-    - `data_hold`: the stacks that are skipped for their data.
+    - `held`, `held_losses`: the stacks that are skipped for their data, and the losses behind that.
+    - `gates_of_skipped`: the closed gates that the skipped stacks will meet afterwards.
     """
 
     selection: Selection
@@ -54,7 +55,9 @@ class Decision:
     consents: Mapping[str, Consent] = field(default_factory=dict)
     losses: tuple[str, ...] = ()
     path_losses: tuple[OrphanedVolume, ...] = ()
-    data_hold: DataHold = NO_DATA_HOLD
+    held: frozenset[str] = frozenset()
+    held_losses: tuple[OrphanedVolume, ...] = ()
+    gates_of_skipped: tuple[Wait, ...] = ()
 
 
 def deferral(code: str) -> Rejected:
@@ -77,7 +80,5 @@ def progress_after(decision: Decision, reply: Reply | None) -> SyncProgress:
         kept.update(changes.unchanged)  # nothing was deployed, not even what has passed its own gates
     else:
         consents = {wait.stack: consents[wait.stack] for wait in waits if wait.stack in consents}
-    pending = changes.pending_after(
-        waits, approved, consents, kept, held=decision.data_hold.problems.keys(), later=decision.verdict.later
-    )
+    pending = changes.pending_after(waits, approved, consents, kept, held=sorted(decision.held), later=decision.verdict.later)
     return SyncProgress(pending=pending, basis=decision.basis)

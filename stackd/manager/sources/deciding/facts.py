@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from stackd.base.errors import Problem
@@ -39,16 +39,6 @@ class Drafted(NamedTuple):
     cluster: ClusterDraft | None = None
 
 
-class DataHold(NamedTuple):
-    """The stacks that are skipped until a user decides about data, each with the reason, and the `path_losses` behind that."""
-
-    problems: Mapping[str, Problem]
-    path_losses: tuple[OrphanedVolume, ...]
-
-
-NO_DATA_HOLD = DataHold({}, ())
-
-
 @dataclass(frozen=True, slots=True)
 class Facts:
     """The source's progress, the key for digests, and the answers so far. None means that a question wasn't asked."""
@@ -63,7 +53,10 @@ class Facts:
     concerned: tuple[str, ...] | None = None
     cluster_losses: tuple[str, ...] | None = None
     is_admitted: bool | None = None
-    data_hold: DataHold = NO_DATA_HOLD
+    held: Mapping[str, Problem] = field(default_factory=dict)
+    """The stacks that are skipped until a user decides about data. Unlike the `refused`, they stay pending."""
+    held_losses: tuple[OrphanedVolume, ...] = ()
+    """The `path_losses` for which those are held."""
     has_looked: bool = False
     hidden_files: tuple[Violation, ...] | None = None
 
@@ -109,13 +102,6 @@ class FindPathLosses:
 
 
 @dataclass(frozen=True, slots=True)
-class StartOver:
-    """Asks to store `data_hold`, and to forget the answers that have counted on its stacks."""
-
-    data_hold: DataHold
-
-
-@dataclass(frozen=True, slots=True)
 class FindHiddenFiles:
     """Asks for `hidden_files`: the changes in new images that these kept anonymous volumes would hide."""
 
@@ -124,9 +110,10 @@ class FindHiddenFiles:
 
 @dataclass(frozen=True, slots=True)
 class Skip:
-    """Asks to add stacks to `refused`, and to forget the answers that have counted on them."""
+    """Asks to add stacks to `refused`, or with `holds_data` to `held`, and to forget the answers that have counted on them."""
 
     problems: Mapping[str, Problem]
+    holds_data: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +147,6 @@ Question = (
     | LookAtTasks
     | FindHiddenFiles
     | FindPathLosses
-    | StartOver
     | Skip
     | FindConcerned
     | FindClusterLosses

@@ -81,6 +81,7 @@ class Gates:
         self._approval = CommitApproval(view, self._source, commit.snapshot.label)
         self._changes = changes
         self._with_secrets = {name for name, stack in commit.unbuilt.items() if stack.has_secret_builds}
+        self._skipped_files = {stack.name: stack.file for stack in commit.snapshot.broken}
         self._now = now
         offer = stack_offer(view, self._source) if self._source is not None else None
         self._offer = offer if offer is not None and offer.label == commit.snapshot.label else None
@@ -140,6 +141,10 @@ class Gates:
         later = [wait for wait in closed if (wait.stack, wait.reason) not in reached]
         return (*later, *map(_wait_for_stack, self._order.find_later_needs(whole, changed, waiting)))
 
+    def of_skipped(self) -> tuple[Wait, ...]:
+        """Return the approvals and windows that the skipped stacks would wait for."""
+        return tuple(wait for stack in self._skipped_files for gate in self._closed_gates(stack, None) for wait in gate)
+
     def _stack_waits(
         self, whole: DeployCommit, prepared: PreparedStacks, changed: Set[str], earlier: Iterable[Wait]
     ) -> Iterator[Wait]:
@@ -164,7 +169,8 @@ class Gates:
 
     def _rules_for(self, stack: str) -> StackRules:
         row = self._view.stacks.get(stack)
-        return self._snapshot.settings.rules_for(stack, self._snapshot.stack_files.get(stack, row.owner.file if row else ""))
+        file = self._snapshot.stack_files.get(stack) or self._skipped_files.get(stack, row.owner.file if row else "")
+        return self._snapshot.settings.rules_for(stack, file)
 
     def _own_waits(self, stack: str, approval: Approval | None = None) -> list[Wait]:
         """Return a stack's waits at its first closed gate."""
@@ -195,6 +201,13 @@ class Gates:
         if self._source is not None and self._source.preview_of is not None:
             return True  # windows protect visitors, and a preview has none
         return (approval is not None and approval.at_once) or self._changes.is_urgent(stack)
+
+
+def gates_of_skipped(view: View, commit: SourceCommit, changes: CommitChanges, now: Moment) -> tuple[Wait, ...]:
+    """Return the closed gates that a commit's skipped stacks will meet afterwards."""
+    if not commit.snapshot.broken:
+        return ()
+    return Gates(view, commit, changes, (), now, None).of_skipped()
 
 
 def _wait_for_stack(edge: Edge) -> Wait:

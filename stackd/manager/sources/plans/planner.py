@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace as replace_fields
 from functools import partial
@@ -182,7 +182,10 @@ class SourcePlanner:
         commit = PlannedCommitView(
             source=source.name, id=snapshot.label, author=snapshot.author, subject=snapshot.subject, merged_into=preview.base
         )
-        warnings = (*_source_warnings(source, snapshot, removals, is_merge=bool(request.ref)), *plan.warnings)
+        warnings = (
+            *_source_warnings(source, snapshot, removals, decision.gates_of_skipped, is_merge=bool(request.ref)),
+            *plan.warnings,
+        )
         if not request.ref:  # a pull request's plan is about its own changes
             warnings += tuple(gain_warnings(decision.selection.commit))
         if plan.changes:
@@ -412,7 +415,9 @@ def _recipes_named_in(stack: StackSpec) -> dict[str, BuildRecipe]:
     return recipes
 
 
-def _source_warnings(source: Source, snapshot: SourceSnapshot, removals: Removals, *, is_merge: bool) -> Iterator[WarningView]:
+def _source_warnings(
+    source: Source, snapshot: SourceSnapshot, removals: Removals, gates: Sequence[Wait], *, is_merge: bool
+) -> Iterator[WarningView]:
     if removals.held:
         message = f"the removal of {', '.join(removals.held)} would wait for approval: {removals.reason}"
         hint = f"once the commit is in the source, run `stackd sync {source.name} --approve-prune`"
@@ -421,6 +426,7 @@ def _source_warnings(source: Source, snapshot: SourceSnapshot, removals: Removal
         yield WarningView(message=message, hint=hint)
     for one in snapshot.broken:
         message = f"the stack {one.name} would be skipped: {one.problem.position or one.file}: {one.problem.message}"
+        message += "".join(f"; afterwards, {gate.describe()}" for gate in gates if gate.stack == one.name)
         yield WarningView(message=message, hint=one.problem.hint or "correct the stack file")
     for problem in snapshot.warnings:
         yield WarningView(

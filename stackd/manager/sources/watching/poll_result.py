@@ -13,7 +13,7 @@ from stackd.engine.admit.commands.sources.lifecycle import DEFERRAL_CODES, WAITI
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource
 from stackd.engine.state.sources.progress import refused_stacks_of
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import SkippedCommit
+from stackd.engine.state.values import SkippedCommit, SkippedFile
 from stackd.engine.state.values.pending_changes import NewNeeds, SyncProgress
 from stackd.gitops.git.mirror import Commit
 from stackd.gitops.snapshot import SourceSnapshot
@@ -76,7 +76,7 @@ class PollResult:
         snapshot = self.decision.selection.snapshot
         if isinstance(self.reply, Rejected) and self.is_refused:
             return refusal_error(with_rename_hints(self.reply, self.decision.selection.renames), snapshot)
-        return skipped_error(snapshot.broken, self.decision.data_hold.problems) if snapshot.broken else None
+        return skipped_error(snapshot.broken, self.decision.held) if snapshot.broken else None
 
     def report(self, before: SourceStatus | None, progress: SyncProgress, sealer: SecretSealer) -> ReportSource:
         """Return the report that follows the status `before`. If the source couldn't be read, only the error changes."""
@@ -108,10 +108,15 @@ class PollResult:
             tag=self.snapshot.tag,
             held_prune=self._held_removals(),
             warnings=format_warnings(warnings),
-            skipped=skipped_files(selected, sealer, held=self.decision.data_hold.problems if self.decision else ()),
+            skipped=self._skipped_files(selected, sealer),
             passed=tuple(self._undeployed_commits(selected, before)),
             progress=with_new_warnings(progress, before, self.snapshot, warnings),
         )
+
+    def _skipped_files(self, snapshot: SourceSnapshot, sealer: SecretSealer) -> tuple[SkippedFile, ...]:
+        if self.decision is None:
+            return skipped_files(snapshot, sealer)
+        return skipped_files(snapshot, sealer, self.decision.held, self.decision.gates_of_skipped)
 
     def _short_commit(self) -> str:
         if self.snapshot is None or not self.snapshot.author:
@@ -129,7 +134,7 @@ class PollResult:
         if self.decision is None:
             return earlier.proven_losses
         is_deployed = isinstance(self.reply, Applied)
-        losses = self.decision.data_hold.path_losses
+        losses = self.decision.held_losses
         if not is_deployed:
             losses += self.decision.path_losses
         proven = tuple(sorted({loss.change for loss in losses if loss.replacement is not None}))

@@ -12,7 +12,16 @@ from stackd.api.views import ChoiceView, ReasonView, WaitView, rfc3339
 from stackd.base.formatting import describe_principal
 from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import Instant
-from stackd.base.waiting import APPROVAL, CORRECTION, LOSS_APPROVAL, RESUMPTION, WINDOW, Awaited, sync_retry_command
+from stackd.base.waiting import (
+    APPROVAL,
+    CORRECTION,
+    LOSS_APPROVAL,
+    RESUMPTION,
+    WINDOW,
+    Awaited,
+    skip_window_purpose,
+    sync_retry_command,
+)
 from stackd.engine.admit.commands.sources.lifecycle import HELD, UNAPPROVED, UNPROMOTED
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.releases import StackHold
@@ -106,7 +115,8 @@ class _Reasons:
         yield from (self._rollback(hold) for hold in holds_of(self._view, self._source) if is_meant(hold.stack))
         yield from map(self._removal, filter(is_meant, status.held_prune))
         yield from self._at_gates([wait for wait in status.waits if is_meant(wait.stack)])
-        later = [wait for wait in progress_of(status).later_waits() if is_meant(wait.stack)]
+        of_skipped = (gate for file in status.skipped for gate in file.later_gates)
+        later = [wait for wait in (*of_skipped, *progress_of(status).later_waits()) if is_meant(wait.stack)]
         yield from self._at_gates(list(filter(self._is_still_closed, later)), is_next=True)
 
     def _is_still_closed(self, later: Wait) -> bool:
@@ -201,10 +211,10 @@ class _Reasons:
             case WaitReason.APPROVAL:
                 yield self._choice("approve", APPROVAL)
             case WaitReason.WINDOW:
-                yield _run("approve-stack-now", hasten, WINDOW.purpose)
+                yield _run("approve-stack-now", hasten, skip_window_purpose(self._needed_by(wait.stack)))
             case WaitReason.IMAGE:
                 yield ChoiceView(text="check the tag, or push the image")
-                yield _run("approve-now", f"stackd approve {name} --now", "deploy it if the nodes have the image")
+                yield _run("approve-stack-now", hasten, "deploy it if the nodes have the image")
             case WaitReason.STACK if not shown.is_underway:
                 yield _run("approve-stack-now", hasten, "let it go first")
             case WaitReason.PROMOTION if wait.trial is TrialState.HEALTHY and wait.until:
@@ -216,6 +226,11 @@ class _Reasons:
                 yield _run("retry", sync_retry_command(name, wait.stack), "build it again")
             case WaitReason.BUILD if not self._source.has_builder:
                 yield _run("", f"stackd sync {name} --build", "build it")
+
+    def _needed_by(self, stack: str) -> list[str]:
+        """Return the stacks that a change will wait for after its present gate."""
+        later = (wait for wait in progress_of(self._status).later_waits() if wait.stack == stack and wait.other)
+        return [wait.other for wait in later if self._is_still_closed(wait)]
 
     def _choice(self, action: str, awaited: Awaited) -> ChoiceView:
         return _run(action, f"stackd {awaited.command.format(self._source.name)}", awaited.purpose)

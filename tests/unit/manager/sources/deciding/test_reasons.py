@@ -24,6 +24,8 @@ pytestmark = pytest.mark.slow
 TYPO = app("app:2", "prots: []")
 UNSET_VARIABLE = app("app:2", 'environment: {PASSWORD: "${PASSWORD}"}')
 
+UNPUBLISHED = "app:late"
+
 CODES = {
     "error": "spec.key.unknown",
     "hazard": "spec.variable.unset",
@@ -33,6 +35,7 @@ CODES = {
     "approval": "source.unapproved",
     "window": "source.waits.window",
     "needs": "source.waits.needs",
+    "image": "source.waits.image",
 }
 PAIRS = list(product(CODES, repeat=2))
 SAMPLE = Random(0).sample(PAIRS, 4)
@@ -72,6 +75,9 @@ async def make_wait(team, kinds):
     rules = {"approval": "approval: manual", "window": window_setting(team.manager.clock.now()), "needs": "needs: [base]"}
     own_rules = ", ".join(f"{stack}: {{{rules[kind]}}}" for stack, kind in kinds.items() if kind in rules)
     commit = {stack: files.get(kind, app("app:2")) for stack, kind in kinds.items()}
+    for stack in (stack for stack, kind in kinds.items() if kind == "image"):
+        commit[stack] = app(UNPUBLISHED)
+    team.manager.registry_errors[UNPUBLISHED] = "missing"
     if "needs" in kinds.values():
         commit["base"] = TYPO
     await team.push(**commit, **{".stackd": f"prune_limit: 0\nstacks: {{{own_rules}}}"})
@@ -94,7 +100,7 @@ async def follow(team, reason):
 )
 def test_choice_ends_its_own_reason_and_deploys_nothing_else(tell, first, second):
     def result_of(kind):
-        return None if kind == "removal" else "app:2"
+        return {"removal": None, "image": UNPUBLISHED}.get(kind, "app:2")
 
     async def story(team):
         await make_wait(team, {"shop": first, "blog": second})
@@ -126,6 +132,24 @@ def test_all_gates_of_a_stack_are_named_at_once(tell):
             assert "shop is waiting for its deployment window" in said, command
             assert "shop is waiting for blog" in said, command
 
+        await team.run("approve main --yes", 0)
+        (window, _) = await reasons_of(team, "shop")
+        assert window["choices"][0]["text"].endswith("to deploy immediately, even before blog")
+        assert window["choices"][0]["text"] in " ".join((await team.run("status")).split())
+
+    tell(story)
+
+
+def test_skipped_stack_names_the_gates_behind_its_error(tell):
+    async def story(team):
+        with_plans_and_consents(team)
+        await team.push(shop=UNSET_VARIABLE, **{".stackd": "stacks: {shop: {approval: manual}}"})
+        assert await codes_of(team, "shop") == [CODES["hazard"], CODES["approval"]]
+        for command in ("status", "source inspect main", "plan --source main"):
+            assert "afterwards, shop is waiting for approval" in " ".join((await team.run(command)).lower().split()), command
+        await team.push(shop=app("app:2"))
+        assert (await codes_of(team, "shop"), team.source.images()["shop"]) == ([CODES["approval"]], "app:1")
+
     tell(story)
 
 
@@ -142,6 +166,15 @@ def test_approve_fails_for_the_commits_own_error_but_not_for_an_older_one(tell):
         await story(team)
 
     tell(with_approvals, needs_approval=True)
+
+
+def test_approval_of_one_stack_succeeds_beside_a_typo_in_the_same_commit(tell):
+    async def story(team):
+        await team.push(shop=app("app:2"), blog=TYPO)
+        assert "skipped stack blog" in await team.run("approve main --yes", 0)
+        assert team.source.images() == {"shop": "app:2", "blog": "app:1"}
+
+    tell(story, "stacks: {shop: {approval: manual}}")
 
 
 def test_reasons_of_the_previous_level_keep_their_stacks_back_and_get_their_codes_after_it(tell):
