@@ -41,7 +41,7 @@ _IMPOSSIBLE = 100
 """Effort score of a scheduling obstacle that the user cannot remove. Fixes with lower scores are suggested first."""
 
 
-class Reason(NamedTuple):
+class Obstacle(NamedTuple):
     """One reason why a node cannot run a task. `options` are `stackd node update` options that remove it, and `change` is any
     other remedy.
 
@@ -58,7 +58,7 @@ class PlacementVerdict(NamedTuple):
     """The reasons why one node cannot run a task. A node without reasons can run it."""
 
     node: str
-    reasons: tuple[Reason, ...]
+    reasons: tuple[Obstacle, ...]
 
     @property
     def effort(self) -> int:
@@ -88,7 +88,7 @@ def verdicts_on(view: View, service: Service, task: Task | None = None) -> tuple
         reasons = list(_reasons(view, comparison, each.info, [one.code for one in each.filters]))
         if awaited is not None and awaited.container.node_id != each.info.id:
             why = f"the container with {describe_folders(awaited.folders)} is on another node"
-            reasons.insert(0, Reason(why, 8, change=way_without_container(view, awaited)))
+            reasons.insert(0, Obstacle(why, 8, change=way_without_container(view, awaited)))
         found.append(PlacementVerdict(node_name(view, each.info.id), tuple(reasons)))
     return tuple(sorted(found, key=lambda verdict: (verdict.effort, verdict.node)))
 
@@ -111,12 +111,12 @@ def change_for(view: View, service: Service, task: Task) -> str:
     return easiest_fix(verdicts_on(view, service, task)) if len(view.nodes) <= NODES_COMPARED else ""
 
 
-def _reasons(view: View, comparison: FilterReport, info: NodeInfo, codes: Iterable[str]) -> Iterator[Reason]:
+def _reasons(view: View, comparison: FilterReport, info: NodeInfo, codes: Iterable[str]) -> Iterator[Obstacle]:
     affinity = comparison.home
     if affinity is not None and (copy := affinity.copy if info.id != affinity.copy.node_id else affinity.other) is not None:
         ways = ", or ".join(ways_to_leave(view, copy, node_argument(view, info.id)))
         why = f"the task's {describe_data(copy)} is on {copy.hostname or copy.node_id}"
-        yield Reason(why, 8 if ways else _IMPOSSIBLE, change=ways)
+        yield Obstacle(why, 8 if ways else _IMPOSSIBLE, change=ways)
     for code in codes:
         if code == "schedule.port_in_use":
             yield _port(view, comparison.demand, info)
@@ -124,39 +124,39 @@ def _reasons(view: View, comparison: FilterReport, info: NodeInfo, codes: Iterab
             yield from _REASONS[code](comparison.demand, info)
 
 
-def _availability(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
+def _availability(demand: TaskRequirements, info: NodeInfo) -> Iterator[Obstacle]:
     status, name = info.status, info.status.description.hostname or info.id
     if status.has_left and status.state is not NodeState.READY:
-        yield Reason("the node has left the cluster")
+        yield Obstacle("the node has left the cluster")
     elif is_outdated(status):
-        yield Reason(describe_outdated("the node", status.version), 7, change=upgrade_hint(name))
+        yield Obstacle(describe_outdated("the node", status.version), 7, change=upgrade_hint(name))
     elif status.state is not NodeState.READY:
         text = status.trouble or status.message
-        yield Reason(f"the node is {status.state}{f': {text}' if text else ''}", 2, change=f"bring {name} back")
+        yield Obstacle(f"the node is {status.state}{f': {text}' if text else ''}", 2, change=f"bring {name} back")
     if info.node.availability is not Availability.ACTIVE:
         word = "drained" if info.node.availability is Availability.DRAIN else "paused"
-        yield Reason(f"the node is {word}", 1, options="--availability active")
+        yield Obstacle(f"the node is {word}", 1, options="--availability active")
 
 
-def _constraints(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
+def _constraints(demand: TaskRequirements, info: NodeInfo) -> Iterator[Obstacle]:
     for text in demand.constraints:
         if matches((text,), info.node, info.status):
             continue
         if (constraint := parsed(text)) is None:
-            yield Reason(f"{text} is not a valid constraint", 6, change=f"change `{text}`")
+            yield Obstacle(f"{text} is not a valid constraint", 6, change=f"change `{text}`")
             continue
         value = value_of(constraint, info.node, info.status)
         here = f"the node has {str(value)!r}" if value else "not set on the node"
         if constraint.attribute is not Attribute.NODE_LABEL:
-            yield Reason(f"{text}: {here}", 6, change=f"change the constraint `{text}`")
+            yield Obstacle(f"{text}: {here}", 6, change=f"change the constraint `{text}`")
         elif constraint.equal:
             label = shlex.quote(f"{constraint.label}={constraint.value}")
-            yield Reason(f"{text}: {here}", 3, options=f"--label-add {label}")
+            yield Obstacle(f"{text}: {here}", 3, options=f"--label-add {label}")
         else:
-            yield Reason(f"{text}: {here}", 3, options=f"--label-rm {shlex.quote(constraint.label)}")
+            yield Obstacle(f"{text}: {here}", 3, options=f"--label-rm {shlex.quote(constraint.label)}")
 
 
-def _resources(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
+def _resources(demand: TaskRequirements, info: NodeInfo) -> Iterator[Obstacle]:
     """Yield a reason for each resource (CPU, memory or generic) of which the node has less free than the task reserves."""
     whole = info.status.description.resources
     wanted, free = demand.reservations, info.available
@@ -182,10 +182,10 @@ def _resources(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
         change = f"reserve at most {text(left)} {kind}" if left else f"free {text(requested)} {kind} on {name}"
         if most < requested and not left:
             change = f"reserve no {kind}"
-        yield Reason(why, 5, change=change)
+        yield Obstacle(why, 5, change=change)
 
 
-def _port(view: View, demand: TaskRequirements, info: NodeInfo) -> Reason:
+def _port(view: View, demand: TaskRequirements, info: NodeInfo) -> Obstacle:
     """Explain that a node cannot run a task because its host ports are taken, naming each port and the task that uses it."""
     taken = sorted(demand.ports & info.used_ports)
     holders: dict[tuple[str, int], str] = {}
@@ -195,17 +195,17 @@ def _port(view: View, demand: TaskRequirements, info: NodeInfo) -> Reason:
             holders |= dict.fromkeys(charge.ports, task_name(view, owner.name, task))
     text = [f"{number}/{protocol} is taken by {holders.get((protocol, number), 'another task')}" for protocol, number in taken]
     ports = ", ".join(str(number) for _, number in taken)
-    return Reason(" and ".join(text), 4, change=f"publish a port other than {ports}")
+    return Obstacle(" and ".join(text), 4, change=f"publish a port other than {ports}")
 
 
-Explain = Callable[[TaskRequirements, NodeInfo], Iterator[Reason]]
+Explain = Callable[[TaskRequirements, NodeInfo], Iterator[Obstacle]]
 
 
 def _single_reason(why: Callable[[TaskRequirements, NodeInfo], str], effort: int, change: str = "") -> Explain:
-    def reason(demand: TaskRequirements, info: NodeInfo) -> Iterator[Reason]:
+    def reason(demand: TaskRequirements, info: NodeInfo) -> Iterator[Obstacle]:
         name = info.status.description.hostname or info.id
         changed = change.format(node=name, executor=demand.executor, one_more=info.slots_of_service + 1)
-        yield Reason(why(demand, info), effort, change=changed)
+        yield Obstacle(why(demand, info), effort, change=changed)
 
     return reason
 
