@@ -31,6 +31,7 @@ from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.data_paths.hidden_files import kept_under_new_images
 from stackd.manager.deploy.data_paths.inspector import PathInspector
+from stackd.manager.deploy.dropped_files import Step
 from stackd.manager.deploy.planned_steps import (
     affected_tasks,
     command_steps,
@@ -39,7 +40,6 @@ from stackd.manager.deploy.planned_steps import (
     deployment_steps,
     retry_step,
 )
-from stackd.manager.views.hazards.dropped_files import Step
 
 
 class DataGate:

@@ -17,9 +17,9 @@ from stackd.engine.state.model import Service, SpecRow, Task
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.outside_data import is_same_container
+from stackd.manager.deploy.dropped_files import Step, affects_containers, find_dropped_files
 from stackd.manager.deploy.hazard_gate import violations_of
 from stackd.manager.deploy.orphaned_volumes import repository_of
-from stackd.manager.views.hazards.dropped_files import Step, affects_containers, find_dropped_files
 from stackd.spec.builds.recipe import is_built_name, unbuilt_inputs
 from stackd.spec.hazards import Hazard, distinct
 from stackd.spec.stack import ExternalKind, ServiceSettings, TaskSpec

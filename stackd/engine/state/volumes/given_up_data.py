@@ -1,6 +1,6 @@
 """Decides whether a new version of a service would give up the databases and uploads in its containers. Read-only.
 
-A user is asked before such a change (`manager.views.hazards.dropped_files`), and stackd makes none by itself.
+A user is asked before such a change (`manager.deploy.dropped_files`), and stackd makes none by itself.
 """
 
 from __future__ import annotations

@@ -21,9 +21,9 @@ from stackd.engine.state.values.layers import is_in_any
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.slot_volumes import kept_copies
 from stackd.manager.deploy.data_paths.replicas import image_of, last_runs
+from stackd.manager.deploy.dropped_files import Step
 from stackd.manager.deploy.hazard_gate import violations_of
 from stackd.manager.views.hazards.data_choices import in_yaml
-from stackd.manager.views.hazards.dropped_files import Step
 from stackd.spec.hazards import Hazard
 from stackd.spec.stack import TaskSpec
 from stackd.spec.volumes.mount_targets import is_database_directory

@@ -42,12 +42,12 @@ from stackd.manager.deploy.data_paths.messages import describe_redirect, describ
 from stackd.manager.deploy.data_paths.missing_paths import missing_path_warning, needed_paths
 from stackd.manager.deploy.data_paths.redirects import DataRisk, Redirect, assumed_image, find_redirects, judge
 from stackd.manager.deploy.data_paths.replicas import ReplicaChange, image_of
+from stackd.manager.deploy.dropped_files import Step
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
 from stackd.manager.deploy.staging import PreparedStacks
 from stackd.manager.dispatcher.fresh_look import FreshLook
 from stackd.manager.dispatcher.queries import QUERY_TIMEOUT_SECONDS
 from stackd.manager.dispatcher.session import SessionLookup
-from stackd.manager.views.hazards.dropped_files import Step
 from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.hazards import Hazard
 from stackd.spec.stack import CONTAINER, TaskSpec

@@ -4,7 +4,6 @@
 - `finders`: the list of finders, and the hazards of what runs.
 - `reports`: those as warnings and problems.
 - `databases`, `folders`, `open_ports`, `routes`: the finders.
-- `dropped_files`: the data in a container that a planned step would give up.
 - `data_choices`: the answers to that question.
 - `foreseen`: what they would find on a new server.
 """
