@@ -23,6 +23,7 @@ from __future__ import annotations
 import msgspec
 
 from stackd.base.time import Instant, after
+from stackd.engine.orchestrate.drain_order import awaited_moves, move_abandoned_at, stops_with_database
 from stackd.engine.orchestrate.failed_pulls import pull_given_up_at, restart_old_version
 from stackd.engine.orchestrate.member_waits import members_holding_eviction
 from stackd.engine.orchestrate.stop_order import attempts_holding_eviction, eviction_version
@@ -32,7 +33,6 @@ from stackd.engine.slots.jobs.attempts import next_review
 from stackd.engine.slots.nodes.silent_peers import release_wait, replaces_working_task
 from stackd.engine.slots.nodes.stranded import may_strand
 from stackd.engine.slots.nodes.task_moves import failed_move_replacement, is_move_replacement, may_move, move_task
-from stackd.engine.slots.ordering.drain_order import awaited_moves, move_abandoned_at, stops_with_database
 from stackd.engine.slots.ordering.recovery_order import is_failure_excused
 from stackd.engine.slots.ordering.stop_order import may_delay_eviction, waits_for_dependents
 from stackd.engine.slots.readiness import is_running_and_healthy, takes_over_at

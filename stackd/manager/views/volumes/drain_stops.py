@@ -10,9 +10,9 @@ from collections.abc import Iterator
 
 from stackd.api.control.plans import DrainStopView
 from stackd.base.ids import NodeId
+from stackd.engine.orchestrate.drain_order import can_move, has_dependents
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.schedule.volume_affinity import way_to_move
-from stackd.engine.slots.ordering.drain_order import can_move, has_dependents
 from stackd.engine.slots.ordering.members import members_of
 from stackd.engine.slots.ordering.stop_order import runs_program
 from stackd.engine.slots.slots import is_live, is_lost, spec_of
