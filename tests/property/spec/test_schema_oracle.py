@@ -25,6 +25,7 @@ from tests.support.stack_files.schema_documents import JUNK, TEXTS, Documents, c
 pytestmark = pytest.mark.slow
 
 SCHEMA: dict[str, Any] = json.loads(schema_text())
+del SCHEMA["properties"]["jobs"]  # they become services before the readers see a file (`spec.compose.jobs`)
 ORACLE = Draft7Validator(SCHEMA)
 DOCUMENTS = Documents(SCHEMA)
 

@@ -64,7 +64,7 @@ def test_schema_rejects_unknown_keys_in_every_mapping() -> None:
 @pytest.mark.parametrize(
     ("known", "schema"),
     [
-        (keys.STACK, SCHEMA),
+        (keys.STACK, {"properties": SCHEMA["properties"].keys() - {"jobs"}}),  # they are services before the parser runs
         (keys.SERVICE, DEFINITIONS["service"]),
         (keys.HEALTHCHECK, DEFINITIONS["healthcheck"]),
         (keys.PORT, DEFINITIONS["port"]),
