@@ -92,7 +92,10 @@ def _is_project(use: _Use) -> bool:
 
 def _hazard(use: _Use, writer: _Use, other: _Use) -> Hazard:
     if writer.path == other.path:
-        sharing = f"let {other.stack} mount the volume `shared` instead: `volumes: {{shared: {{name: {writer.volume}}}}}`"
+        sharing = (
+            f"write `shared` for {other.written} in the mount of {other.stack}, "
+            f"and `volumes: {{shared: {{name: {writer.volume}}}}}` at its top level"
+        )
     else:
         sharing = "move their services into one stack"
     return Hazard(

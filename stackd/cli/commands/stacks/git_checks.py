@@ -126,6 +126,7 @@ def _refusals(tree: GitTree, stacks: Sequence[LoadedStack], environment: NamedEn
     yield from (problem for _, problem in conflicts)
     yield from (problem for stack in stacks for problem in stack.unsupported_keys())
     yield from (problem for stack in stacks for problem in cluster.hazard_errors(stack))
+    yield from cluster.split_folder_errors(stacks)
     reported = {name for name, _ in conflicts}
     yield from cluster.refusals([one for one in stacks if one.spec.name not in reported], environment).values()
 

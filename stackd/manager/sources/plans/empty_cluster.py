@@ -27,6 +27,7 @@ from stackd.gitops.conflicts.shared_objects import undefined_externals
 from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.environments import deploy_environment
 from stackd.manager.deploy.route_networks import with_route_networks
+from stackd.manager.deploy.split_folders import split_folder_hazards
 from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.dry_run import approved_copy, refused_stacks
 from stackd.manager.views.hazards.definitions import written_definition
@@ -103,6 +104,11 @@ class EmptyCluster:
             if len(others) == len(entries):
                 return problems
             entries = others
+
+    def split_folder_errors(self, stacks: Sequence[LoadedStack]) -> list[Problem]:
+        """Return an error for each writable folder of which several stacks would get their own copies."""
+        splits = split_folder_hazards(self._store.view, _SOURCE, stacks)
+        return [stack.error_of(hazard) for stack in stacks for hazard in splits.get(stack.spec.name, ())]
 
     def hazard_errors(self, stack: LoadedStack) -> list[Problem]:
         """Return an error for each hazard that a stack has in any cluster, or a warning if a source may settle it."""

@@ -128,3 +128,10 @@ def test_variable_that_only_an_env_file_sets_is_told_why_it_is_empty(stackd, tmp
     said = stackd("validate", "-f", str(tmp_path)).out
     assert "an `env_file` doesn't supply ${A}" in said
     assert "an `env_file` doesn't supply ${B}" not in said
+
+
+@pytest.mark.parametrize(("mode", "codes"), [("", {"volume.split_folder"}), (":ro", set())])
+def test_folder_that_two_stacks_would_split_is_reported_for_git(validate, mode, codes):
+    text = app(more=f"volumes: ['../inbox:/in{mode}']")
+    files = {"shop/compose.yaml": text, "blog/compose.yaml": text, "inbox/a": "1"}
+    assert {code for code, _ in validate(files, "--git")} == codes
