@@ -39,7 +39,7 @@ from stackd.manager.deploy.data_paths.git_folders import FolderChange, changed_f
 from stackd.manager.deploy.data_paths.hidden_files import KeptUnderNewImage, hidden_files_hazard
 from stackd.manager.deploy.data_paths.layout import Layout
 from stackd.manager.deploy.data_paths.messages import describe_redirect, describe_unchecked
-from stackd.manager.deploy.data_paths.missing_paths import missing_path_warning, needed_paths
+from stackd.manager.deploy.data_paths.missing_paths import missing_path_warnings, needed_paths
 from stackd.manager.deploy.data_paths.redirects import DataRisk, Redirect, assumed_image, find_redirects, judge
 from stackd.manager.deploy.data_paths.replicas import ReplicaChange, image_of
 from stackd.manager.deploy.dropped_files import Step
@@ -102,7 +102,7 @@ class PathInspector:
         found = await asyncio.gather(*(self._absent_paths(node_id, paths) for node_id, paths in asked.items()))
         absent = dict(zip(asked, found, strict=True))
         missing = (needed for needed in needs if all(needed.path in absent[node_id] for node_id in needed.nodes))
-        return [missing_path_warning(self._view(), needed) for needed in missing]
+        return list(missing_path_warnings(self._view(), missing))
 
     async def _absent_paths(self, node_id: NodeId, paths: set[str]) -> tuple[str, ...]:
         request = FilesRequest(locations=tuple(Location(name=path) for path in sorted(paths)))

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from stackd.api.views import WarningView
@@ -29,6 +30,7 @@ class NeededPath(NamedTuple):
     path: str
     service: str
     nodes: tuple[NodeId, ...]
+    follows_compose: bool
 
 
 def needed_paths(view: View, prepared: PreparedStacks) -> Iterator[NeededPath]:
@@ -44,7 +46,8 @@ def needed_paths(view: View, prepared: PreparedStacks) -> Iterator[NeededPath]:
             paths = {mount.source for mount in host_folders(service.task) if "{{" not in mount.source} - settled
             is_idle = service.settings.mode is ServiceMode.REPLICATED and not service.settings.replicas
             if paths and not is_idle and 0 < len(nodes := _nodes_for(view, service)) <= NODES_ASKED:
-                yield from (NeededPath(path, scoped(manifest.name, service.name), nodes) for path in sorted(paths))
+                name = scoped(manifest.name, service.name)
+                yield from (NeededPath(path, name, nodes, bool(service.task.lifecycle)) for path in sorted(paths))
 
 
 def _nodes_for(view: View, service: DefinedService) -> tuple[NodeId, ...]:
@@ -53,10 +56,28 @@ def _nodes_for(view: View, service: DefinedService) -> tuple[NodeId, ...]:
     return tuple(status.id for status in ready if (node := view.nodes.get(status.id)) and matches(constraints, node, status))
 
 
-def missing_path_warning(view: View, needed: NeededPath) -> WarningView:
-    where = node_name(view, needed.nodes[0]) if len(needed.nodes) == 1 else "any node that it may run on"
-    remedy = "put the file there" if is_file_name(needed.path) else f"run `mkdir -p {shlex.quote(needed.path)}` there"
-    return WarningView(
-        message=f"{needed.service} can't start: it mounts {needed.path}, which doesn't exist on {where}",
-        hint=f"{remedy}, or correct the path",
-    )
+def missing_path_warnings(view: View, missing: Iterable[NeededPath]) -> Iterator[WarningView]:
+    """Yield one warning for the paths that the same nodes lack."""
+    by_nodes = defaultdict(list)
+    for needed in missing:
+        by_nodes[needed.nodes].append(needed)
+    for nodes, needs in by_nodes.items():
+        where = node_name(view, nodes[0]) if len(nodes) == 1 else "any suitable node"
+        services = ", ".join(dict.fromkeys(needed.service for needed in needs))
+        first, *others = paths = list(dict.fromkeys(needed.path for needed in needs))
+        what = f"{first} and {len(others)} more don't" if others else f"{first} doesn't"
+        yield WarningView(message=f"{services} can't start: {what} exist on {where}", hint=_remedy(paths, needs))
+
+
+def _remedy(paths: list[str], needs: list[NeededPath]) -> str:
+    files = list(filter(is_file_name, paths))
+    folders = [path for path in paths if path not in files]
+    steps = []
+    if folders:
+        steps.append(f"run `mkdir -p {shlex.join(folders)}` there")
+    if files:
+        steps.append(f"put {', '.join(files)} there")
+    remedy = f"{' and '.join(steps)}, or correct the path"
+    if files or any(needed.follows_compose for needed in needs):
+        return remedy
+    return f"write `dialect: compose` in .stackd.yaml or x-stackd to create the folders that Compose would; or {remedy}"
