@@ -25,7 +25,15 @@ from stackd.spec.env.commit_id import COMMIT_MARKER
 from stackd.spec.env.interpolate import Interpolation, interpolate
 from stackd.spec.env.misplaced_variables import report_misplaced, report_misplaced_commit
 from stackd.spec.env.variables import Variables
-from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, FileText, LoadContext, RecordingEnvironment, layered
+from stackd.spec.load_context import (
+    COMPOSE_DIALECT,
+    COMPOSE_FORMAT,
+    PROJECT_NAME,
+    FileText,
+    LoadContext,
+    RecordingEnvironment,
+    layered,
+)
 from stackd.spec.named_environment import ENVIRONMENT_VARIABLE
 from stackd.spec.nodes import Mapping as MappingNode
 from stackd.spec.nodes import Node, Scalar
@@ -52,7 +60,7 @@ MAX_EXTENDED_VALUES = 300_000
 many services extend could exhaust memory.
 """
 
-_CONFLICT_HINT = "rename one of the two definitions, or set `dialect: compose` to merge them as Compose does"
+_CONFLICT_HINT = "set `dialect: compose` to merge them as Compose does, or rename one of the two definitions"
 
 Parse = Callable[[bytes, str, Problems], Node]
 
@@ -78,9 +86,7 @@ def assemble(texts: Sequence[FileText], parse: Parse, around: LoadContext, probl
     environment = Variables.of(around, problems)
     document = assembler.stack(texts, FileContext(environment))
     document = msgspec.structs.replace(document, secrets=assembler.env_files.secrets | document.secrets)
-    used = frozenset(
-        one for one in assembler.interpolated if one[0] not in (ENVIRONMENT_VARIABLE, compose_dialect.PROJECT_NAME)
-    )
+    used = frozenset(one for one in assembler.interpolated if one[0] not in (ENVIRONMENT_VARIABLE, PROJECT_NAME))
     side_files = frozenset(assembler.side_files.paths | environment.files.paths)
     overrides = tuple(assembler.env_files.overrides.paths.items())
     return Assembled(document, assembler.sources, side_files, assembler.env_file_format, used, overrides)
@@ -128,7 +134,7 @@ class _Assembler:
         self.env_files.has_chosen_syntax |= bool(self.env_file_format or self._load_context.dialect)
         if self._as_compose:
             name = self._project_name(roots, place) + self._load_context.named_environment.suffix
-            place = replace(place, environment=place.environment.with_default(compose_dialect.PROJECT_NAME, name))
+            place = replace(place, environment=place.environment.with_default(PROJECT_NAME, name))
         stack = self._stack_of(*first, place)
         for root, display_path in others:
             stack = self._overridden(stack, root, self._stack_of(root, display_path, place))
@@ -146,7 +152,7 @@ class _Assembler:
                 and "name" in root.entries
                 and isinstance(node := root.entries["name"].value, Scalar)
             ):
-                default = {compose_dialect.PROJECT_NAME: self._load_context.name or ""}
+                default = {PROJECT_NAME: self._load_context.name or ""}
                 Interpolation(layered(place.environment, default), self._problems).visit(node)
                 return str(node.value)
         return self._load_context.name or ""
@@ -164,7 +170,7 @@ class _Assembler:
     def _interpolate(self, root: Node, place: FileContext) -> None:
         move_jobs_to_services(root, self._problems)
         is_for_compose = self._as_compose or (not self._load_context.dialect and compose_dialect.uses_working_directory(root))
-        if is_for_compose and "PWD" not in place.environment:
+        if is_for_compose and compose_dialect.WORKING_DIRECTORY not in place.environment:
             compose_dialect.resolve_working_directory(root, place.folder)
         environment = RecordingEnvironment(place.environment)
         secret = place.environment.encrypted
@@ -304,6 +310,9 @@ class _Assembler:
                     message = f'{located.path}: {section}.{name} is defined both in this file and in "{located.value.paths[0]}"'
                     self._error("spec.include.conflict", message, located, _CONFLICT_HINT)
             sections[section] = {**included_items, **own_items}
+        for name, service in own.services.items():
+            if included.services.get(name, service) != service:  # one half alone would bring further errors, such as no image
+                sections["services"][name] = merge_services(included.services[name], service)
         return msgspec.structs.replace(own, **sections)
 
     # Services

@@ -100,6 +100,8 @@ class ApplyRequest(Message, frozen=True, kw_only=True):
     allows_older_commit: bool = False
     needs: tuple[tuple[str, str], ...] | None = None
     """Each stack with each that it needs, or None to keep what is stored. The client keeps the order."""
+    checks_file_list: bool = False
+    """`file_hazards` has each unused COMPOSE_FILE. The command line of 2.0 doesn't look for that."""
 
 
 class ApplyResponse(Message, frozen=True, kw_only=True):

@@ -22,9 +22,9 @@ from stackd.gitops.reader import StackReader
 from stackd.gitops.settings.file import DeployRules, SourceSettings
 from stackd.gitops.settings.patterns import pattern_for
 from stackd.gitops.snapshot import SourceTree
-from stackd.spec.compose.dialect import FILE_LIST, PROJECT_NAME, listed_files
+from stackd.spec.compose.dialect import FILE_LIST, listed_files
 from stackd.spec.env.dotenv import VARIABLES_FILE
-from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, SWARM_DIALECT
+from stackd.spec.load_context import COMPOSE_DIALECT, COMPOSE_FORMAT, DOCKER_FORMAT, PROJECT_NAME, SWARM_DIALECT
 from stackd.spec.resolve.built_images import NEEDS_BUILD
 from stackd.spec.syntax.shorthand import MAX_NAME, parse_or_default, stack_name
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from stackd.engine.state.model.services import Stack
 from stackd.engine.state.view import View
-from stackd.manager.deploy.hazard_gate import HazardsByStack
+from stackd.manager.deploy.hazard_gate import HazardsByStack, would_be_recorded
 from stackd.manager.views.hazards.definitions import running_definition
 from stackd.manager.views.hazards.finders import hazards_of
 from stackd.spec.hazards import Hazard
@@ -23,9 +23,8 @@ def inherited_hazards(view: View, previews: Iterable[str], in_files: HazardsBySt
         original = _original_of(view, name)
         if original is None:
             continue
-        of_files = original.file_hazards
-        if of_files is None:
-            of_files = tuple(in_files.get(name, ()))
+        unrecorded = (hazard for hazard in in_files.get(name, ()) if not would_be_recorded(original, hazard))
+        of_files = (*(original.file_hazards or ()), *unrecorded)
         inherited[name] = [*of_files, *hazards_of(view, running_definition(view, original.name))]
     return inherited
 

@@ -371,7 +371,7 @@ class NodeAssignments:
         """Decide once which folders a task may create, so that the first report of one sends nothing."""
         if (sent := self._sent.get(task.id)) is not None:
             return sent.assignment.new_folders
-        return creatable_folders(self._view, service) if service is not None else ()
+        return creatable_folders(self._view, service, task) if service is not None else ()
 
     def _is_untried(self, service: Service | None, task: Task) -> bool:
         """Decide once whether a task's image is untried, so that the end of a release sends nothing."""

@@ -27,8 +27,7 @@ from stackd.spec.syntax import shorthand
 
 Definition = TypeVar("Definition", NetworkDocument, VolumeDocument)
 
-PROJECT_NAME = "COMPOSE_PROJECT_NAME"
-"""The variable that Compose sets to the project's name, and that names the project if `.env` sets it."""
+WORKING_DIRECTORY = "PWD"
 
 FILE_LIST, FILE_SEPARATOR = "COMPOSE_FILE", "COMPOSE_PATH_SEPARATOR"
 
@@ -67,6 +66,12 @@ def written_text(root: Node, *path: str) -> str:
 def uses_working_directory(root: Node) -> bool:
     """Return True if a file path in a stack file's YAML tree starts with `$PWD`."""
     return any(isinstance(node, Scalar) and _WORKING_DIRECTORY.match(str(node.value)) for node in _file_paths(root))
+
+
+def starts_at_working_directory(mount: Node | None) -> bool:
+    """Return True if a mount's source was written as a path below `$PWD`."""
+    source = _child(mount, "source") or mount
+    return isinstance(source, Scalar) and _WORKING_DIRECTORY.match(source.written) is not None
 
 
 def resolve_working_directory(root: Node, folder: str) -> None:

@@ -22,6 +22,7 @@ import msgspec
 from stackd.base.errors import Position
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.hazards import Hazard
+from stackd.spec.load_context import PROJECT_NAME
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence, shortened
 
 UNSET = "spec.variable.unset"
@@ -180,6 +181,8 @@ class Interpolation:
             return
         self._unset.add(reference.name)
         hint = f"set it; write ${{{name}:-}} if empty is meant; write $${name} to pass it to the container unexpanded"
+        if reference.name == PROJECT_NAME and not self._as_compose:
+            hint = f"write `dialect: compose` in .stackd.yaml or x-stackd to give it the stack's name; {hint}"
         self._problems.warning(UNSET, message, _expression_position(scalar, reference.text), hint, subject=name)
 
     def _required(self, reference: _Reference, scalar: Scalar) -> None:

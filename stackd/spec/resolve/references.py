@@ -122,23 +122,7 @@ class ReferenceResolver:
     # Mounts
 
     def mount(self, said: Located[MountDocument]) -> Mount:
-        written = said.value
-        kind = enum_or_default(MountType, written.type, MountType.VOLUME)
-        bind, volume, tmpfs = written.bind or BindDocument(), written.volume or VolumeOptionsDocument(), written.tmpfs
-        tmpfs = tmpfs or TmpfsDocument()
-        mount = Mount(
-            type=kind,
-            target=_target(written.target),
-            source=written.source,
-            read_only=written.read_only,
-            no_copy=volume.nocopy,
-            size_bytes=tmpfs.size,
-            propagation=bind.propagation,
-            subpath=volume.subpath,
-            tmpfs_mode=tmpfs.mode,
-            create_host_path=bind.create_host_path,
-        )
-        return self._resolve_source(mount, said)
+        return self._resolve_source(written_mount(said.value), said)
 
     def _resolve_source(self, mount: Mount, said: Located[MountDocument]) -> Mount:
         """Resolve a mount's source to a host path, an archive of files from git, or a cluster-wide volume name."""
@@ -261,6 +245,25 @@ class ReferenceResolver:
 def networks_of(service: ServiceDocument) -> Mapping[str, AttachmentDocument | None]:
     """Return the service's networks, or the default network if it lists none."""
     return service.networks or {DEFAULT_NETWORK: None}
+
+
+def written_mount(written: MountDocument) -> Mount:
+    """Return a mount whose source is still as the file has it."""
+    kind = enum_or_default(MountType, written.type, MountType.VOLUME)
+    bind, volume, tmpfs = written.bind or BindDocument(), written.volume or VolumeOptionsDocument(), written.tmpfs
+    tmpfs = tmpfs or TmpfsDocument()
+    return Mount(
+        type=kind,
+        target=_target(written.target),
+        source=written.source,
+        read_only=written.read_only,
+        no_copy=volume.nocopy,
+        size_bytes=tmpfs.size,
+        propagation=bind.propagation,
+        subpath=volume.subpath,
+        tmpfs_mode=tmpfs.mode,
+        create_host_path=bind.create_host_path,
+    )
 
 
 def _target(text: str) -> str:

@@ -24,10 +24,9 @@ from stackd.security.sops.env_warnings import compose_warnings, literal_warnings
 from stackd.security.sops.file import encrypt
 from stackd.security.sops.plain_names import rules_with_plain
 from stackd.security.sops.single_lines import with_comments_apart
-from stackd.spec.compose.dialect import PROJECT_NAME
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
-from stackd.spec.load_context import FileText
+from stackd.spec.load_context import PROJECT_NAME, FileText
 from stackd.spec.yaml.decoding import decoded
 
 Values = Mapping[str, bytes | None]

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from stackd.api.views import WarningView
 from stackd.engine.state.values import IgnoredKey
 from stackd.engine.state.view import View
+from stackd.spec.compose.dialect import WORKING_DIRECTORY
 from stackd.spec.stack import KeyEffect
 
 
@@ -28,6 +29,11 @@ def ignored_key_warnings(view: View, stack: str) -> Iterator[WarningView]:
 
 
 def _warning(key: IgnoredKey) -> WarningView:
+    if key.name == WORKING_DIRECTORY:
+        return WarningView(
+            message=f"{key.service} keeps the host's {key.value} for ${{PWD}}{key.value}, as it was deployed without PWD",
+            hint=f"write {key.value} to say so, or move the files into the project and write .{key.value}",
+        )
     message = f"{key.service} runs without {key.name}: {key.value}"
     confirm = f"add x-stackd: {{confirm: [{key.name}]}} to the service"
     if key.effect is KeyEffect.UNSUPPORTED:

@@ -166,3 +166,30 @@ def test_job_without_an_equivalent_gets_a_hint_at_its_line(job, hint):
     (error,) = errors(app("user: me") + f"jobs:\n  {job}")
     assert hint in error.hint
     assert error.position.line == 4
+
+
+def test_hazard_of_an_unset_project_name_offers_the_dialect_first():
+    settings = "labels: {project: '${COMPOSE_PROJECT_NAME}'}"
+    (hazard,) = load(app(settings)).hazards
+    assert "`dialect: compose`" in hazard.choices[0]
+    assert load(app(settings), dialect="compose").hazards == ()
+
+
+@pytest.mark.parametrize(
+    ("triggers", "is_marked"),
+    [
+        ("{manual: true}", False),
+        ("{schedule: '@daily'}", False),
+        ("{schedule: [{cron: '@daily', timezone: UTC, concurrency: forbid}]}", False),
+        ("{manuel: true}", True),
+        ("{schedule: [{crone: '@daily'}]}", True),
+    ],
+)
+def test_schema_knows_jobs_and_their_triggers(triggers, is_marked):
+    text = f"jobs:\n  clean: {{image: app, triggers: {triggers}}}"
+    assert bool(list(editor_warnings("stack", text.encode(), "compose.yaml"))) == is_marked
+
+
+def test_service_that_completes_an_included_one_gets_only_the_error_that_the_dialect_answers():
+    (error,) = errors("include: [db.yaml]\nservices: {db: {user: me}}", files={"db.yaml": "services: {db: {image: db}}"})
+    assert error.hint.startswith("set `dialect: compose`")

@@ -2,7 +2,8 @@
 
 import pytest
 
-from stackd.gitops.trees.directory import DirectoryFiles, is_missing
+from stackd.gitops.reader import StackReader
+from stackd.gitops.trees.directory import DirectoryFiles, DirectoryTree, is_missing
 from stackd.spec.load import load_stack
 from stackd.spec.load_context import LoadContext
 
@@ -43,3 +44,9 @@ def test_reader_may_create_the_folder_that_another_service_writes(tmp_path):
 
 def test_swarm_dialect_creates_nothing(tmp_path):
     assert load(tmp_path, "'./data:/data'", top="x-stackd: {dialect: swarm}").settings.new_folders == ()
+
+
+def test_directory_source_notes_its_missing_folder(tmp_path):
+    (tmp_path / "compose.yaml").write_text("name: shop\nservices: {app: {image: a, volumes: ['./data:/data']}}")
+    (stack,) = StackReader({}).read(DirectoryTree(tmp_path), "ops").stacks
+    assert stack.spec.services[0].settings.new_folders == (f"{tmp_path}/data",)
