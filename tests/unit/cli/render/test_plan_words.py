@@ -16,8 +16,9 @@ SCHEMA = Path(__file__).parents[4] / "schemas/stack.schema.json"
 
 NEVER_LISTED = re.compile(
     r"digest|local_ids|attached|.*\.0\.(variable|network)|deploy\.resources\.(limits\.generic|\w+\.(cpu|memory)_).*"
+    r"|has_compose_restart|restarts_at_once|despite_data|new_folders"
 )
-"""Fields that a plan shows as the image or as an item's name, and those that no file sets."""
+"""Fields that a plan shows as the image or as an item's name, those that no file sets, and notes (`note_since`)."""
 
 
 def fields_of(kind, path=""):
