@@ -8,7 +8,7 @@ import pytest
 from stackd.engine.admit.inputs import RemoveStack
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.task_state import TaskState
-from stackd.spec.stack import Mount, MountType, NetworkAttachment, Port, Resources, Route
+from stackd.spec.stack import Dependency, Mount, MountType, NetworkAttachment, Port, Resources, Route
 from tests.support.builders.engine import BAD, TEST_USER, ToyCluster, a_spec, settings
 from tests.support.builders.network import a_network
 
@@ -141,3 +141,30 @@ def test_renamed_service_stops_early_only_for_a_subnet_or_address_that_it_holds_
     cluster.settle()
     cluster.deploy(("nginx", successor, ROUTED), objects={"networks": (network,)})
     assert timeline(cluster)[-1] == ["blog_web", left]
+
+
+def test_renamed_stack_keeps_its_stateless_services_while_its_database_passes_over():
+    services = (
+        ("proxy", a_spec(), ROUTED),
+        ("app", a_spec(), settings()),
+        ("db", with_volume("kept"), settings()),
+        ("worker", a_spec(), settings(stops_before=("db",))),
+    )
+    cluster = serving(*services, ("search", with_volume("shop_index"), settings()), source="git")
+    cluster.deploy(*services, stack="store", source="git", prune=("shop",))
+    seen = timeline(cluster, 30)
+    assert seen[0] == ["shop_app", "shop_db", "shop_proxy"], "the database stops after its worker"
+    assert all({"shop_proxy", "store_proxy"} & set(names) for names in seen)
+    assert not any({"shop_db", "store_db"} <= set(names) for names in seen)
+    assert seen[-1] == ["store_app", "store_db", "store_proxy", "store_worker"]
+
+
+@pytest.mark.parametrize("needs_db", [True, False])
+def test_old_service_that_has_lost_its_database_waits_only_for_its_own_successor(needs_db):
+    routed = msgspec.structs.replace(ROUTED, depends_on=(Dependency(service="db"),) * needs_db)
+    services = ("proxy", a_spec(), routed), ("db", with_volume("kept"), settings())
+    cluster = serving(*services, source="git")
+    cluster.deploy(*services, ("worker", a_spec(BAD), settings()), stack="store", source="git", prune=("shop",))
+    seen = timeline(cluster)
+    assert all({"shop_proxy", "store_proxy"} & set(names) for names in seen)
+    assert ("shop_proxy" in seen[-1], "store_proxy" in seen[-1]) == (not needs_db, True)
