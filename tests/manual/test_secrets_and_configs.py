@@ -1,4 +1,7 @@
 import re
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from ruamel.yaml import YAML
@@ -8,7 +11,9 @@ from tests.manual.launched_shop import NEEDS, add_keys, deploy, launched_shop, s
 from tests.manual.machines import task_ids
 from tests.manual.pages import Page, shows
 from tests.manual.reader import reader_of
-from tests.manual.surroundings import clone, one_service, push
+from tests.manual.surroundings import clone, one_service, push, service
+from tests.support.images.applications import gunicorn_image, postgres_image
+from tests.support.images.archives import entry, layer
 
 PAGE = Page("guides/secrets-and-configs.md")
 
@@ -108,3 +113,76 @@ def test_env_files_are_encrypted_without_launch(tmp_path):
         user.type("stackd source add shop --git ~/git/ops.git; stackd sync --wait")
         assert {"TOKEN=confidential", "CODE=confidential-too"} <= variables(user)
         user.type("git grep confidential", code=1)
+
+
+DATABASE_CLIENT = b"""
+import contextlib, os, psycopg2
+
+def application(environ, start_response):
+    login = {"host": "db", "dbname": "postgres", "user": os.environ["DB_USER"], "password": os.environ["DB_PASSWORD"]}
+    with contextlib.closing(psycopg2.connect(**login)) as database, database, database.cursor() as cursor:
+        cursor.execute("insert into orders values (1) returning session_user || ' as ' || current_user")
+        body = cursor.fetchone()[0].encode()
+    start_response("200 OK", [])
+    return [body]
+"""
+
+
+@PAGE.followed("Change a database's password")
+@pytest.mark.needs("git", "haproxy", "postgres", "applications")
+@pytest.mark.timeout(900)
+def test_a_second_role_changes_the_password_without_a_failed_request(tmp_path):
+    def visit():
+        curl = ["curl", "-sSf", "--noproxy", "*", "--max-time", "30", "-H", "Host: shop.test", "http://127.0.0.1/"]
+        done = subprocess.run([*user.manager.host_of.enter, *curl], capture_output=True, text=True, check=False)
+        return done.stdout + done.stderr
+
+    def send_requests():
+        while not is_done.wait(0.1):
+            answers.append(visit())
+
+    def log_in_as_before():
+        return user.attempt("stackd exec shop_db psql -c '' postgresql://shop:old-password@db/postgres")
+
+    heading = "Change a database's password"
+    with reader_of(tmp_path, environment={}) as user:
+        user.manager.load_image(postgres_image())
+        user.manager.load_image(gunicorn_image("shop:1", layer(entry("app/shop.py", DATABASE_CLIENT, mode=0o644))))
+        ready = {"test": "pg_isready -h 127.0.0.1", "interval": "1s", "start_period": "2m"}
+        db = service("postgres:15", environment={"POSTGRES_PASSWORD": "example"}, healthcheck=ready)
+        web = service(
+            "shop:1",
+            command=["gunicorn", "--bind", "0.0.0.0:8000", "shop:application"],
+            environment={"DB_USER": "${DB_USER}", "DB_PASSWORD": "${DB_PASSWORD}"},
+            **{"x-stackd": {"route": {"host": "shop.test", "port": 8000, "tls": "off"}}},
+        )
+        clone(user)
+        user.write("ops/shop/stack.yaml", {"services": {"web": web, "db": db}})
+        user.write("ops/.stackd.yaml", {"environments": {"production": {}}})
+        user.type("cd shop; stackd node update --entry on self; stackd secret keygen")
+        set_editor(user, "DB_USER=shop\nDB_PASSWORD=old-password\n")
+        user.type("stackd secret edit .env.production.enc")
+        push(user)
+        user.type("stackd source add ops --git ~/git/ops.git --environment production; stackd sync --wait")
+        prepare = (
+            "create role shop login password 'old-password'; create table orders (n int); alter table orders owner to shop"
+        )
+        user.type(f'stackd exec shop_db psql -U postgres -c "{prepare}"')
+        user.until(lambda: visit() == "shop as shop", "the shop answers")
+        assert log_in_as_before().returncode == 0
+
+        answers, is_done = [], threading.Event()
+        with ThreadPoolExecutor(1) as visitors:
+            sending = visitors.submit(send_requests)
+            try:
+                user.follow(PAGE[heading, 0])
+                set_editor(user, "DB_USER=shop_2\nDB_PASSWORD=new-password\n")
+                user.follow(PAGE[heading, 1])
+                user.follow(PAGE[heading, 2])
+                before = len(answers)
+                user.until(lambda: len(answers) > before + 5, "requests follow the revocation")
+            finally:
+                is_done.set()
+            sending.result()
+        assert set(answers) == {"shop as shop", "shop_2 as shop"}
+        assert log_in_as_before().returncode != 0
