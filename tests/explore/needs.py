@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from tests.explore.checks.check import Check
-from tests.explore.operations import NO_TIMEOUT, accepted
+from tests.explore.operations import NO_TIMEOUT, accepted, has_spare_node, set_drained
 from tests.explore.release_operations import listed_operation, release_both
 from tests.explore.shapes import NEIGHBOUR, SHAPES, SOURCE, STACK, WEB, Shape
 
@@ -34,7 +34,7 @@ class LinkedShape(Shape):
 
     @property
     def checks(self):
-        return (Outcomes, Together if self.is_group else Order)
+        return (Outcomes, Together) if self.is_group else (Outcomes, Order, Drains)
 
 
 def _linked(name, operations, **options):
@@ -47,6 +47,8 @@ SHAPES.update(
     for shape in (
         _linked("needs", "only-partner-crash partner-typo partner-rollback git-revert urgent", names_commit=True),
         _linked("needs-paused", "only-partner-crash git-revert", failure_action="pause", reverts=False),
+        _linked("needs-drained", "drain-platform activate", replicas=3, order="start-first", names_commit=True),
+        _linked("needs-staged", "only-partner-crash drain-platform", replicas=3, has_staging=True),
         _linked("revert-group", "partner-typo", names_commit=True, is_group=True),
     )
 )
@@ -58,6 +60,14 @@ listed_operation("partner-typo")(partial(release_both, kind="good", partner_kind
 async def deploy_before_the_platform(run):
     run.admitted_alone = run.release.build
     await accepted(run, "approve", SOURCE, "--now", "--stack", STACK, "--yes", *NO_TIMEOUT)
+
+
+@listed_operation("drain-platform")
+async def drain_the_platform(run):
+    """Drain the node of production's platform, unless that would leave only one node."""
+    platform = run.running(NEIGHBOUR, NEIGHBOUR)
+    if platform and has_spare_node(run):
+        await set_drained(run, platform[0].node, True)
 
 
 def _deployed(world):
@@ -88,6 +98,37 @@ class Order(Check):
         return any(process.healthy_at + self.shape.monitor <= self.world.now() for process in own)
 
 
+class Drains(Check):
+    """A drain ends, and in each environment the platform stops only after `app` has left its node."""
+
+    guarantee = 6
+
+    def __init__(self, run):
+        super().__init__(run)
+        self._is_quiet = True
+        self._leaving = []
+
+    def step_began(self, step):
+        if step.name == "new-leader":
+            return
+        # A release stops tasks in an order of its own.
+        self._leaving = self._alive() if step.name == "drain-platform" and self._is_quiet else []
+        self._is_quiet = False
+
+    def _alive(self):
+        return [process for process in self.world.processes() if process.exit_code is None]
+
+    async def settled(self):
+        left = [process for process in self._alive() if process.node in self.run.drained]
+        self.require(not left, "a drain doesn't end", *left)
+        leaving = [process for process in self._leaving if process.node in self.run.drained]
+        for platform in (process for process in leaving if process.stack.startswith(NEIGHBOUR)):
+            users = (process for process in leaving if process.stack == platform.stack.replace(NEIGHBOUR, STACK))
+            late = [user for user in users if user.node == platform.node and user.ended_at > platform.ended_at]
+            self.require(not late, "a drain stops a stack before one that needs it", platform, *late)
+        self._is_quiet, self._leaving = True, []
+
+
 class Together(Check):
     guarantee = 6
 
@@ -108,7 +149,12 @@ class Outcomes(Check):
         if release.is_good and release.partner.is_good and not self.run.rejected:
             self.require(is_live, "a good commit keeps waiting", *_deployed(self.world))
             self.require(state == "converged", "a good commit hasn't converged", state)
-        if STACK in self.run.pushes[self.run.newest_commit].stacks and _deployed(self.world)[0] != release.build:
+        is_unproven = self.shape.has_staging and not (release.is_good and release.partner.is_good)
+        if (
+            not is_unproven
+            and STACK in self.run.pushes[self.run.newest_commit].stacks
+            and _deployed(self.world)[0] != release.build
+        ):
             self.require(state in ("refused", "failed", "rolled_back"), "a commit that can't go on hasn't failed", state)
         for command in self.run.commands:
             self.require(command.exit_code is not None, "a command keeps waiting", command)

@@ -372,7 +372,7 @@ def _await_snapshot(run):
         run.expect_effects_within(60)  # a snapshot that has failed is tried again after 30 seconds
 
 
-async def _set_drained(run, node, is_drained):
+async def set_drained(run, node, is_drained):
     (run.drained.add if is_drained else run.drained.discard)(node)
     if is_drained:
         run.notify("node_left", node)
@@ -381,12 +381,12 @@ async def _set_drained(run, node, is_drained):
 
 @operation("drain", has_spare_node)
 async def drain(run):
-    await _set_drained(run, busiest_node(run), True)
+    await set_drained(run, busiest_node(run), True)
 
 
 @operation("activate", lambda run: run.drained)
 async def activate(run):
-    await _set_drained(run, min(run.drained), False)
+    await set_drained(run, min(run.drained), False)
     _await_snapshot(run)
 
 
@@ -395,7 +395,7 @@ async def drain_each(run):
     """Maintain one node after the other."""
     for node in NODES:
         for is_drained in (True, False):
-            await _set_drained(run, node, is_drained)
+            await set_drained(run, node, is_drained)
             await run.wait(5)
 
 

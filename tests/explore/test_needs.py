@@ -13,6 +13,7 @@ SCENARIOS = (
     "needs only-partner-crash +new-leader both-good 7+new-leader",
     "needs partner-typo urgent +new-leader good",
     "needs-paused only-partner-crash new-leader git-revert",
+    "needs-drained drain-platform +new-leader",
     "revert-group partner-typo new-leader both-good",
     "revert-group both-crash new-leader partner-typo",
 )
@@ -21,6 +22,7 @@ BUGS = {
     f"{ORDER}.is_settled": (True, "needs both-good +good", "a stack goes before"),
     f"{ORDER}.order_changes": ([], "revert-group partner-typo", "a group is deployed in half"),
     "stackd.manager.sources.deciding.selection.order_state": ([], "needs both-good", "a good commit keeps waiting"),
+    "stackd.engine.orchestrate.lifecycle._waits_for_moves": (False, "needs-drained drain-platform", "a drain stops a stack"),
 }
 """For each function: a wrong result, the scenario that reveals it, and the beginning of the violation."""
 
