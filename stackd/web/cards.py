@@ -9,6 +9,7 @@ import msgspec
 
 from stackd.api.views import ProblemView, ReasonView, StatusView
 from stackd.api.views.problem_folding import fold_problems, mark_of
+from stackd.api.views.problems import OUTAGE_PREFIX
 
 _STATUS_OF_MARK = {"problem": "bad", "progress": "progress", "warning": "warn"}
 _DECISIONS = ("approval", "canary", "held-back")
@@ -80,7 +81,7 @@ def cards_of(status: StatusView) -> tuple[Card, ...]:
             status=status_of(problem),
             causes=causes,
             hint=hint,
-            actions=_actions(problem),
+            actions=card_actions(problem),
             commit_link=_COMMIT_LINKS.get(problem.kind, "") if problem.revision else "",
             awaited_stack=awaited.get(problem.stack, "") if problem.kind == "stack-order" else "",
             is_undone_by_rollback=_is_undone_by_rollback(problem),
@@ -104,16 +105,20 @@ def _causes(problem: ProblemView, errors: Sequence[ReasonView]) -> tuple[Cause, 
     )
 
 
-def _actions(problem: ProblemView) -> tuple[str, ...]:
+def card_actions(problem: ProblemView) -> tuple[str, ...]:
     if problem.is_ended_by_sync:
         return ("sync",)
     is_undone = _is_undone_by_rollback(problem)
     may_roll_back = problem.follows_update if problem.kind == "failing" else is_undone
     actions = _ACTIONS.get(problem.kind, ("rollback",) if may_roll_back else ())
+    if problem.needed_stack_down and problem.kind != "canary":  # there the button aborts a release that waits for a verdict
+        return tuple(action for action in actions if action != "rollback")
     if is_undone or problem.rolls_back_stack:
         return tuple("release" if action == "rollback" else action for action in actions)
     return actions
 
 
 def _is_undone_by_rollback(problem: ProblemView) -> bool:
+    if problem.needed_stack_down or problem.failure.startswith(OUTAGE_PREFIX):
+        return False
     return bool(problem.failure) and (problem.rolls_back_stack or problem.kind == "unavailable")

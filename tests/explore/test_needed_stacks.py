@@ -14,7 +14,9 @@ from stackd.engine.admit.inputs import UpdateNode
 from stackd.engine.state.values import SYSTEM, Availability
 from stackd.manager.deploy.command_plans import plan_commands
 from stackd.manager.notify.topics import topics_of
+from stackd.web.cards import card_actions
 from tests.explore.restores_support import User
+from tests.explore.run import Step
 from tests.explore.search import simulation
 from tests.explore.shapes import NEIGHBOUR, SHAPES, STACK, WEB, Build, Shape, neighbour_files
 
@@ -54,6 +56,21 @@ def test_an_outage_of_the_platform_is_one_alert_until_its_applications_are_back(
     assert "blog_site" in explained
     assert (alerts | alerts_within(user, 240)).keys() == {"blog_site"}
     assert not user.problems()
+
+
+@pytest.mark.parametrize("is_platform_down", [True, False])
+def test_a_rollback_is_advised_only_beside_a_working_platform(user, is_platform_down):
+    user.advance(user.run.play([Step("good")]))
+    if is_platform_down:
+        user.world.break_programs(NEIGHBOUR, 1000)
+    user.world.break_programs("web", 1000)
+    user.wait(40)
+    explained = user.stackd("why app", None)
+    assert ("stackd rollback app" in explained + user.stackd("status", None)) is not is_platform_down
+    assert ("check blog first" in explained) is is_platform_down
+    problems = user.advance(user.world.call(STATUS, Empty())).problems
+    actions = {action for problem in problems if problem.stack == STACK for action in card_actions(problem)}
+    assert actions == (set() if is_platform_down else {"release"})
 
 
 def test_an_application_that_stays_down_gets_its_own_alert(user):

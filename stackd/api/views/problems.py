@@ -29,6 +29,9 @@ NEW_NEEDS = "launch.new"
 
 NEW_NEEDS_HINT = "with the change committed, run `stackd launch` in the checkout, which settles only the new points"
 
+OUTAGE_PREFIX = "outage-"
+"""The start of the `failure` of problems that the outage of a needed stack links, and not a release."""
+
 Remedies = tuple[str, ...]
 """The ways to end a problem, the likeliest first."""
 
@@ -91,6 +94,8 @@ class ProblemView(View, frozen=True, kw_only=True):
     """The remedies that are less likely than `next`. `stackd why` prints them."""
     is_ended_by_sync: bool = False
     """`next` is a sync of the whole source."""
+    needed_stack_down: str = ""
+    """A stack that `stack` needs, and that is down. Meanwhile no rollback is advised."""
 
     @property
     def remedies(self) -> Remedies:

@@ -12,6 +12,7 @@ from stackd.engine.state.sources.release_tags import tag_of
 from stackd.engine.state.values import SourceKind
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import stack_data
+from stackd.manager.views.services.needed_outages import needed_stack_down
 
 
 def fix_of_stack(view: View, stack: str) -> Remedy:
@@ -51,7 +52,7 @@ def stack_rollback_command(view: View, stack: str) -> str:
 def data_rollback_step(view: View, stack: str) -> str:
     """Return the hint for a rolled back stack whose rejected release may have changed data that has a snapshot, or ""."""
     rejected = rejected_release(view.stored_releases(stack))
-    if rejected is None or rejected.is_undone or _has_written_nothing(view, rejected):
+    if rejected is None or rejected.is_undone or _has_written_nothing(view, rejected) or needed_stack_down(view, stack):
         return ""
     checkpoints = stack_data(view, stack).checkpoints
     if not any(checkpoint.saved for checkpoint in checkpoints if checkpoint.revision == rejected.revision):

@@ -36,6 +36,7 @@ from stackd.manager.views.releases.rejected_values import returned_secrets
 from stackd.manager.views.releases.service_results import releases_in_effect, service_results
 from stackd.manager.views.releases.stack_results import release_evidence
 from stackd.manager.views.remedies import data_rollback_step, fix_of_stack
+from stackd.manager.views.services.needed_outages import needed_stack_down
 
 
 class _Holdover(NamedTuple):
@@ -79,6 +80,7 @@ def remains_of(view: View, stack: str, *, described: str = "") -> RemainsView | 
     if not (holdovers or notes or advice or results):
         return None
     is_pointless = bool(current.not_started) or (is_undone and not current.stayed)
+    is_pointless = is_pointless or bool(needed_stack_down(view, stack))
     can_return = bool(holdovers) and not is_pointless and any(rollback_targets(view, history))
     return RemainsView(
         stack=stack,

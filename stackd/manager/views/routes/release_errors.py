@@ -17,6 +17,7 @@ from stackd.manager.core.ingress_activity import HISTORY_NS, IngressActivity, Sa
 from stackd.manager.ingress.resolved_route import ResolvedRoute
 from stackd.manager.views.remedies import stack_rollback_command
 from stackd.manager.views.routes.recovery import STREAK, has_recovered
+from stackd.manager.views.services.needed_outages import needed_stack_down
 
 RELEASE_ERRORS = "release-errors"
 
@@ -50,7 +51,8 @@ def release_error_problems(
         release = current_release(view, service.stack)
         if release is None or service.id in warned or not _is_recent_update(release, now):
             continue
-        if why := _describe_rise(activity.routes[route.name], release):
+        why = _describe_rise(activity.routes[route.name], release)
+        if why and not needed_stack_down(view, service.stack):
             warned.add(service.id)
             yield ProblemView(
                 level="know",

@@ -9,6 +9,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from stackd.api.views import ACT, KNOW, ProblemView
+from stackd.api.views.problems import OUTAGE_PREFIX
 from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.engine.slots.health import ConditionKind
 from stackd.engine.slots.slots import is_live
@@ -16,7 +17,7 @@ from stackd.engine.state.releases.stack_needs import all_dependent_stacks, neede
 from stackd.engine.state.view import View
 from stackd.manager.views.routes.traffic import SERVER_ERRORS
 from stackd.manager.views.services.failures import SERVICE_FAILURES
-from stackd.manager.views.services.outages import is_down
+from stackd.manager.views.services.needed_outages import is_down, needed_stack_down
 
 NOTICED_EARLIER_NS = 2 * MINUTE
 """Time by which an application may notice an outage before stackd does, as when a node falls silent."""
@@ -42,7 +43,7 @@ def link_needed_stacks(view: View, problems: Sequence[ProblemView], now: Instant
         stacks = affected[main.stack]
         if main in linked or not stacks:
             continue
-        failure = main.failure or f"outage-{zlib.crc32(main.stack.encode()):08x}"
+        failure = main.failure or f"{OUTAGE_PREFIX}{zlib.crc32(main.stack.encode()):08x}"
         effect = "; ".join(filter(None, (main.effect, f"stacks that need {main.stack}: {', '.join(stacks)}")))
         linked[main] = replace(main, failure=failure, effect=effect)
         for problem in problems:
@@ -52,7 +53,9 @@ def link_needed_stacks(view: View, problems: Sequence[ProblemView], now: Instant
             delay = _began_at(problem, now) - _began_at(main, now)
             if is_related and not problem.failure and -NOTICED_EARLIER_NS <= delay <= NOTICED_LATER_NS:
                 linked.setdefault(problem, replace(problem, failure=failure, is_consequence=True))
-    return [linked.get(problem) or _with_time_to_recover(view, problem, now) for problem in problems]
+    down = {stack: needed_stack_down(view, stack) for stack in {problem.stack for problem in problems}}
+    described = (linked.get(problem) or _with_time_to_recover(view, problem, now) for problem in problems)
+    return [replace(problem, needed_stack_down=down[problem.stack]) for problem in described]
 
 
 def _is_outage(view: View, problem: ProblemView) -> bool:

@@ -7,14 +7,10 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from stackd.api.views import ACT, ProblemView
-from stackd.engine.slots.readiness import was_stable
-from stackd.engine.slots.routes.request_waits import takes_traffic_on_all_ports
-from stackd.engine.slots.slots import is_lost, is_only_silent
-from stackd.engine.state.model import Service, Task
 from stackd.engine.state.routes.lookups import has_ingress_node, routes_of
 from stackd.engine.state.view import View
-from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.services.failures import SERVICE_FAILURES
+from stackd.manager.views.services.needed_outages import is_down
 
 
 def lead_with_outages(view: View, problems: Sequence[ProblemView]) -> list[ProblemView]:
@@ -48,23 +44,6 @@ def _unserved_routes(view: View, problem: ProblemView) -> tuple[str, ...]:
     if service is None or not is_down(view, service):
         return ()
     return tuple(str(route) for route in routes_of(view, service) if not route.redirect)
-
-
-def is_down(view: View, service: Service) -> bool:
-    """Return True if no task serves, except for a moment between two crashes."""
-    if service.stop is not None or not desired_task_count(view, service):
-        return False
-    reachable = (task for task in view.each_task_of_service(service.id) if not _is_gone(view, task))
-    serving = (task for task in reachable if takes_traffic_on_all_ports(view, task))
-    return all(task.failures and not was_stable(view, service, task) for task in serving)
-
-
-def _is_gone(view: View, task: Task) -> bool:
-    """Return True if a task is lost with its host. It keeps its traffic all the same while there is no other."""
-    status = view.node_statuses.get(task.node_id)
-    if status is not None and status.is_unhealthy:  # its agent is connected, so the host is up
-        return False
-    return is_lost(view, task) and not is_only_silent(view, task.node_id)
 
 
 def _with_outage(problem: ProblemView, routes: tuple[str, ...]) -> ProblemView:

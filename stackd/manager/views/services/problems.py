@@ -50,6 +50,7 @@ from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.routes.broken_tiers import find_broken_tier
 from stackd.manager.views.services.evidence import current_witness, pending_witness, symptom_problem, with_evidence
 from stackd.manager.views.services.health import failure_cause, has_no_node, unavailable_nodes
+from stackd.manager.views.services.needed_outages import check_needed_step, needed_stack_down
 from stackd.manager.views.services.placement import advice_on_placement
 from stackd.manager.views.services.ports import port_switch
 from stackd.manager.views.services.tasks import task_name
@@ -266,6 +267,9 @@ def _remedies(view: View, service: Service, trouble: ServiceCondition) -> Remedi
     roll_back = ""
     if _has_working_target(service):
         roll_back = rollback_step(rollback_command(view, service))
+    roll_back_stack = rollback_step(stack_rollback_command(view, service.stack)) if trouble.kind is ConditionKind.READY else ""
+    if needed := needed_stack_down(view, service.stack):
+        roll_back = roll_back_stack = check_needed_step(needed)
     match trouble.kind:
         case ConditionKind.WAITING if trouble.task is not None:
             return advice_on_placement(view, service, trouble.task)
@@ -278,7 +282,7 @@ def _remedies(view: View, service: Service, trouble: ServiceCondition) -> Remedi
         case ConditionKind.UNDERWAY:  # the task hasn't started, so it has no log
             return ("its node keeps trying; fix the reported error if it lasts",)
         case ConditionKind.READY:
-            return (rollback_step(stack_rollback_command(view, service.stack)), fix)
+            return (roll_back_stack, fix)
         case ConditionKind.UNREACHABLE:
             return ("open the path between the nodes as `stackd status` explains", "place the service on another node")
         case ConditionKind.TURN if any(blocker.error for blocker in update_blockers(view, service)):
@@ -296,6 +300,8 @@ def _remedies(view: View, service: Service, trouble: ServiceCondition) -> Remedi
             return (fix, f"run `stackd service ps {service.name}` to see which nodes were tried")
         case _ if (other := _stopped_neighbor(view, service)) is not None:
             return (f"check {other.name} first, which has no running task either: `stackd why {other.name}`", logs)
+        case _ if needed:
+            return (check_needed_step(needed), logs)
         case _ if _follows_update(view, service, trouble):
             return (logs, roll_back) if service.iteration else (roll_back, logs)
         case _:
@@ -320,7 +326,7 @@ def _has_working_target(service: Service) -> bool:
 
 def _follows_update(view: View, service: Service, trouble: ServiceCondition) -> bool:
     """Return True if tasks began to fail so soon after an update that a rollback may help, and none follows by itself."""
-    if not _has_working_target(service) or trouble.task is None:
+    if not _has_working_target(service) or trouble.task is None or needed_stack_down(view, service.stack):
         return False
     revision = view.revisions.get(service.revision)
     if revision is not None and revision.may_revert and revision.state is RevisionState.ROLLING:
