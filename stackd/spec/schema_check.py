@@ -124,6 +124,8 @@ def _mismatch(error: Any, root: Node) -> Problem:
         case "type":
             types = [error.validator_value] if isinstance(error.validator_value, str) else error.validator_value
             rule = f"must be {' or '.join(_TYPES.get(one, f'a {one}') for one in types)}, not {describe(node)}"
+        case "maxItems" | "maxProperties":
+            rule = f"has {len(error.instance):,} entries, but can have at most {error.validator_value:,}"
         case "uniqueItems":
             rule = "has the same item twice"
         case _:

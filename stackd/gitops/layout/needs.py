@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from itertools import islice
 
 from stackd.base.errors import Problem, StackdError
 from stackd.gitops.layout.candidates import derived_name
@@ -11,8 +12,10 @@ from stackd.gitops.layout.discovery import SUFFIXES
 from stackd.gitops.layout.environments import OTHER_ENVIRONMENT, as_overlay
 from stackd.gitops.layout.not_stacks import declared_name
 from stackd.gitops.settings.file import SourceSettings
-from stackd.gitops.settings.order import find_path
+from stackd.gitops.settings.order import find_cycles
 from stackd.spec.nodes import nearest
+
+CYCLES_SHOWN = 20
 
 
 def declared_needs(settings: SourceSettings) -> dict[str, tuple[str, ...]]:
@@ -23,17 +26,19 @@ def declared_needs(settings: SourceSettings) -> dict[str, tuple[str, ...]]:
     }
 
 
+def needed_by(stacks: Iterable[str], settings: SourceSettings) -> set[str]:
+    """Return the stacks that any of `stacks` needs. All names have the environment's suffix."""
+    needs = declared_needs(settings)
+    return {name for stack in stacks for name in needs.get(stack, ())}
+
+
 def need_cycles(settings: SourceSettings) -> Iterator[Problem]:
-    """Yield an error at each need that closes a cycle."""
-    graph: dict[str, list[str]] = {}
-    for stack, rules in settings.stacks.items():
-        for name in rules.needs or ():
-            if path := find_path(graph, name, stack):
-                message = f"stacks.{stack}.needs makes a cycle: {' needs '.join((stack, *path))}"
-                hint = "remove one of these needs; to deploy stacks together, give them the same `revert_group`"
-                yield Problem("source.needs.cycle", message, settings.positions[f"stacks.{stack}.needs.{name}"], hint)
-            else:
-                graph.setdefault(stack, []).append(name)
+    """Yield an error at each need that closes a cycle, up to a limit."""
+    graph = {stack: rules.needs or () for stack, rules in settings.stacks.items()}
+    for stack, name, *rest in islice(find_cycles(graph), CYCLES_SHOWN):
+        message = f"stacks.{stack}.needs makes a cycle: {' needs '.join((stack, name, *rest))}"
+        hint = "remove one of these needs; to deploy stacks together, give them the same `revert_group`"
+        yield Problem("source.needs.cycle", message, settings.positions[f"stacks.{stack}.needs.{name}"], hint)
 
 
 def unknown_needs(settings: SourceSettings, stacks: Iterable[str], elsewhere: Iterable[str]) -> Iterator[Problem]:

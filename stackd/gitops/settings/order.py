@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
 
@@ -51,8 +51,14 @@ def order_changes(
         waits[edge.stack, edge.other] = edge
         return True
 
-    for edge in edges:
-        add(edge)
+    edges = [edge for edge in edges if edge.stack in ready]
+    if _has_cycle((*given, *edges)):
+        for edge in edges:
+            add(edge)
+    else:  # a search for each edge would take minutes in a dense graph
+        for edge in edges:
+            graph[edge.stack].append(edge.other)
+            waits.setdefault((edge.stack, edge.other), edge)
     members = [sorted(group) for group in groups]
     has_grown = True
     while has_grown:
@@ -67,6 +73,30 @@ def order_changes(
                 for stack in group:
                     has_grown |= add(Edge(stack, cause, Relation.TOGETHER))
     return list(waits.values())
+
+
+def _has_cycle(edges: Iterable[Edge]) -> bool:
+    graph: defaultdict[str, list[str]] = defaultdict(list)
+    for edge in edges:
+        graph[edge.stack].append(edge.other)
+    return any(find_cycles(graph))
+
+
+def find_cycles(graph: Mapping[str, Iterable[str]]) -> Iterator[tuple[str, ...]]:
+    """Yield cycles, each with its first name at both ends. Without the first step of each, the graph would have none."""
+    finished: set[str] = set()
+    for start in graph:
+        path = {} if start in finished else {start: iter(graph[start])}
+        while path:
+            last = next(reversed(path))
+            following = next(path[last], None)
+            if following is None:
+                finished.add(path.popitem()[0])
+            elif following in path:
+                names = list(path)
+                yield last, *names[names.index(following) :]
+            elif following not in finished:
+                path[following] = iter(graph.get(following, ()))
 
 
 def find_path(graph: Mapping[str, Iterable[str]], start: str, end: str) -> tuple[str, ...]:
