@@ -141,6 +141,7 @@ class PlanRequest(Message, frozen=True, kw_only=True):
     file_hazards: dict[str, tuple[Hazard, ...]] | None = None
     abandoned_volumes: tuple[str, ...] = ()
     allows_older_commit: bool = False
+    needs: tuple[tuple[str, str], ...] | None = None
 
 
 class SyncRequest(Message, frozen=True, kw_only=True):

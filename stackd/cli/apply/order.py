@@ -15,6 +15,11 @@ from stackd.gitops.settings.order import Edge, Relation, order_changes
 from stackd.spec.defaults import ALL_STACKS, ALONE
 
 
+def needs_of(files: Iterable[StackFile]) -> tuple[tuple[str, str], ...]:
+    """Return each stack with each that it needs."""
+    return tuple((file.spec.name, name) for file in files for name in file.needs)
+
+
 class ApplyOrder:
     """The order of the changes in `plan`. A stack that isn't among the `files` blocks nothing."""
 

@@ -23,8 +23,8 @@ from stackd.cli.stack_search import relative_to_root
 from stackd.engine.state.host_policy import DATA_FOLDERS, HOST, HOST_GRANTS, cluster_allow_command
 from stackd.gitops.builds.secrets import missing_secret_warnings
 from stackd.gitops.conflicts.shared_objects import conflicts_between
+from stackd.gitops.layout.needs import needed_by
 from stackd.gitops.onboarding.stack_needs import allowlist_entries, denied_host_access
-from stackd.gitops.trees.git_tree import GitTree
 from stackd.manager.sources.plans.empty_cluster import EmptyCluster
 from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
@@ -104,7 +104,7 @@ def _deployment_problems(reading: CheckoutReading, now: Instant) -> Iterator[Pro
     warnings = (warning for stack in stacks for warning in stack.warnings if warning.code in _GIT_WARNINGS)
     problems = (
         *(with_ignored_copy(reading, error) for error in errors),
-        *_refusals(reading.tree, stacks, reading.environment, now),
+        *_refusals(reading, now),
         *without_warnings_of(_hazards(reading), warnings),
         *(warning for stack in stacks for warning in missing_secret_warnings(stack)),
         *(warning for stack in stacks for warning in _host_access(stack)),
@@ -115,8 +115,11 @@ def _deployment_problems(reading: CheckoutReading, now: Instant) -> Iterator[Pro
     yield from (relative_to_root(reading.folder, problem) for problem in of_env_files)
 
 
-def _refusals(tree: GitTree, stacks: Sequence[LoadedStack], environment: NamedEnvironment, now: Instant) -> Iterator[Problem]:
+def _refusals(reading: CheckoutReading, now: Instant) -> Iterator[Problem]:
     """Yield what an empty cluster refuses of a commit: of its cluster file, and then of all its stacks together."""
+    tree = reading.tree
+    stacks = reading.found.stacks
+    needed = needed_by((stack.spec.name for stack in stacks), reading.found.settings)
     cluster = EmptyCluster(now)
     try:
         yield from cluster.declare(read_cluster_file(tree.files(""))) if CLUSTER_FILE in tree.names_in("") else ()
@@ -125,10 +128,10 @@ def _refusals(tree: GitTree, stacks: Sequence[LoadedStack], environment: NamedEn
     conflicts = list(conflicts_between(stacks))  # admission would name only a stack's first one, and no line
     yield from (problem for _, problem in conflicts)
     yield from (problem for stack in stacks for problem in stack.unsupported_keys())
-    yield from (problem for stack in stacks for problem in cluster.hazard_errors(stack))
+    yield from (problem for stack in stacks for problem in cluster.hazard_errors(stack, needed))
     yield from cluster.split_folder_errors(stacks)
     reported = {name for name, _ in conflicts}
-    yield from cluster.refusals([one for one in stacks if one.spec.name not in reported], environment).values()
+    yield from cluster.refusals([one for one in stacks if one.spec.name not in reported], reading.environment).values()
 
 
 def _host_access(stack: LoadedStack) -> Iterator[Problem]:

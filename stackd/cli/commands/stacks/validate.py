@@ -15,7 +15,7 @@ from stackd.cli.core.options import example, file_options, output_option, path_a
 from stackd.cli.environment_overlaps import local_overlaps
 from stackd.cli.render.humanize import count, format_times
 from stackd.cli.stack_files import StackLoadResult, check_stacks, settings_problems
-from stackd.cli.stack_loading import named_environment
+from stackd.cli.stack_loading import StackFile, named_environment
 from stackd.cli.stack_search import listed_environments, relative_to_root
 from stackd.cli.stack_selection import SelectionError, StackSelection
 from stackd.gitops.layout.environments import OTHER_ENVIRONMENT
@@ -24,7 +24,6 @@ from stackd.spec.cluster_file.keys import CLUSTER_FILE
 from stackd.spec.cluster_file.read import read_cluster_file
 from stackd.spec.diagnostics.report import format_problems, format_summarized, problem_record
 from stackd.spec.hazards import without_warnings_of
-from stackd.spec.load import LoadedStack
 from stackd.spec.named_environment import NamedEnvironment
 from stackd.spec.schema_check import editor_warnings, stack_editor_warnings
 from stackd.spec.syntax.cron import next_times
@@ -109,16 +108,18 @@ def _cluster_problems(folder: Path, now: Instant) -> Sequence[Problem]:
     return [*EmptyCluster(now).declare(file), *editor_warnings("cluster", file.files[CLUSTER_FILE], CLUSTER_FILE)]
 
 
-def _stack_problems(stacks: Sequence[LoadedStack], environment: NamedEnvironment, now: Instant) -> Iterator[Problem]:
+def _stack_problems(files: Sequence[StackFile], environment: NamedEnvironment, now: Instant) -> Iterator[Problem]:
     """Yield what a cluster or an editor would object to in each stack alone. Only a source deploys them together."""
-    if not stacks:
+    if not files:
         return
     from stackd.manager.sources.plans.empty_cluster import EmptyCluster
 
+    stacks = [file.loaded for file in files]
+    needed = {name for file in files for name in file.needs}
     cluster = EmptyCluster(now)
     for stack in stacks:
         yield from stack.unsupported_keys()
-        yield from cluster.hazard_errors(stack)
+        yield from cluster.hazard_errors(stack, needed)
         yield from cluster.refusals([stack], environment).values()
     yield from stack_editor_warnings(stacks)
 
@@ -143,7 +144,7 @@ def _check(
             raise
         findings = StackLoadResult(0, (), (), {})
     environment = named_environment(selection)
-    own = _stack_problems([stack.loaded for stack in findings.stacks], environment, invocation.now())
+    own = _stack_problems(findings.stacks, environment, invocation.now())
     hazards = (hazard for stack in findings.stacks for hazard in stack.loaded.hazards)
     problems = [*without_warnings_of(hazards, findings.problems), *own, *settings_problems(selection, findings)]
     if from_git:  # no source has the other options, so the files are checked both with and without them

@@ -10,12 +10,14 @@ from stackd.engine.admit.inputs import Violation
 from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.sources.stack_promotion import newest_commit
 from stackd.engine.state.view import View
+from stackd.gitops.layout.needs import needed_by
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.deploy.data_paths.inspector import PathInspector
 from stackd.manager.deploy.encrypted_hazards import encrypted_hazards
 from stackd.manager.deploy.hazard_gate import NO_HAZARDS, HazardsByStack, merged, stops, violations_of
 from stackd.manager.deploy.orphaned_volumes import changes_volumes, orphaned_volumes, replacement_hazards
+from stackd.manager.deploy.possible_migrations import migration_hazards
 from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
 from stackd.manager.deploy.split_folders import split_folder_hazards
 from stackd.manager.sources.builds.unbuilt_code import unbuilt_code_hazards
@@ -43,7 +45,7 @@ class HazardStops:
             return await self._of_preview(origin.parent, drafts)
         conflicts = await self.paths.find_file_conflicts(drafts.gated) if self.paths is not None else NO_HAZARDS
         splits = split_folder_hazards(view, self.source, self.snapshot.stacks)
-        in_change = merged(conflicts, splits, self._encrypted(drafts, decrypted))
+        in_change = merged(conflicts, splits, self._migrations(drafts), self._encrypted(drafts, decrypted))
         violations = stops(view, drafts.gated, drafts.ignored, self.snapshot.file_hazards, in_change)
         for stack, hazards in (await unbuilt_code_hazards(view, self.source, self.snapshot)).items():
             violations += violations_of(stack, hazards)
@@ -53,6 +55,10 @@ class HazardStops:
             for stack in sorted(losses.keys() & {violation.stack for violation in violations}):
                 violations += violations_of(stack, losses[stack])
         return violations
+
+    def _migrations(self, drafts: StackDrafts) -> HazardsByStack:
+        needed = needed_by(self.snapshot.stack_names(), self.snapshot.settings)
+        return migration_hazards(self.view, (stack.spec for stack in self.snapshot.stacks), drafts.gated, needed)
 
     def _encrypted(self, drafts: StackDrafts, decrypted: Sequence[StackSpec]) -> HazardsByStack:
         gated = {stack.name for stack in drafts.gated.manifests}

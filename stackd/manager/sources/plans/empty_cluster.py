@@ -8,7 +8,7 @@ See design/stack-files.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -26,6 +26,7 @@ from stackd.engine.state.values import SYSTEM, Owner, Principal, PrincipalKind, 
 from stackd.gitops.conflicts.shared_objects import undefined_externals
 from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.environments import deploy_environment
+from stackd.manager.deploy.possible_migrations import all_migration_hazards
 from stackd.manager.deploy.route_networks import with_route_networks
 from stackd.manager.deploy.split_folders import split_folder_hazards
 from stackd.manager.deploy.staging import prepare
@@ -110,9 +111,14 @@ class EmptyCluster:
         splits = split_folder_hazards(self._store.view, _SOURCE, stacks)
         return [stack.error_of(hazard) for stack in stacks for hazard in splits.get(stack.spec.name, ())]
 
-    def hazard_errors(self, stack: LoadedStack) -> list[Problem]:
-        """Return an error for each hazard that a stack has in any cluster, or a warning if a source may settle it."""
+    def hazard_errors(self, stack: LoadedStack, needed: Container[str]) -> list[Problem]:
+        """Return an error for each hazard that a stack has in any cluster, or a warning if a source may settle it.
+
+        `needed` has the stacks that others need.
+        """
         hazards = distinct((*stack.hazards, *hazards_of(self._store.view, written_definition(stack.spec, _SOURCE))))
+        if stack.spec.name in needed:
+            hazards += all_migration_hazards(stack.spec)
         problems = []
         for hazard in hazards:
             problem = stack.error_of(hazard)
