@@ -12,7 +12,7 @@ from stackd.engine.state.sources.release_tags import tag_of
 from stackd.engine.state.values import SourceKind
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import stack_data
-from stackd.manager.views.services.needed_outages import needed_stack_down
+from stackd.manager.views.needed_outages import needed_stack_down
 
 
 def fix_of_stack(view: View, stack: str) -> Remedy:

@@ -31,12 +31,12 @@ from stackd.engine.state.releases.history import (
 )
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
+from stackd.manager.views.needed_outages import needed_stack_down
 from stackd.manager.views.releases.failure_advice import advise_on_failure
 from stackd.manager.views.releases.rejected_values import returned_secrets
 from stackd.manager.views.releases.service_results import releases_in_effect, service_results
 from stackd.manager.views.releases.stack_results import release_evidence
 from stackd.manager.views.remedies import data_rollback_step, fix_of_stack
-from stackd.manager.views.services.needed_outages import needed_stack_down
 
 
 class _Holdover(NamedTuple):

@@ -15,9 +15,9 @@ from stackd.engine.state.view import View
 from stackd.ingress.traffic import STATUS_CLASSES, Counts
 from stackd.manager.core.ingress_activity import HISTORY_NS, IngressActivity, Sample, Series, total_of
 from stackd.manager.ingress.resolved_route import ResolvedRoute
+from stackd.manager.views.needed_outages import needed_stack_down
 from stackd.manager.views.remedies import stack_rollback_command
 from stackd.manager.views.routes.recovery import STREAK, has_recovered
-from stackd.manager.views.services.needed_outages import needed_stack_down
 
 RELEASE_ERRORS = "release-errors"
 

@@ -15,9 +15,9 @@ from stackd.engine.slots.health import ConditionKind
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.releases.stack_needs import all_dependent_stacks, needed_services
 from stackd.engine.state.view import View
+from stackd.manager.views.needed_outages import is_down, needed_stack_down
 from stackd.manager.views.routes.traffic import SERVER_ERRORS
 from stackd.manager.views.services.failures import SERVICE_FAILURES
-from stackd.manager.views.services.needed_outages import is_down, needed_stack_down
 
 NOTICED_EARLIER_NS = 2 * MINUTE
 """Time by which an application may notice an outage before stackd does, as when a node falls silent."""

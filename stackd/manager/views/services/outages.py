@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from stackd.api.views import ACT, ProblemView
 from stackd.engine.state.routes.lookups import has_ingress_node, routes_of
 from stackd.engine.state.view import View
+from stackd.manager.views.needed_outages import is_down
 from stackd.manager.views.services.failures import SERVICE_FAILURES
-from stackd.manager.views.services.needed_outages import is_down
 
 
 def lead_with_outages(view: View, problems: Sequence[ProblemView]) -> list[ProblemView]:

@@ -40,6 +40,7 @@ from stackd.manager.views.hints import (
     rolls_back_stack,
 )
 from stackd.manager.views.impact import SLOW_START_NS, Shortfall, find_shortfall
+from stackd.manager.views.needed_outages import check_needed_step, needed_stack_down
 from stackd.manager.views.releases.canaries import canary_problem
 from stackd.manager.views.releases.drift import rollback_cause
 from stackd.manager.views.releases.later_images import later_image_problem
@@ -50,7 +51,6 @@ from stackd.manager.views.replica_counts import describe_task_counts
 from stackd.manager.views.routes.broken_tiers import find_broken_tier
 from stackd.manager.views.services.evidence import current_witness, pending_witness, symptom_problem, with_evidence
 from stackd.manager.views.services.health import failure_cause, has_no_node, unavailable_nodes
-from stackd.manager.views.services.needed_outages import check_needed_step, needed_stack_down
 from stackd.manager.views.services.placement import advice_on_placement
 from stackd.manager.views.services.ports import port_switch
 from stackd.manager.views.services.tasks import task_name
