@@ -6,6 +6,8 @@ The loader finds the hazards that only the files show, and `manager.views.hazard
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterable
 
 from stackd.base.errors import Problem
@@ -39,6 +41,12 @@ class Hazard(Record):
     @property
     def hint(self) -> str:
         return "; or ".join(self.choices)
+
+
+def accepting_line(key: str, names: Iterable[str]) -> str:
+    """Return the choice that lists `names` under a key of the stack's `x-stackd`."""
+    items = (name if re.fullmatch(r"[A-Za-z_][\w.-]*", name) else json.dumps(name) for name in dict.fromkeys(names))
+    return f"write `x-stackd: {{{key}: [{', '.join(items)}]}}` at the top level"
 
 
 def distinct(hazards: Iterable[Hazard]) -> list[Hazard]:

@@ -87,8 +87,8 @@ def _compare(key: str, hazard: Hazard, old: DefinedService, new: DefinedService)
         packed = (mount for mount in old.task.container.mounts if mount.content and not mount.seeded_from)
         return Likeness.of(any(mount.target == hazard.subject for mount in packed))
     if key.startswith("environment."):
-        prefix = key.removeprefix("environment.") + "="
-        return Likeness.of(_variables(old.task, prefix) == _variables(new.task, prefix))
+        name = key.removeprefix("environment.")
+        return Likeness.of(_variables(old.task, name) == _variables(new.task, name))
     if key == "image":  # the new version isn't pinned yet
         return Likeness.of(old.task.container.image == new.task.container.image)
     for written, name in _NAMES_IN_DIFF.items():
@@ -136,8 +136,8 @@ def _modes(items: list[Any]) -> Counter[str]:
     return Counter(str(item.get("mode", item.get("tmpfs_mode"))) for item in items)
 
 
-def _variables(task: TaskSpec, prefix: str) -> list[str]:
-    return [entry for entry in without_commit(task).container.env if entry.startswith(prefix)]
+def _variables(task: TaskSpec, name: str) -> list[str]:
+    return [entry for entry in without_commit(task).container.env if entry.partition("=")[0] == name]
 
 
 def _overlaps(first: str, second: str) -> bool:

@@ -56,7 +56,7 @@ from stackd.manager.views.nodes.members import member_warnings
 from stackd.manager.views.releases.canaries import describe_planned_canary
 from stackd.manager.views.releases.later_images import kept_image_problems
 from stackd.manager.views.releases.rejected_values import rejected_value_warnings
-from stackd.manager.views.routes.ingress import wildcard_warnings
+from stackd.manager.views.routes.ingress import router_order_warnings
 from stackd.manager.views.services.closed_ports import planned_port_warnings
 from stackd.manager.views.services.runs import planned_times
 from stackd.manager.views.stacks.warnings import warnings_of
@@ -64,7 +64,6 @@ from stackd.manager.views.volumes.data_warnings import planned_data_warnings
 from stackd.manager.views.volumes.host_groups import placement_warnings
 from stackd.manager.views.volumes.layer_files import layer_warnings
 from stackd.manager.views.volumes.shared_files import planned_file_warnings
-from stackd.manager.views.volumes.volume_options import changed_option_warnings
 from stackd.spec.stack import CONTAINER, Mount
 
 MAX_STEPS_SHOWN = 500
@@ -163,8 +162,7 @@ def make_plan(
             *left_behind_warnings(before, prepared, moved),
             *moved_tag_warnings(moved.values()),
             *(one for stack in (touched if command.source else command.stacks) for one in warnings_of(after, stack.name)),
-            *wildcard_warnings(after, {stack.name for stack in (touched if command.source else command.stacks)}),
-            *changed_option_warnings(before, after, (one.name for one in touched)),
+            *router_order_warnings(after, {stack.name for stack in (touched if command.source else command.stacks)}),
             *_new_seeded_volumes(before, after, stacks),
             *placement_warnings(before, end, {one.stack for one in changed.values()}),
             *planned_file_warnings(before, end, changed),

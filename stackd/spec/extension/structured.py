@@ -244,6 +244,7 @@ def _render_shared(shared: bool | tuple[str, ...]) -> bool | list[str]:
 
 
 ABSOLUTE_PATHS = replace(NAMES, read=_read_absolute_paths, schema=list_schema({"type": "string", "pattern": r"^/|\$"}))
+ACCEPTED_NAMES = replace(NAMES, render=None)
 BACKUP = Kind(read_backup, render=_render_backup)
 BASED_ON = Kind(Value.text, {"type": "string"}, absent="", render=None)
 BUILD_ENV_FILE = Kind(lambda value: value.parsed(env_file_path, ""), absent="")

@@ -374,6 +374,19 @@ EXTENSION_KEYS = (
         field="",
     ),
     ExtensionKey(
+        "optional_variables",
+        structured.ACCEPTED_NAMES,
+        "Credentials that `environment` lists without a value, and that [may stay unset](#environment).",
+        scope=Scope.STACK,
+    ),
+    ExtensionKey(
+        "encrypted_configs",
+        structured.ACCEPTED_NAMES,
+        "Configs whose SOPS-encrypted file the program decrypts itself. Any other encrypted config is a"
+        " [hazard](../specification/releases.md#hazards).",
+        scope=Scope.STACK,
+    ),
+    ExtensionKey(
         "public_ports",
         structured.PUBLIC_PORTS,
         "The only [ports that are published](#public-ports), each as `SERVICE:PORT`.",

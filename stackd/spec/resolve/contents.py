@@ -2,18 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from stackd.base.errors import StackdError
 from stackd.spec.diagnostics.path_problems import PathProblems
 from stackd.spec.document import FileObjectDocument
 from stackd.spec.env.encrypted import is_encrypted, split_key
 from stackd.spec.files import MAX_CONFIG_BYTES, MAX_FILE_BYTES, MAX_SECRET_BYTES, Files
+from stackd.spec.hazards import Hazard, accepting_line
 
 MAX_TOTAL_BYTES = 64 * 1024 * 1024
 """Maximum total size of a stack's configs and secrets, counting each use separately."""
 
+ENCRYPTED_CONFIG = "spec.config.encrypted"
+
 _LIMITS = {"configs": MAX_CONFIG_BYTES, "secrets": MAX_SECRET_BYTES}
+
+
+def encrypted_config_hazards(keys: Iterable[str], accepted: Sequence[str]) -> Iterator[Hazard]:
+    """Yield a hazard for each of these encrypted configs that `x-stackd.encrypted_configs` doesn't accept."""
+    asked = [key for key in keys if key not in accepted]
+    line = accepting_line("encrypted_configs", (*accepted, *asked))
+    for key in asked:
+        yield Hazard(
+            code=ENCRYPTED_CONFIG,
+            subject=key,
+            message=f"configs.{key} is encrypted with SOPS, and its tasks would get the ciphertext",
+            choices=("move it to `secrets`, which are decrypted", f"if the program decrypts it, {line}"),
+            key=f"configs.{key}.file",
+        )
 
 
 class Contents:
@@ -25,6 +42,8 @@ class Contents:
         self.read_paths: set[str] = set()
         self.encrypted: dict[str, str] = {}
         """The file path of each SOPS-encrypted secret, by its key under `secrets:` in the stack file."""
+        self.encrypted_configs: list[str] = []
+        """The keys of the configs whose file is encrypted. Configs are never decrypted."""
         self._files = files
         self._environment = environment
         self._problems = problems
@@ -71,18 +90,13 @@ class Contents:
         return False
 
     def _note_encrypted(self, section: str, key: str, item: FileObjectDocument, data: bytes) -> bool:
-        """Return True if `data` is the SOPS-encrypted file of a secret, and remember the file so that it is decrypted later.
-        Configs are never decrypted, so an encrypted one causes a warning.
-        """
+        """Remember a SOPS-encrypted file. Return True if it is that of a secret, and so is decrypted later."""
         if not item.file or not is_encrypted(data):
             return False
         if section == "secrets":
             self.encrypted[key] = item.file
             return True
-        message = f"{section}.{key} is encrypted with SOPS, but configs are not decrypted"
-        self._problems.warning(
-            "spec.config.encrypted", message, f"{section}.{key}.file", "move the config to `secrets`, which are decrypted"
-        )
+        self.encrypted_configs.append(key)
         return False
 
     def _content(self, path: str, item: FileObjectDocument) -> bytes | None:

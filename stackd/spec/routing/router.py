@@ -106,6 +106,14 @@ class Router(NamedTuple):
     has_backend: bool = True
     has_plain_entry_point: bool = False
     """It terminates TLS on some of its entry points, and serves plain HTTP on others."""
+    declines_tls: bool = False
+    """Its Traefik labels say that it is meant for plain HTTP, as `tls: off` does in a route."""
+
+    def covers_path(self, path: str) -> bool:
+        """Return True if the router matches all requests for a path and for those below it."""
+        if self.match is PathMatch.EXACT or any(is_below(path, excluded) for excluded in self.excluded):
+            return False
+        return path.startswith(self.route.path) if self.match is PathMatch.TEXT else is_below(path, self.route.path)
 
     @property
     def asks_for_https(self) -> bool:

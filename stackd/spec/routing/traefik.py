@@ -45,6 +45,11 @@ class _Backend(NamedTuple):
     scheme: str = "http"
 
 
+def is_router_label(label: str) -> bool:
+    """Return True if `Router.label` names a router of Traefik 2 or later, and no frontend of Traefik 1."""
+    return label.lower().startswith("traefik.http.routers.")
+
+
 def read_traefik(labels: Mapping[str, str]) -> Routing:
     """Return the routers and middlewares that a service's Traefik labels define. The labels of Traefik 1 count only if
     there is no router of a later version.
@@ -160,6 +165,9 @@ def _routers(
     has_tls = options.get("tls", "").lower() != "false" and any(key.startswith("tls") for key in options)
     secure = {name for name in entry_points if is_secure_entry_point(name)}
     plain = {name for name in entry_points if name not in secure or re.search("[iu]nsecure", name)}
+    declines_tls = options.get("tls", "").lower() == "false"
+    if not is_router_label(label):  # Traefik 1 has only its entry points to say so
+        declines_tls = bool(entry_points) and not secure
     for one in alternatives:
         is_text = bool(chain) and not one.path.endswith("/")  # as in Traefik, a rule for /admin also covers /admin.php
         yield Router(
@@ -173,6 +181,7 @@ def _routers(
             entry_points=entry_points,
             terminates_tls=has_tls or bool(secure),
             has_plain_entry_point=not has_tls and bool(secure and plain),
+            declines_tls=declines_tls,
             unusable=unusable or _rule_problem(label, one),
             label=label,
             paths=one.paths,

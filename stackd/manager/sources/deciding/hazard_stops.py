@@ -39,14 +39,14 @@ class HazardStops:
     paths: PathInspector | None
     off_loop: OffLoop
 
-    async def find(self, drafts: StackDrafts, decrypted: Sequence[StackSpec]) -> list[Violation]:
+    async def find(self, drafts: StackDrafts, decrypted: Sequence[StackSpec], removed: Sequence[str]) -> list[Violation]:
         view = self.view
         if (origin := origin_of_source(view, self.source)) is not None:
             return await self._of_preview(origin.parent, drafts)
         conflicts = await self.paths.find_file_conflicts(drafts.gated) if self.paths is not None else NO_HAZARDS
         splits = split_folder_hazards(view, self.source, self.snapshot.stacks)
         in_change = merged(conflicts, splits, self._migrations(drafts), self._encrypted(drafts, decrypted))
-        violations = stops(view, drafts.gated, drafts.ignored, self.snapshot.file_hazards, in_change)
+        violations = stops(view, drafts.gated, drafts.ignored, self.snapshot.file_hazards, in_change, removed=removed)
         for stack, hazards in (await unbuilt_code_hazards(view, self.source, self.snapshot)).items():
             violations += violations_of(stack, hazards)
         if violations and changes_volumes(view, drafts.gated):

@@ -4,6 +4,7 @@
 - `finders`: the list of finders, and the hazards of what runs.
 - `reports`: those as warnings and problems.
 - `databases`, `folders`, `open_ports`, `routes`: the finders.
+- `neighbours`, `wildcard_rules`: the hazards that a stack has because of another.
 - `data_choices`: the answers to that question.
 - `foreseen`: what they would find on a new server.
 """

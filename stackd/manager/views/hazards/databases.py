@@ -1,12 +1,13 @@
-"""Recognizes the images of databases, and finds two servers of one stack on the same directory (design/volumes). Pure."""
+"""Recognizes the images of databases, and finds two servers on the same directory (design/volumes). Pure."""
 
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from collections.abc import Iterator
+from typing import NamedTuple
 
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.persistent_volumes import normalize_name
 from stackd.manager.views.hazards.definitions import DefinedService, Definition
 from stackd.spec.deploy import JOB_MODES
 from stackd.spec.hazards import Hazard
@@ -59,16 +60,30 @@ def is_database_port(image: str, port: Port) -> bool:
     return _is_database_image(image) or any(_DATABASES.get(word) == port.target for word in words)
 
 
+class Server(NamedTuple):
+    """A database server, with the mount of one directory that it writes its files to."""
+
+    stack: str
+    service: DefinedService
+    mount: Mount
+
+    @property
+    def place(self) -> object:
+        """Return what two servers on one directory have in common. Other constraints may mean other nodes."""
+        return normalize_name(self.mount.source), self.mount.subpath, self.service.task.placement.constraints
+
+
+def servers_of(definition: Definition) -> list[Server]:
+    return [Server(definition.stack, service, mount) for service in definition.services for mount in _data_directories(service)]
+
+
 def find_second_servers(view: View, definition: Definition) -> Iterator[Hazard]:
-    """Yield a hazard for each directory that two database servers would open. Other constraints may mean other nodes."""
-    servers: defaultdict[object, list[tuple[DefinedService, Mount]]] = defaultdict(list)
-    for service in definition.services:
-        for mount in _data_directories(service):
-            servers[mount.source, mount.subpath, service.task.placement.constraints].append((service, mount))
-    for (first, _), *others in servers.values():
-        for service, mount in others:
-            if service.name != first.name:
-                yield _hazard(definition, first, service, mount)
+    """Yield a hazard for each directory that two database servers of one stack would open. `neighbours` compares stacks."""
+    first_servers: dict[object, Server] = {}
+    for server in servers_of(definition):
+        first = first_servers.setdefault(server.place, server)
+        if server.service.name != first.service.name:
+            yield second_server_hazard(first, server)
 
 
 def _data_directories(service: DefinedService) -> Iterator[Mount]:
@@ -99,8 +114,9 @@ def _repository(image: str) -> str:
     return re.sub(r"(:[^:/]*)?(@.*)?$", "", image, count=1).lower()
 
 
-def _hazard(definition: Definition, first: DefinedService, second: DefinedService, mount: Mount) -> Hazard:
-    names = sorted(scoped(definition.stack, service.name) for service in (first, second))
+def second_server_hazard(first: Server, second: Server) -> Hazard:
+    names = sorted(scoped(server.stack, server.service.name) for server in (first, second))
+    mount = second.mount
     return Hazard(
         code="volume.second_database",
         subject=f"{mount.source} {' '.join(names)}",
@@ -109,5 +125,5 @@ def _hazard(definition: Definition, first: DefinedService, second: DefinedServic
             "give one of them another volume",
             "if they never run at the same time, set `x-stackd: {volumes: {shared: true}}`",
         ),
-        key=f"services.{second.name}.volumes.{mount.target}",
+        key=f"services.{second.service.name}.volumes.{mount.target}",
     )

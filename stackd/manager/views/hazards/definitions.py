@@ -20,6 +20,7 @@ class DefinedService(NamedTuple):
     name: str
     task: TaskSpec
     settings: ServiceSettings
+    is_stopped: bool = False
 
 
 class Definition(NamedTuple):
@@ -53,7 +54,8 @@ def running_definition(view: View, name: str) -> Definition:
     for service in view.services_of_stack(name):
         row = view.specs.get(service.submitted.spec)
         if row is not None and not service.removing:
-            services.append(DefinedService(service.name.removeprefix(scoped(name, "")), row.spec, service.submitted.settings))
+            short_name = service.name.removeprefix(scoped(name, ""))
+            services.append(DefinedService(short_name, row.spec, service.submitted.settings, service.stop is not None))
     stack = view.stacks.get(name)
     if stack is None:
         return Definition(name, "", tuple(services))

@@ -14,6 +14,7 @@ from stackd.manager.views.hazards.databases import find_second_servers
 from stackd.manager.views.hazards.definitions import Definition, running_definition
 from stackd.manager.views.hazards.folders import folder_hazards
 from stackd.manager.views.hazards.later_images import find_outdated_images
+from stackd.manager.views.hazards.neighbours import Neighbours
 from stackd.manager.views.hazards.open_ports import open_port_hazards
 from stackd.manager.views.hazards.routes import route_hazards
 from stackd.spec.hazards import Hazard, distinct
@@ -31,16 +32,21 @@ FINDERS: tuple[Finder, ...] = (
 )
 
 
-def hazards_of(view: View, definition: Definition) -> list[Hazard]:
+def hazards_of(view: View, definition: Definition, neighbours: Neighbours | None = None) -> list[Hazard]:
+    """Return all hazards of one version of a stack. By default, its `neighbours` are the stacks as they run."""
+    return [*_own_hazards(view, definition), *(neighbours or Neighbours(view)).hazards_of(definition)]
+
+
+def _own_hazards(view: View, definition: Definition) -> list[Hazard]:
     return [hazard for find in FINDERS for hazard in find(view, definition)]
 
 
 def running_hazards(view: View, name: str) -> tuple[Hazard, ...]:
-    """Return the hazards that a stack runs with. A source reports those of its stacks' files itself."""
+    """Return the hazards that a stack runs with, but not those of `neighbours`. A source reports those of its files itself."""
     stack = view.stacks.get(name)
     if stack is None or stack.preview is not None:
         return ()
-    hazards = hazards_of(view, running_definition(view, name))
+    hazards = _own_hazards(view, running_definition(view, name))
     if not stack.owner.source:
         hazards += stack.file_hazards or ()
     return tuple(distinct(hazards))

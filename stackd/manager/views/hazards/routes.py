@@ -11,13 +11,16 @@ from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.view import View
 from stackd.manager.views.hazards.definitions import DefinedService, Definition
+from stackd.manager.views.hazards.wildcard_rules import HostRoute
 from stackd.spec.hazards import Hazard
 from stackd.spec.names import scoped
 from stackd.spec.routing.router import Middleware, Router, Routing, is_below, is_public_entry_point, middleware_key, router_of
+from stackd.spec.routing.traefik import is_router_label
 from stackd.spec.stack import TLS_AUTO, TLS_OFF
 
 ENTRY_POINT = "deploy.route.entry_point"
 NO_CERTIFICATE = "deploy.route.no_certificate"
+CLEAR_LOGIN = "deploy.route.clear_login"
 
 
 def route_hazards(view: View, definition: Definition) -> Iterator[Hazard]:
@@ -35,6 +38,18 @@ def served_route_hazards(view: View, definition: Definition) -> Iterator[Hazard]
                 yield _entry_point_hazard(definition, service, router)
             if routes.is_https_only(service, router, routers) and not routes.can_get_certificate(router.route.host):
                 yield _certificate_hazard(view, definition, service, router)
+            if routes.takes_logins_in_clear(service, router) and not routes.can_get_certificate(router.route.host):
+                yield _clear_login_hazard(view, definition, service, router)
+
+
+def host_routes(view: View, definition: Definition) -> Iterator[HostRoute]:
+    """Yield a stack's routers, each with what its rules do to a visitor."""
+    routes = _StackRoutes(view, definition)
+    for service in definition.services:
+        for router in routes.routers(service):
+            is_restricted = routes.restricts_access(service, router)
+            is_open = not is_restricted and routes.passes_requests(service, router)
+            yield HostRoute(definition.stack, service.name, router, is_restricted, is_open, bool(service.settings.routes))
 
 
 def protected_ports(view: View, definition: Definition) -> set[tuple[str, int]]:
@@ -76,6 +91,22 @@ class _StackRoutes:
 
     def restricts_access(self, service: DefinedService, router: Router) -> bool:
         return any(one.rules.restricts_access for one in self._middlewares(service, router))
+
+    def passes_requests(self, service: DefinedService, router: Router) -> bool:
+        """Return False if a router redirects all its visitors, or refuses them because a rule can't be enforced."""
+        middlewares = self._middlewares(service, router)
+        if any(middleware.problem or middleware.rules.redirects_everything for middleware in middlewares):
+            return False
+        return not self._redirects(service, router)
+
+    def takes_logins_in_clear(self, service: DefinedService, router: Router) -> bool:
+        """Return True if a router asks for a login over plain HTTP while it has no certificate, and no label says so.
+
+        Only Traefik's labels can leave that open. A route is HTTPS-only without `tls: off`, and a Caddy site without `http://`.
+        """
+        if not router.label or router.asks_for_https or router.declines_tls or self._redirects(service, router):
+            return False
+        return bool(_logins(self._middlewares(service, router)))
 
     def _redirects(self, service: DefinedService, router: Router) -> bool:
         """Return True if a router only sends its visitors to HTTPS."""
@@ -187,24 +218,43 @@ def _entry_point_hazard(definition: Definition, service: DefinedService, router:
     )
 
 
-def _certificate_hazard(view: View, definition: Definition, service: DefinedService, router: Router) -> Hazard:
-    route = router.route
+def _certificate_choices(view: View, definition: Definition, host: str) -> list[str]:
     has_account = view.cluster is not None and view.cluster.acme is not None
     options = [] if has_account else ["--acme-email ADDRESS"]
-    if route.host.startswith("*"):
+    if host.startswith("*"):
         options.append("--acme-dns PROVIDER")
-    if service.settings.routes:
-        plain = "set `tls: off` in the route"
-    elif router.label:
-        plain = f"give {router.label} only the entry point `web`, and no `tls` labels"
-    else:
-        plain = f"write the site as `http://{route.host}`"
     # A poll tries a skipped change again only after a commit.
     then = f", and then `stackd sync {definition.source}`" if definition.source else ""
-    choices = [
+    return [
         f"run `stackd cluster update {' '.join(options)}`{then}",
         f"if a proxy in front ends TLS, run `stackd cluster update --trusted-proxy-add CIDR`{then}",
     ]
+
+
+def _clear_login_hazard(view: View, definition: Definition, service: DefinedService, router: Router) -> Hazard:
+    route = router.route
+    label = f"{router.label}.tls=false" if is_router_label(router.label) else f"{router.label}.entryPoints=http"
+    return Hazard(
+        code=CLEAR_LOGIN,
+        subject=str(route),
+        message=f"{route} of {scoped(definition.stack, service.name)} has a login, and can get no certificate, so passwords "
+        "would travel in clear text",
+        choices=(*_certificate_choices(view, definition, route.host), f"if that is meant, set the label `{label}`"),
+        key=f"services.{service.name}",
+    )
+
+
+def _certificate_hazard(view: View, definition: Definition, service: DefinedService, router: Router) -> Hazard:
+    route = router.route
+    if service.settings.routes:
+        plain = "set `tls: off` in the route"
+    elif is_router_label(router.label):
+        plain = f"give {router.label} only the entry point `web`, and `tls=false` in place of its `tls` labels"
+    elif router.label:
+        plain = f"set the label `{router.label}.entryPoints=http`"
+    else:
+        plain = f"write the site as `http://{route.host}`"
+    choices = _certificate_choices(view, definition, route.host)
     if not route.users:  # the loader refuses passwords in clear text
         choices.append(f"to serve it in clear text, {plain}")
     return Hazard(

@@ -8,7 +8,7 @@ import pytest
 from stackd.base.records import pairs
 from stackd.engine.admit.inputs import IngressChanges, UpdateCluster
 from stackd.ingress.desired_state import IngressRoute
-from stackd.manager.views.routes.ingress import wildcard_warnings
+from stackd.manager.views.routes.ingress import router_order_warnings
 from stackd.spec.routing.router import PathMatch
 from stackd.spec.routing.rules import BasicAuth, RateLimit, Redirect, Rules
 from stackd.spec.routing.traefik_middlewares import labels_of_configuration
@@ -278,7 +278,7 @@ def test_protection_of_a_folder_extends_to_its_path_without_the_final_slash() ->
     admin = "~routers.admin.rule=Host(`a.test`) && PathPrefix(`/admin/`)\n~routers.admin.middlewares=office"
     shop = RoutedCluster()
     shop.deploy(web=labelled(WEB + OFFICE + admin))
-    assert any("also protects /admin," in warning.message for warning in wildcard_warnings(shop.view, {"shop"}))
+    assert any("also protects /admin," in warning.message for warning in router_order_warnings(shop.view, {"shop"}))
 
 
 def test_usual_options_of_a_redirect_to_https_cause_no_warning() -> None:
