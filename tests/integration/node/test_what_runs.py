@@ -19,17 +19,17 @@ def apply(node, service, rest):
     return node.cli("apply", "--yes", "-f", node.home / "shop.yaml")
 
 
-def test_changed_options_of_a_volume_are_reported_for_as_long_as_they_do_not_apply(docker_node):
+def test_changed_options_of_a_volume_stop_a_change_and_are_reported_where_they_do_not_apply(docker_node):
     def with_size(size, name="files"):
         volume = {"name": name, "driver_opts": {"type": "tmpfs", "device": "tmpfs", "o": f"size={size}"}}
         done = apply(docker_node, {"volumes": ["files:/files"]}, {"volumes": {"files": volume}})
-        assert done.code == 0, done.err
-        return done.err.count("are not applied"), "are not applied" in docker_node.cli("status").out
+        return done.code, "are not applied" in docker_node.cli("status").out
 
     assert with_size("1m") == (0, False)
-    assert with_size("2m") == (2, True), "before and after the deployment"
-    assert with_size("2m") == (1, True)
-    assert with_size("2m", name="larger") == (0, False)
+    assert with_size("2m") == (3, False)
+    assert with_size("2m", name="files-2") == (0, False)
+    assert docker_node.cli("stack", "rm", "--yes", "shop").code == 0
+    assert with_size("2m") == (0, True), "only its node still knows the first volume"
 
 
 @pytest.mark.long

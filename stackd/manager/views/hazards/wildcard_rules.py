@@ -51,9 +51,8 @@ def find_escapes(wildcards: Iterable[HostRoute], routes: Sequence[HostRoute]) ->
         by_path[route.path.rstrip("/")].append(route)
     for wildcard in wildcards:
         path = wildcard.path
-        if not wildcard.is_restricted or any(
-            _has_same_requests(route, wildcard) for route in by_path.get(path.rstrip("/"), ())
-        ):
+        of_same_path = by_path.get(path.rstrip("/"), ())
+        if not wildcard.is_restricted or any(_has_same_requests(route, wildcard) for route in of_same_path):
             continue
         shorter = (route for end in range(len(path)) for route in by_path.get(path[:end], ()))
         covering = (route for route in shorter if route.router.covers_path(path))

@@ -324,3 +324,47 @@ def test_unset_variable_in_a_volume_stops_a_new_service_that_mounts_it(run, adde
         assert (manager.view.service_named("shop_db") is None) == stops, command.output
 
     play(story)
+
+
+LISTED = "environment: [DB_PASSWORD, API_TOKEN, DEBUG]"
+
+
+def test_listed_credentials_stop_until_the_line_of_the_hint_leaves_them_unset(run):
+    async def story(manager):
+        await run(manager, "apply", "--detach", "--yes", text=shop(keys=LISTED), dotenv="DB_PASSWORD=x\nAPI_TOKEN=y\n")
+        stopped = await run(manager, "apply", "--detach", "--yes", text=shop(keys=LISTED))
+        assert (stopped.exit_code, stopped.output.count("error[spec.variable.listed_unset]")) == (3, 2), stopped.output
+        line = "x-stackd: {optional_variables: [DB_PASSWORD, API_TOKEN]}"
+        assert line in " ".join(stopped.output.split())
+        accepted = await run(manager, "apply", "--detach", "--yes", text=shop(keys=LISTED, rest=line))
+        assert (accepted.exit_code, "credential" in accepted.output) == (0, False), accepted.output
+        assert running(manager).env == ("API_TOKEN", "DB_PASSWORD", "DEBUG")
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("keys", "dotenv"),
+    [
+        ("environment: [DEBUG, PUBLIC_KEY, TOKEN_LIFETIME]", ""),
+        ("environment: [DB_PASSWORD]", "DB_PASSWORD=\n"),
+        ("environment: [DB_PASSWORD, DB_PASSWORD_FILE=/run/secrets/db]", ""),
+    ],
+)
+def test_listed_variable_that_is_no_missing_credential_stops_nothing(run, keys, dotenv):
+    async def story(manager):
+        command = await run(manager, "apply", "--detach", "--yes", text=shop(keys=keys), dotenv=dotenv)
+        assert (command.exit_code, "credential" in command.output) == (0, False), command.output
+
+    play(story)
+
+
+def test_listed_credential_that_already_runs_unset_blocks_nothing_but_a_further_one_does(run):
+    async def story(manager):
+        await manager.apply(load(shop(keys="environment: [DB_PASSWORD]")).spec)
+        changed = await run(manager, "apply", "--detach", "--yes", text=shop("web:2", "environment: [DB_PASSWORD]"))
+        assert changed.exit_code == 0, changed.output
+        further = await run(manager, "apply", "--detach", "--yes", text=shop("web:2", LISTED))
+        assert (further.exit_code, further.output.count("error[spec.variable.listed_unset]")) == (3, 1), further.output
+
+    play(story)

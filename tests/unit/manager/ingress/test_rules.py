@@ -10,7 +10,8 @@ from stackd.daemon.listeners.route_metrics import route_metrics
 from stackd.engine.admit.inputs import IngressChanges, UpdateCluster
 from stackd.ingress.traffic import TrafficReport
 from stackd.manager.ingress import routes
-from stackd.manager.views.routes.ingress import name_views, wildcard_warnings
+from stackd.manager.views.hazards.reports import hazard_problems, hazard_warnings
+from stackd.manager.views.routes.ingress import name_views
 from stackd.spec.stack import ForwardAuth, Route
 from tests.support.builders.engine import TEST_USER
 from tests.support.builders.routes import NODE, RoutedCluster, routed
@@ -125,6 +126,6 @@ def test_plan_and_status_warn_if_a_host_name_bypasses_the_access_rule_of_a_match
     message = (
         "the access rules of *.example.com/admin do not protect a.example.com/admin, because a.example.com has its own route"
     )
-    assert [one.message for one in wildcard_warnings(shop.view, {"shop"})] == [message] * is_exposed
-    assert shop.problems() == [f"{message}: "] * is_exposed
-    assert wildcard_warnings(shop.view, {"other"}) == []
+    assert [one.message for one in hazard_warnings(shop.view, ["shop"])] == [f"shop: {message}"] * is_exposed
+    assert [one.what for one in hazard_problems(shop.view)] == [f"shop: {message}"] * is_exposed
+    assert list(hazard_warnings(shop.view, ["other"])) == []

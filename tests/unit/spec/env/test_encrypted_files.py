@@ -56,10 +56,16 @@ def test_sops_file_may_exceed_the_secret_size_limit() -> None:
         loaded("secrets: {db: {file: db.yaml}}", db_yaml=SEALED + b"#" * MAX_FILE_BYTES)
 
 
-def test_sops_config_is_passed_through_encrypted_with_a_warning() -> None:
-    stack = loaded("configs: {db: {file: db.yaml}}", "configs: [db]", db_yaml=SEALED)
+@pytest.mark.parametrize(
+    ("accepted", "use", "is_hazard"),
+    [("[other]", "configs: [db]", True), ("[db]", "configs: [db]", False), ("[]", "configs: []", False)],
+)
+def test_sops_config_is_a_hazard_unless_its_ciphertext_is_meant_or_unused(accepted, use, is_hazard) -> None:
+    top = f"configs: {{db: {{file: db.yaml}}}}\nx-stackd: {{encrypted_configs: {accepted}}}"
+    stack = loaded(top, use, db_yaml=SEALED)
     assert stack.spec.configs[0].data == SEALED
-    assert [warning.code for warning in stack.warnings] == ["spec.config.encrypted"]
+    assert [hazard.code for hazard in stack.hazards] == ["spec.config.encrypted"] * is_hazard
+    assert all("`x-stackd: {encrypted_configs: [other, db]}`" in hazard.hint for hazard in stack.hazards)
 
 
 def test_dotenv_file_that_is_encrypted_as_a_whole_is_rejected() -> None:
