@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from stackd.base.errors import Retry, StackdError
+from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.images.rate_limit import RateLimitError
 from stackd.images.rejected_login import RejectedLoginError
 from stackd.spec.stack import ContainerSpec, TaskSpec
@@ -55,6 +55,16 @@ def unpin_image_digest(spec: ContainerSpec) -> ContainerSpec | None:
     """Return the spec with the original tag instead of the pinned digest, or None if stackd didn't pin the image."""
     tagged = spec.image.removesuffix(f"@{spec.digest}")
     return msgspec.structs.replace(spec, image=tagged, digest="") if spec.digest and tagged != spec.image else None
+
+
+def missing_image_fault(image: str, cause: str, unpin_command: str) -> TaskFault:
+    """Return the fault with which a pinned task waits for its recorded image. Another one may convert its data for good."""
+    message = f"this node lacks the recorded build of {image}, and no other may replace it: {cause}"
+    return TaskFault("agent.image.gone", f"{message}; to run what has the tag now, run `{unpin_command}`", retry=Retry.LATER)
+
+
+def gone_build_fault(image: str, image_id: str, unpin_command: str) -> TaskFault:
+    return missing_image_fault(image, f"{image_id[:19]} was deleted, and can be loaded again from a copy", unpin_command)
 
 
 PullKey = tuple[str, str]

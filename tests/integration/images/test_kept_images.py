@@ -10,6 +10,7 @@ import pytest
 
 from stackd.agent.executor.process.images import ProcessImages
 from stackd.api.agent.images import LocalImagesRequest
+from stackd.base.errors import Retry, TaskFault
 from stackd.images.archive import load
 from stackd.images.model import parse_platform
 from stackd.images.reference import kept_name
@@ -46,5 +47,8 @@ def test_recorded_image_outlives_its_name_until_no_release_needs_it(tmp_path: Pa
         await images.collector.collect(0)
         assert len(list((tmp_path / "images/layers").iterdir())) == 1
         assert await version_on("node1", old.id) == b"2", "the tag stands in for an image that is gone"
+        with pytest.raises(TaskFault, match="run `stackd service update`") as fault:
+            await images.get(ContainerSpec(image=TAG, local_ids=(("node1", old.id),)), "node1", "stackd service update")
+        assert fault.value.retry is Retry.LATER
 
     asyncio.run(scenario())

@@ -43,3 +43,27 @@ def test_first_deployment_fails_early_and_an_update_rolls_back_only_without_a_ke
     docker_node.cli("exec", "shop_web", "python3", "-c", f"open('/data/orders', '{mode}')")
     bad = apply(docker_node, {"image": "app", "command": CRASH}, compose)
     assert (bad.code, "rollback" in bad.err) == (code, True), bad.err
+
+
+@pytest.mark.long
+def test_service_with_data_waits_for_its_deleted_image_until_the_command_of_the_message(docker_node, engine):
+    def build(version):
+        container = engine.docker("create", IMAGE, "true").strip()
+        image_id = engine.docker("commit", "--change", f"ENV VERSION={version}", container, "store").strip()
+        engine.docker("rm", container)
+        return image_id
+
+    first = build(1)
+    assert apply(docker_node, {"image": "store", "volumes": ["data:/data"]}, {"volumes": {"data": {}}}).code == 0
+    assert docker_node.cli("stop", "--yes", "shop").code == 0
+    for container in engine.docker("ps", "--all", "--quiet", "--filter", f"ancestor={first}").split():
+        engine.docker("rm", "--force", container)
+    build(2)
+    engine.docker("rmi", "--force", first)
+    docker_node.cli("start", "--detach", "shop")
+    command = "stackd service update --image store shop_web"
+    docker_node.eventually(lambda: command in " ".join(docker_node.cli("why", "shop_web").out.split()), "the task waits")
+    assert not engine.docker("ps", "--quiet", "--filter", "ancestor=store").split()
+    updated = docker_node.cli(*command.split()[1:])
+    assert updated.code == 0, updated.err
+    assert "2" in docker_node.cli("exec", "shop_web", "python3", "-c", "import os; print(os.environ['VERSION'])").out

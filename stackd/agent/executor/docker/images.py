@@ -23,7 +23,7 @@ from stackd.agent.executor.docker.local_images import DockerLocalImages
 from stackd.agent.executor.docker.present_layers import count_present_layers
 from stackd.agent.executor.docker.registry_logins import DockerLogins
 from stackd.agent.executor.image_cache import ImageCollector
-from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
+from stackd.agent.executor.pull_policy import ImagePulls, missing_image_fault, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.images import LocalImagesReport, LocalImagesRequest
 from stackd.base.errors import StackdError, TaskFault
@@ -143,14 +143,14 @@ class DockerImages:
     async def find_local(self, request: LocalImagesRequest) -> LocalImagesReport:
         return await self._local.find(request)
 
-    async def with_recorded_image(self, spec: ContainerSpec, node_id: str) -> ContainerSpec:
+    async def with_recorded_image(self, spec: ContainerSpec, node_id: str, unpin_command: str) -> ContainerSpec:
         """Return a spec that names the local image which its release has recorded for this node. A later push to the cluster
         takes precedence. Raises TaskFault.
         """
         image_id = dict(spec.local_ids).get(node_id)
         if image_id is None or self.pushed.find(spec.image) is not None:
             return spec
-        return replace(spec, image=await self._local.use(spec.image, image_id))
+        return replace(spec, image=await self._local.use(spec.image, image_id, unpin_command))
 
     async def before_create(self, spec: ContainerSpec) -> None:
         """Fetch a container's image before it is created: load it if a user uploaded it directly to the cluster, or pull it if
@@ -236,10 +236,11 @@ class DockerImages:
         with translate_errors("agent.docker.image"):
             return await asyncio.wrap_future(self._engine.image_id(image.name))
 
-    async def pull_missing(self, spec: ContainerSpec, missing: DockerApiError) -> ContainerSpec:
+    async def pull_missing(self, spec: ContainerSpec, missing: DockerApiError, unpin_command: str = "") -> ContainerSpec:
         """Pull a missing image, and return the spec to use. Re-raise `missing` if the pull policy forbids pulling.
 
-        If a pull by digest fails but the tag exists locally, the returned spec uses the tag.
+        If a pull by digest fails but the tag exists locally, the returned spec uses the tag. With an `unpin_command`, only a
+        loaded image stands in: it has no digest, whereas a pulled one is known to be another build.
         """
         if spec.pull_policy == "never" or spec.image.startswith("sha256:"):  # an image ID can't be pulled
             raise missing
@@ -249,6 +250,8 @@ class DockerImages:
             tagged = unpin_image_digest(spec)
             if tagged is None or not await asyncio.wrap_future(self._engine.image_id(tagged.image)):
                 raise
+            if unpin_command and await self._local.has_pulled(tagged.image):
+                raise missing_image_fault(tagged.image, error.message, unpin_command) from error
             log.warning("pull failed, using the local image with this tag: image=%s reason=%s", tagged.image, error)
             return tagged
         return spec

@@ -193,7 +193,8 @@ class ProcessController:
         """Return the task's image. A container that was taken over keeps its own, whatever the name means by now."""
         kept = self._files.kept
         claimed = None if kept is None else self._host.images.claimed(kept)
-        return claimed or await self._host.images.get(context.spec.container, context.assignment.node_id)
+        assignment = context.assignment
+        return claimed or await self._host.images.get(context.spec.container, assignment.node_id, assignment.unpin_command)
 
     async def prestart(self, *, starts_soon: bool = False) -> None:
         """Do nothing: without Docker there is no start-up work to do in advance, because the task's namespaces and filesystem

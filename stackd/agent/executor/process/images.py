@@ -15,7 +15,7 @@ from pathlib import Path
 from stackd.agent.executor.image_cache import ImageCollector
 from stackd.agent.executor.process.image_cache import ProcessImageCache
 from stackd.agent.executor.process.plan.rootless import image_support_error, may_isolate
-from stackd.agent.executor.pull_policy import ImagePulls, unpin_image_digest
+from stackd.agent.executor.pull_policy import ImagePulls, gone_build_fault, missing_image_fault, unpin_image_digest
 from stackd.agent.executor.pushed_images import PushedImages
 from stackd.api.agent.images import LocalImage, LocalImagesReport, LocalImagesRequest
 from stackd.base.errors import Retry, StackdError, TaskFault
@@ -46,15 +46,21 @@ class ProcessImages:
         self._pulls = ImagePulls(self._start_pull, self.logins.find)
         self.collector = ImageCollector(ProcessImageCache(self.store, self.logins, self.pushed), self._keep_only)
 
-    async def get(self, container: ContainerSpec, node_id: str = "") -> Image:
-        """Return a task's image, pulling it if it is missing or the pull policy requires it. Raises TaskFault."""
+    async def get(self, container: ContainerSpec, node_id: str = "", unpin_command: str = "") -> Image:
+        """Return a task's image, pulling it if it is missing or the pull policy requires it.
+
+        Raises TaskFault, also if there is an `unpin_command` and only another build than the recorded one is at hand.
+        """
         try:
             image = await asyncio.to_thread(self._find, container, node_id)
+            recorded = dict(container.local_ids).get(node_id)
             is_due = self._pulls.is_due(container)
             if (pushed := self.pushed.find(container.image)) is not None:
                 image = await self._load(pushed)
+            elif unpin_command and recorded is not None and (image is None or f"sha256:{image.id}" != recorded):
+                raise gone_build_fault(container.image, recorded, unpin_command)
             elif is_due or (image is None and _may_be_pulled(container)):
-                image = await self._pull(container)
+                image = await self._pull(container, unpin_command)
         except ValueError as error:
             raise TaskFault("agent.process.unsupported", str(error)) from error
         except StackdError as error:
@@ -70,7 +76,9 @@ class ProcessImages:
             if (recorded := self.store.keep(image_id.removeprefix("sha256:"))) is not None:
                 return recorded
             log.warning(
-                "the recorded image is gone, using the local image with this tag: image=%s id=%s", container.image, image_id
+                "the recorded image is gone, looking for the local image with this tag: image=%s id=%s",
+                container.image,
+                image_id,
             )
         return self.store.find(container.image)
 
@@ -109,7 +117,7 @@ class ProcessImages:
 
         return await asyncio.to_thread(read)
 
-    async def _pull(self, container: ContainerSpec) -> Image | None:
+    async def _pull(self, container: ContainerSpec, unpin_command: str) -> Image | None:
         """Pull an image and return it. If the pull fails, fall back to the local image with the spec's tag. Raises
         StackdError.
         """
@@ -120,6 +128,11 @@ class ProcessImages:
             image = await asyncio.to_thread(self.store.find, written.image) if written is not None else None
             if image is None:
                 raise
+            if unpin_command and image.is_pulled:  # a loaded image has no digest to compare
+                recorded = await asyncio.to_thread(self.store.find, container.image)
+                if recorded is None:
+                    raise missing_image_fault(image.name, error.message, unpin_command) from error
+                return recorded
             log.warning("pull failed, using the local image with the same tag: image=%s reason=%s", image.name, error.message)
             return image
         return await asyncio.to_thread(self.store.find, container.image)

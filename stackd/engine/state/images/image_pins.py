@@ -6,11 +6,12 @@ A newer image may convert data for good, so by default only a service with data 
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from stackd.engine.state.model import Service
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.slot_volumes import kept_copies
+from stackd.spec.deploy import JOB_MODES
 from stackd.spec.document import ServiceDocument
 from stackd.spec.routing.tiers import is_known_store
 from stackd.spec.stack import ContainerSpec, ServiceSettings, TaskSpec
@@ -103,3 +104,20 @@ def reason_to_stay(view: View, service: Service, image: str, image_volumes: Imag
         if reason := reason_to_pin(user.name, settings, data, is_default=is_pinned_by_default(view, user)):
             return reason
     return ""
+
+
+def update_command(view: View, image: str, services: Sequence[Service]) -> str:
+    """Return the command that gives some services of one stack the present image of their tag."""
+    stack = view.stacks.get(services[0].stack)
+    options = "--override --image" if stack is not None and stack.owner.source else "--image"
+    # A job is likely to be a migration, which the other services need.
+    ordered = sorted(services, key=lambda service: (service.settings.mode not in JOB_MODES, service.name))
+    return " && ".join(f"stackd service update {options} {image} {service.name}" for service in ordered)
+
+
+def command_to_leave_build(view: View, service: Service, spec: TaskSpec) -> str:
+    """Return the command without which a service must not run another build than that of `spec`, or "" if it needs none."""
+    image = spec.container.image
+    if not pin_of(spec) or not reason_to_stay(view, service, image, {}):
+        return ""
+    return update_command(view, image, [user for user, _ in tag_users(view, service, image)] or [service])

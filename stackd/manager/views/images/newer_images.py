@@ -6,23 +6,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from stackd.api.views import NewerImageView
 from stackd.api.views.status import KeptBuildView
-from stackd.engine.state.dirty import JOB_MODES
-from stackd.engine.state.images.image_pins import tag_users
+from stackd.engine.state.images.image_pins import tag_users, update_command
 from stackd.engine.state.images.local_builds import LocalBuild, is_other_build, reason_to_keep
 from stackd.engine.state.model import Service
 from stackd.engine.state.model.builds import Build
 from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.view import View
 from stackd.spec.builds.recipe import dependent_inputs
-
-
-def update_command(view: View, image: str, services: Sequence[Service]) -> str:
-    """Return the command that gives some services of one stack the present image of their tag."""
-    stack = view.stacks.get(services[0].stack)
-    options = "--override --image" if stack is not None and stack.owner.source else "--image"
-    # A job is likely to be a migration, which the other services need.
-    ordered = sorted(services, key=lambda service: (service.settings.mode not in JOB_MODES, service.name))
-    return " && ".join(f"stackd service update {options} {image} {service.name}" for service in ordered)
 
 
 def services_by_stack(view: View, names: Iterable[str]) -> list[list[Service]]:
