@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.engine.admit.inputs import ReportTasks
+from stackd.engine.state.task_state import TaskState
 from tests.support.builders.hazard_cases import set_up, stack, stops_of
 from tests.support.builders.live_manager import NODE, play
 
@@ -45,7 +46,7 @@ def test_options_that_never_applied_may_be_taken_back():
         await stops_of(manager, shop(on_server("10.0.0.2")))
         await manager.settle()
         (task,) = manager.tasks()
-        status = replace(manager.view.status_of(task.id), mismatched_volumes=("shop_files",))
+        status = replace(manager.view.status_of(task.id), state=TaskState.FAILED, mismatched_volumes=("shop_files",))
         await manager.submit(ReportTasks(node_id=NODE, statuses=(status,)))
         assert await stops_of(manager, shop(on_server("10.0.0.1"))) == []
 
