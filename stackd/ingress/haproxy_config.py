@@ -126,6 +126,9 @@ _WITH_TICKET = "send-proxy-v2 proxy-v2-options unique-id"
 COUNTERS = "counters"
 """Name of the stick table that counts the responses of each route."""
 
+FAILED_ANSWERS = "failed_answers"
+"""Name of the stick table that counts the 5xx answers of each server."""
+
 DEPARTED = "departed"
 """Name of the stick table with the address and port of each client that has closed its connection while requests wait."""
 
@@ -308,6 +311,7 @@ def render_config(
         rule_map=RULE_MAP,
         guard_map=GUARD_MAP,
         counters=COUNTERS,
+        failed_answers=FAILED_ANSWERS,
         departed=DEPARTED,
         own_user_agent=OWN_USER_AGENT,
         counter_count=len(STATUS_CLASSES) + len(LATENCY_BOUNDS_MS),

@@ -25,7 +25,7 @@ from stackd.ingress.desired_state import ChallengeResponse, IngressRoute, NodeIn
 from stackd.ingress.haproxy_config import CERTIFICATES, CHALLENGE_CERTIFICATES, ROUTE_MAP, RULE_MAP, SOCKET
 from stackd.ingress.haproxy_tables import Maps, Tables, entry_has_rules, is_word, map_key, plan_tables, servers_of
 from stackd.ingress.hung_sessions import BusyServer, Peer
-from stackd.ingress.traffic import TrafficMeter, parse_route_counters, parse_server_counters
+from stackd.ingress.traffic import TrafficMeter, parse_failed_answers, parse_route_counters, parse_server_counters
 
 log = logging.getLogger(__name__)
 
@@ -190,8 +190,11 @@ class HaproxyRuntime:
 
     def measure(self, meter: TrafficMeter) -> None:
         """Read HAProxy's request counters into `meter`."""
-        routes, servers = self._query([f"show table {config.COUNTERS}", "show stat -1 4 -1"])
-        meter.record(parse_route_counters(routes), parse_server_counters(servers), self._tables.route_names)
+        tables = (f"show table {config.COUNTERS}", f"show table {config.FAILED_ANSWERS}")
+        routes, failed, servers = self._query([*tables, "show stat -1 4 -1"])
+        meter.record(
+            parse_route_counters(routes), parse_server_counters(servers), self._tables.route_names, parse_failed_answers(failed)
+        )
 
     def measure_canaries(self, meter: TrafficMeter) -> bool:
         """Read HAProxy's request counters into `meter`, for the backends that have canary tasks. Return True if the meter has

@@ -257,6 +257,10 @@ backend answered from common
 backend {departed} from common
   stick-table type string len 48 size 20k expire 5s store gpt0
 
+# The server errors of each task. A 503 with Retry-After is deliberate, and the proxy's own pages don't pass the rule.
+backend {failed_answers} from common
+  stick-table type string len 64 size 100k expire 1h store conn_cnt
+
 backend {counters} from common
   stick-table type string len 20 size 100k expire 1d store gpc({counter_count})
 {first}{health_sections}
@@ -291,6 +295,8 @@ if {{ var(txn.first),in_table(unreachable) }}
   http-response track-sc2 var(txn.server) table unreachable if {{ var(txn.chosen_at) -m found }} \
 !{{ srv_name,strcmp(txn.server) eq 0 }} {{ date(0,ms),sub(txn.chosen_at) ge {connect_ms} }}
   http-response track-sc2 srv_name table answered if can_prove {{ status lt 500 }}
+  http-response track-sc2 srv_name table {failed_answers} if {{ status ge 500 }} !{{ status 503 }} \
+|| {{ status 503 }} !{{ res.hdr(retry-after) -m found }}
 
 {backends}"""
 """The configuration. Lines that start with `lua:` are left out if HAProxy lacks Lua. The rule with `if FALSE` declares the maps

@@ -6,6 +6,7 @@ import re
 import threading
 from collections.abc import Iterable, Mapping
 from itertools import zip_longest
+from types import MappingProxyType
 
 from stackd.base.ids import TaskId
 from stackd.base.records import Record
@@ -20,11 +21,16 @@ Counts = tuple[int, ...]
 LATENCY_BOUNDS_MS.
 """
 
+ServerCounts = Mapping[tuple[str, str], Counts]
+"""HAProxy's running totals, by backend and server."""
+
 CanaryBackend = tuple[str, frozenset[str]]
 """An HAProxy backend with the names of its canary servers."""
 
 _COUNTER = re.compile(r" gpc\d+=(\d+)")
 _KEY = re.compile(r" key=(\w+)")
+_FAILED_ANSWERS = re.compile(r" key=(\S+\.\S+) .*conn_cnt=(\d+)")
+_NO_COUNTS: ServerCounts = MappingProxyType({})
 _COUNTER_RANGE = 2**32
 
 
@@ -35,11 +41,14 @@ class TrafficReport(Record):
     `compared` has the counts for comparing canary tasks with the old tasks of the same route, starting when the canary could
     first get requests. It leaves out requests that selected the canary by header, so that both versions are judged on the same
     mix of requests.
+
+    `failed` has the number of 5xx that each task has sent itself, without any 503 that has `Retry-After`.
     """
 
     routes: tuple[tuple[str, Counts], ...] = ()
     tasks: tuple[tuple[TaskId, Counts], ...] = ()
     compared: tuple[tuple[TaskId, Counts], ...] = ()
+    failed: tuple[tuple[TaskId, int], ...] = ()
 
 
 def add_counts(first: Counts, second: Counts) -> Counts:
@@ -65,15 +74,21 @@ def parse_server_counters(stat: str) -> dict[tuple[str, str], Counts]:
     }
 
 
+def parse_failed_answers(table: str) -> ServerCounts:
+    """Parse the output of `show table` into the one counter of each server, whose backend the table doesn't name."""
+    return {("", server): (int(count),) for server, count in _FAILED_ANSWERS.findall(table)}
+
+
 class TrafficMeter:
     """Turns readings of HAProxy's running totals into increments, and keeps them until they are reported. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._previous: tuple[Mapping[str, Counts], Mapping[tuple[str, str], Counts]] | None = None
+        self._previous: tuple[Mapping[str, Counts], ServerCounts, ServerCounts] | None = None
         self._routes: dict[str, Counts] = {}
         self._tasks: dict[TaskId, Counts] = {}
-        self._previous_compared: Mapping[CanaryBackend, Mapping[tuple[str, str], Counts]] = {}
+        self._failed: dict[TaskId, Counts] = {}
+        self._previous_compared: Mapping[CanaryBackend, ServerCounts] = {}
         self._compared: dict[TaskId, Counts] = {}
 
     @property
@@ -86,20 +101,23 @@ class TrafficMeter:
         """Record that HAProxy has just been started, so that its counters are known to begin at zero. That isn't so for an
         HAProxy that was already running when the daemon started.
         """
-        self._previous = {}, {}
+        self._previous = {}, {}, {}
         self._previous_compared = {}
 
-    def record(self, routes: Mapping[str, Counts], servers: Mapping[tuple[str, str], Counts], names: Mapping[str, str]) -> None:
+    def record(
+        self, routes: Mapping[str, Counts], servers: ServerCounts, names: Mapping[str, str], failed: ServerCounts = _NO_COUNTS
+    ) -> None:
         """Add the increase of HAProxy's request counters since the previous reading. `names` has the route names by ID."""
-        old_routes, old_servers = self._previous or (routes, servers)
-        self._previous = routes, servers
+        old_routes, old_servers, old_failed = self._previous or (routes, servers, failed)
+        self._previous = routes, servers, failed
         with self._lock:
             for id in routes.keys() & names.keys():
                 if any(new := _increase(old_routes.get(id, ()), routes[id])):
                     self._routes[names[id]] = add_counts(self._routes.get(names[id], ()), new)
             _add_by_task(self._tasks, old_servers, servers)
+            _add_by_task(self._failed, old_failed, failed)
 
-    def record_compared(self, readings: Mapping[CanaryBackend, Mapping[tuple[str, str], Counts]]) -> bool:
+    def record_compared(self, readings: Mapping[CanaryBackend, ServerCounts]) -> bool:
         """Add the increase of the request counters of the HAProxy backends that have canary tasks, and return True if there are
         counts to report. The first reading after a backend's canary has changed only sets the baseline.
         """
@@ -116,14 +134,18 @@ class TrafficMeter:
         with self._lock:
             routes, tasks, self._routes, self._tasks = self._routes, self._tasks, {}, {}
             compared, self._compared = self._compared, {}
-        if not (routes or tasks or compared):
+            failed, self._failed = self._failed, {}
+        if not (routes or tasks or compared or failed):
             return None
-        return TrafficReport(routes=tuple(routes.items()), tasks=tuple(tasks.items()), compared=tuple(compared.items()))
+        return TrafficReport(
+            routes=tuple(routes.items()),
+            tasks=tuple(tasks.items()),
+            compared=tuple(compared.items()),
+            failed=tuple((task, count) for task, (count,) in failed.items()),
+        )
 
 
-def _add_by_task(
-    totals: dict[TaskId, Counts], before: Mapping[tuple[str, str], Counts], after: Mapping[tuple[str, str], Counts]
-) -> None:
+def _add_by_task(totals: dict[TaskId, Counts], before: ServerCounts, after: ServerCounts) -> None:
     """Add the increase between two readings of HAProxy's per-server counters to `totals`, which is keyed by task."""
     for key, counts in after.items():
         if any(new := _increase(before.get(key, ()), counts)):

@@ -40,6 +40,7 @@ from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.images.registry_logins import login_for
 from stackd.manager.images.retention import ImageRetention
 from stackd.manager.ingress.acme_orders import AcmeOrders
+from stackd.manager.ingress.answer_judge import AnswerJudge
 from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.ingress.certificates import RENEWAL_CHECK_SECONDS as CERTIFICATES_SECONDS
 from stackd.manager.ingress.certificates import CertificateReconciler
@@ -154,6 +155,7 @@ class Manager:
             *((TokenExpiries(writer, key, clock).controller,) if previews else ()),
             PromotionWatch(writer, clock).controller,
             CanaryJudge(writer).controller,
+            AnswerJudge(writer).controller,
             acme_orders.controller,
             acme_orders.renewal_controller,
             VolumeBackupScheduler(writer, backups, clock).controller,

@@ -59,6 +59,7 @@ from stackd.engine.admit.commands.releases.removal import remove_service, remove
 from stackd.engine.admit.commands.releases.repairs import repair_stacks, report_healing_plan
 from stackd.engine.admit.commands.releases.retries import retry_services
 from stackd.engine.admit.commands.routes.certificates import put_certificates
+from stackd.engine.admit.commands.services.answers import judge_answers
 from stackd.engine.admit.commands.services.canary import judge_canary
 from stackd.engine.admit.commands.services.content_updates import update_file
 from stackd.engine.admit.commands.services.docker_spelling import record_spelling
@@ -113,6 +114,7 @@ from stackd.engine.admit.inputs import (
     FullPass,
     HoldCopy,
     Input,
+    JudgeAnswers,
     JudgeCanary,
     LeaveCluster,
     MoveVolumes,
@@ -316,6 +318,8 @@ def dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return set_stopped(draft, dirty, given)
         case PauseService():
             return pause_service(draft, dirty, given)
+        case JudgeAnswers():
+            return judge_answers(draft, dirty, given)
         case JudgeCanary():
             return judge_canary(draft, dirty, given)
         case ReportDefinitions():

@@ -71,7 +71,7 @@ def find_failing_task(view: View, service: Service) -> FailingTask | None:
     dependencies = reachable(service, partial(dependencies_of, view))
     if any(active_rollout(view, dependency) for dependency in dependencies):
         return FailingTask(task, answer, due=Instant(0))  # the dependency's update has a deadline of its own
-    since = _dependencies_ready_since(view, service, dependencies)
+    since = dependencies_ready_since(view, service, dependencies)
     if since is None:
         return None  # a dependency is down, so the progress deadline decides
     return FailingTask(task, answer, due=failure_time(service, max(since, answer.errors_since)))
@@ -84,7 +84,7 @@ def _is_starting(view: View, task: Task) -> bool:
     return is_live(task) and not is_lost(view, task)
 
 
-def _dependencies_ready_since(view: View, service: Service, dependencies: Sequence[Service]) -> Instant | None:
+def dependencies_ready_since(view: View, service: Service, dependencies: Sequence[Service]) -> Instant | None:
     """Return the time since which all dependencies have been ready, but no earlier than the start of the service's update.
 
     Return None if a dependency is down, or has a queued version.

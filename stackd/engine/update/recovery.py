@@ -25,6 +25,8 @@ def complete_if_recovered(slots: SlotSet, rollout: Rollout, replicas: Sequence[R
     """Complete a paused update or rollback if all its replicas have recovered."""
     if not rollout.may_recover:
         return  # a user, or an older version of stackd, has paused the update
+    if rollout.failing_answers:
+        return  # the tasks run, but have yet to answer their visitors
     if not replicas:
         return
     if any(replica.old for replica in replicas):

@@ -56,6 +56,8 @@ def _subject(rollout: Rollout) -> str:
 
 def _describe_wait(view: View, service: Service, rollout: Rollout) -> str:
     """Describe the dependents, the monitor period or the delay that a rollout is waiting for, or return ""."""
+    if rollout.failing_answers:
+        return f"waiting, because {rollout.failing_answers}"
     if is_ready_to_stop(view, service) and awaited_dependents(view, service):
         names = ", ".join(sorted(awaited_dependents(view, service)))
         return f"waiting for {names} to stop first"

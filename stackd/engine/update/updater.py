@@ -49,7 +49,7 @@ from stackd.engine.update.recovery import complete_if_recovered
 from stackd.engine.update.replicas import Phase, Replica, load_replicas, read_replica, read_replicas
 from stackd.engine.update.rollout import open_rollout, put_rollout
 from stackd.engine.update.rollout_messages import describe_completion
-from stackd.engine.update.rule import allowance_of, may_take_over
+from stackd.engine.update.rule import Allowance, allowance_of, may_take_over
 from stackd.engine.update.standby import settle_handovers
 from stackd.engine.update.turns import LOOKAHEAD_MAX, Turns
 from stackd.spec.stack import REPLICAS_MAX, UpdateOrder
@@ -129,6 +129,11 @@ def _advance(slots: SlotSet, rollout: Rollout, replicas: list[Replica]) -> None:
     if not is_proven and _new_tasks_prove_version(slots, rollout, replicas):
         is_proven = True
         rollout = put_rollout(draft, rollout, proven_at=draft.now)
+
+    if rollout.failing_answers:
+        # Old tasks stay for a quick return. Only the turns that have begun go on, because their old task may be gone.
+        Turns(slots, rollout, Allowance(stops=0, turns=0, overdue=0)).give(replicas)
+        return
 
     rollout, monitor_from = _end_turns(slots, rollout, replicas, is_proven=is_proven)
     if _are_all_done(draft, replicas):

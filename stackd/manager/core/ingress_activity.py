@@ -14,6 +14,7 @@ from stackd.base.ids import TaskId
 from stackd.base.time import MINUTE, SECOND, Instant
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import Counts, TrafficReport, add_counts
+from stackd.manager.core.answer_counts import AnswerCounts
 from stackd.manager.core.canary_counts import CanaryCounts
 
 HISTORY_NS = 5 * MINUTE
@@ -56,13 +57,17 @@ class IngressActivity:
     is not visible in the cluster state: for example, the content of a secret.
     """
 
-    def __init__(self, now: Callable[[], Instant] = lambda: Instant(0)) -> None:
+    def __init__(
+        self, now: Callable[[], Instant] = lambda: Instant(0), cluster_time: Callable[[], Instant] | None = None
+    ) -> None:
         self._now = now
+        self._cluster_time = cluster_time or now
         self._cleared_at = now()
         self.routes: dict[str, Series] = {}
         self.tasks: dict[TaskId, Series] = {}
         self.errors: dict[str, str] = {}
         self.canaries = CanaryCounts()
+        self.answers = AnswerCounts()
 
     def record(self, report: TrafficReport, routes: Container[str], view: View) -> None:
         """Add the HTTP request counts that a node has reported, ignoring those for routes that aren't in `routes` and for
@@ -76,6 +81,7 @@ class IngressActivity:
             if task in view.tasks:
                 self.tasks.setdefault(task, Series()).add(now, counts)
         self.canaries.record(now, report.compared, view)
+        self.answers.record(self._cluster_time(), report, view)
 
     @property
     def has_full_history(self) -> bool:
@@ -87,5 +93,6 @@ class IngressActivity:
     def clear(self) -> None:
         self._cleared_at = self._now()
         self.canaries.retain(())
+        self.answers.clear()
         for table in (self.routes, self.tasks, self.errors):
             table.clear()

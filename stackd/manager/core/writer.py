@@ -101,7 +101,7 @@ class Writer:
         unexpected exceptions propagate instead of being recorded.
         """
         self.faults = FaultLog(clock.now, meter.fault_contained if meter is not None else lambda _area: None, strict=strict)
-        self.ingress_activity = IngressActivity(clock.now)
+        self.ingress_activity = IngressActivity(clock.now, self.deadline_time)
         self.store = store
         self._cluster_id = cluster_id
         self.applied = Watermark(store.index)

@@ -8,6 +8,7 @@ import time
 from collections import Counter
 from contextlib import contextmanager
 from http.client import HTTPConnection
+from pathlib import Path
 
 import pytest
 
@@ -152,6 +153,18 @@ def test_canary_release_that_answers_http_500_is_stopped_after_at_most_20_failed
     assert shop.tasks() == before
     assert "KeyError: 'currency'" in shop.cli("status", code=None)
     assert "started as a canary" in shop.cli("why", "shop_web", code=None)
+
+
+def test_release_without_a_canary_is_rolled_back_once_its_errors_have_outlasted_the_deadline(shop):
+    shop.apply("one", "false", replicas=1)
+    with shop.load() as responses:
+        shop.cluster.eventually(lambda: responses[200, "one"] >= 40, "the old version has answered")
+        path = shop.file("bad", "false", 1, "15s")
+        Path(path).write_text(Path(path).read_text().replace("monitor: 2s", "monitor: 5s"))
+        output = shop.cli("apply", "-f", path, code=ROLLED_BACK)
+    assert "requests with 5xx, compared with 0 of" in " ".join(output.split())
+    assert shop.get() == (200, "one")
+    shop.apply("one", "false")
 
 
 def test_canary_of_a_good_release_passes_although_a_shared_database_fails_meanwhile(shop):

@@ -85,10 +85,10 @@ def test_chromium_runs_the_script_of_each_page_and_then_shows_the_maintenance_pa
 
 
 @pytest.mark.long
-def test_release_that_answers_with_errors_converges_with_a_warning(site):
+def test_release_that_answers_with_deliberate_errors_converges_with_a_warning(site):
     site.deploy("one", has_nginx=True)
     path = Path(site.file("one", has_nginx=True))
-    path.write_text(path.read_text().replace("proxy_pass http://web:8000", "return 500"))
+    path.write_text(path.read_text().replace("proxy_pass http://web:8000", "add_header Retry-After 60 always; return 503"))
     with visitor(site.view):
         site.cluster.eventually(lambda: site.node.status().names[0].traffic.responses["2xx"], "good answers are counted")
         output = site.run("apply", "-f", str(path))

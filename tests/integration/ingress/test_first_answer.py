@@ -128,3 +128,19 @@ def test_answer_of_one_task_proves_no_later_one(site):
 def test_answer_does_not_switch_to_a_task_that_only_shares_the_traffic(site):
     site.serve(OLD, NEW)
     assert site.request("/") == site.request("/") == {"old", "new"}
+
+
+def test_proxy_reports_the_server_errors_that_a_task_has_sent_without_meaning_to(site):
+    site.serve(NEW)
+    for path, times in (("/", 1), ("/error-new", 2), ("/unavailable", 4), ("/unavailable-on-purpose", 8), ("/drop-new", 1)):
+        site.request(path, "POST", times=times)
+    errors, failed = Counter(), Counter()
+
+    def has_reported_all():
+        if report := site.proxy.reconciler.traffic.take():
+            errors.update({task: counts[-1] for task, counts in report.tasks})
+            failed.update(dict(report.failed))
+        return errors["new"] >= 15
+
+    until(has_reported_all)
+    assert failed == {"new": 6}

@@ -31,6 +31,8 @@ class VersionHandler(EchoHandler):
             self.close_connection = True
         elif f"error-{version}" in self.path:
             self.answer(500, "")
+        elif self.path.startswith("/unavailable"):
+            self.answer(503, "", *([("Retry-After", "60")] if self.path.endswith("-on-purpose") else []))
         elif self.headers["Upgrade"]:
             self.answer(101, "", *UPGRADE.items(), ("Sec-WebSocket-Accept", "s3pPLMBiTxaQ9kYGzzhZRbK+xOo="))
             self.close_connection = True

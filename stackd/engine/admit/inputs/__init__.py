@@ -8,6 +8,7 @@ Import the inputs from this package, which exports those of all its modules.
 
 # ruff: noqa: F403
 
+from stackd.engine.admit.inputs.answers import *
 from stackd.engine.admit.inputs.audit import *
 from stackd.engine.admit.inputs.backups import *
 from stackd.engine.admit.inputs.builds import *

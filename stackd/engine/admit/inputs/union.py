@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stackd.engine.admit.inputs.answers import JudgeAnswers
 from stackd.engine.admit.inputs.audit import RecordAction, RecordTaskAction
 from stackd.engine.admit.inputs.backups import RecordRestore, ReportBackup, ResumeBackups, SetBackupTarget
 from stackd.engine.admit.inputs.builds import (
@@ -115,6 +116,7 @@ Input = (
     | SetStopped
     | RetryServices
     | JudgeCanary
+    | JudgeAnswers
     | ReportCandidate
     | ReportDefinitions
     | ReportStackProblem
@@ -238,6 +240,7 @@ OBSERVATIONS = (
     ReportDataRollback,
     ReportRehearsal,
     JudgeCanary,
+    JudgeAnswers,
     ReportCandidate,
     ReportDefinitions,
     ReportStackProblem,
