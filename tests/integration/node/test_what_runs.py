@@ -55,7 +55,7 @@ def test_service_with_data_waits_for_its_deleted_image_until_the_command_of_the_
 
     first = build(1)
     assert apply(docker_node, {"image": "store", "volumes": ["data:/data"]}, {"volumes": {"data": {}}}).code == 0
-    assert docker_node.cli("stop", "--yes", "shop").code == 0
+    assert docker_node.cli("stop", "shop").code == 0
     for container in engine.docker("ps", "--all", "--quiet", "--filter", f"ancestor={first}").split():
         engine.docker("rm", "--force", container)
     build(2)
