@@ -7,6 +7,7 @@ import json
 import pytest
 
 from tests.integration.node.conftest import IMAGE
+from tests.support.hosts.node import running_node
 
 IDLE = ["python3", "-c", "import time; time.sleep(999)"]
 CRASH = ["python3", "-c", "raise SystemExit('no database')"]
@@ -45,8 +46,17 @@ def test_first_deployment_fails_early_and_an_update_rolls_back_only_without_a_ke
     assert (bad.code, "rollback" in bad.err) == (code, True), bad.err
 
 
+@pytest.fixture
+def recording_node(engine, monkeypatch):
+    """Start a node that records the builds of tags. With `pull_policy: never`, it still asks no registry."""
+    monkeypatch.delenv("STACKD_RESOLVE_IMAGE")
+    with running_node("docker", engine) as node:
+        yield node
+
+
 @pytest.mark.long
-def test_service_with_data_waits_for_its_deleted_image_until_the_command_of_the_message(docker_node, engine):
+@pytest.mark.needs("docker", "root", "net")
+def test_service_with_data_waits_for_its_deleted_image_until_the_command_of_the_message(recording_node, engine):
     def build(version):
         container = engine.docker("create", IMAGE, "true").strip()
         image_id = engine.docker("commit", "--change", f"ENV VERSION={version}", container, "store").strip()
@@ -54,16 +64,17 @@ def test_service_with_data_waits_for_its_deleted_image_until_the_command_of_the_
         return image_id
 
     first = build(1)
-    assert apply(docker_node, {"image": "store", "volumes": ["data:/data"]}, {"volumes": {"data": {}}}).code == 0
-    assert docker_node.cli("stop", "shop").code == 0
+    service = {"image": "store", "pull_policy": "never", "volumes": ["data:/data"]}
+    assert apply(recording_node, service, {"volumes": {"data": {}}}).code == 0
+    assert recording_node.cli("stop", "shop").code == 0
     for container in engine.docker("ps", "--all", "--quiet", "--filter", f"ancestor={first}").split():
         engine.docker("rm", "--force", container)
     build(2)
     engine.docker("rmi", "--force", first)
-    docker_node.cli("start", "--detach", "shop")
+    recording_node.cli("start", "--detach", "shop")
     command = "stackd service update --image store shop_web"
-    docker_node.eventually(lambda: command in " ".join(docker_node.cli("why", "shop_web").out.split()), "the task waits")
+    recording_node.eventually(lambda: command in " ".join(recording_node.cli("why", "shop_web").out.split()), "the task waits")
     assert not engine.docker("ps", "--quiet", "--filter", "ancestor=store").split()
-    updated = docker_node.cli(*command.split()[1:])
+    updated = recording_node.cli(*command.split()[1:])
     assert updated.code == 0, updated.err
-    assert "2" in docker_node.cli("exec", "shop_web", "python3", "-c", "import os; print(os.environ['VERSION'])").out
+    assert "2" in recording_node.cli("exec", "shop_web", "python3", "-c", "import os; print(os.environ['VERSION'])").out
