@@ -370,7 +370,7 @@ def test_log_stream_respects_its_flow_control_window_and_can_be_cancelled() -> N
     scenario(main)
 
 
-def test_log_stream_sends_batches_to_a_manager_that_supports_them() -> None:
+def test_log_stream_sends_batches_as_the_manager_asks_for_them() -> None:
     async def main(host: FakeHost, manager: ScriptedManager) -> None:
         async with an_agent(host, manager), asyncio.TaskGroup() as group:
             await manager.accept(an_assignment(), specs=[a_spec()])
@@ -383,7 +383,7 @@ def test_log_stream_sends_batches_to_a_manager_that_supports_them() -> None:
             await manager.send(LogRequest(request=4, task_id=T1, more=LOG_WINDOW))
             await asyncio.sleep(1)
             assert [len(block.lines) for block in manager.others[:2]] == [LOG_WINDOW, 100]
-            assert manager.others[2].end
+            assert manager.others[2] == LogChunk(request=4)
             listener.cancel()
 
     scenario(main)
@@ -396,7 +396,6 @@ def test_log_stream_of_an_unknown_task_ends_with_an_error() -> None:
             listener = await listening(group, manager)
             await manager.send(LogRequest(request=1, task_id=TaskId("nobody")))
             await until(lambda: bool(manager.others))
-            assert manager.others[0].end
             assert "not on this node" in manager.others[0].error
             listener.cancel()
 

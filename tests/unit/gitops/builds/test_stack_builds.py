@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from stackd.base.digest_encoding import encode_for_digest
+from stackd.base.levels import without_notes
 from stackd.gitops.builds.docker_ignore import is_ignored
 from stackd.gitops.reader import StackReader
 from stackd.gitops.trees.directory import DirectoryTree
@@ -89,7 +90,7 @@ def test_a_build_and_its_stack_keep_their_stored_digests(files, inputs, definiti
     (stack,) = read(files).stacks
     assert list(stack.recipes) == [inputs]
     services = tuple(replace(service, filled_fields=(), loose_pins=()) for service in stack.spec.services)
-    assert blob_digest(encode_for_digest(replace(stack.spec, services=services))) == definition
+    assert blob_digest(encode_for_digest(without_notes(replace(stack.spec, services=services)))) == definition
 
 
 def test_an_ignored_dockerfile_still_counts():
