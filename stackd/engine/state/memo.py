@@ -61,13 +61,14 @@ class Memo:
     def map(self, view: View, function: Callable[..., T], calls: Mapping[str, tuple[Any, ...]], group: str) -> dict[str, T]:
         """Implement `View.memoized` for `view`, all of whose changes must have been recorded."""
         known, position = self._results.get((function, group)) or ({}, len(self._journal))
-        is_untouched = set(self._journal[position:]).isdisjoint
+        changes = set(self._journal[position:])
         tracking, now = TrackingView(view), view.now
         entries: dict[str, _Entry] = {}
         results: dict[str, T] = {}
         for key, arguments in calls.items():
             earlier, result, reads = known.get(key, _MISSING)
-            if not (reads.since <= now < reads.until and earlier == arguments and is_untouched(reads.hashes)):
+            is_untouched = not changes or changes.isdisjoint(reads.hashes)  # which visits every read, even without changes
+            if not (is_untouched and reads.since <= now < reads.until and earlier == arguments):
                 result, reads = function(tracking, *arguments), tracking.take_reads()
             entries[key], results[key] = (arguments, result, reads), result
         self._results[function, group] = _Results(entries, len(self._journal))
