@@ -156,6 +156,8 @@ class SyncRequest(Message, frozen=True, kw_only=True):
     adopt: bool = False
     only_news: bool = False
     abandon_volumes: tuple[str, ...] = ()
+    only_sources: bool = False
+    """The caller reads only the `sources` of the reply. The rest of a large cluster's status costs more than a small commit."""
 
 
 class EventsRequest(Message, frozen=True, kw_only=True):
@@ -174,6 +176,8 @@ class HistoryRequest(Message, frozen=True, kw_only=True):
     """Request for the latest `limit` deployments (0: all) from the git repository or directory `source`, or from all of them if
     it is "". `passed` includes commits that were not deployed; those skipped for a newer commit are listed after it and don't
     count towards the limit. `entries` asks for the history's entries too, of which `limit` then counts each commit once.
+
+    With `passed`, a deployment has converged only if its whole commit has. Without, it has its own result, for those who wait.
     """
 
     source: str = ""

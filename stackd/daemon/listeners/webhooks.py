@@ -47,7 +47,7 @@ def _manager_handler(role: Callable[[], Role | None]) -> WebhookHandler:
         return manager().manager.hook_secret(name)
 
     async def poll(name: str) -> PushResult:
-        status = await manager().calls.call(SYNC, SyncRequest(source=name, only_news=True), caller)
+        status = await manager().calls.call(SYNC, SyncRequest(source=name, only_news=True, only_sources=True), caller)
         return PushResult.of(next(source for source in status.sources if source.name == name))
 
     return WebhookHandler(secret_of, poll)

@@ -143,7 +143,7 @@ class StatusHandlers:
             if not request.only_news:
                 await retry_source(self._writer, source.name, caller)
             check_not_refused(self._writer, source, focus)
-            return self.current()
+            return self._after_sync(request)
         try:
             await self._sources.sync_now(
                 request.source,
@@ -156,6 +156,11 @@ class StatusHandlers:
         finally:  # an error may concern only another stack or source
             if not request.only_news:
                 await retry_source(self._writer, request.source, caller)
+        return self._after_sync(request)
+
+    def _after_sync(self, request: service.SyncRequest) -> StatusView:
+        if request.only_sources:
+            return placeholder(StatusView, version=self._identity.version, sources=self.sources())
         return self.current()
 
     @handles(SYNC_STACKS)

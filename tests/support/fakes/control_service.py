@@ -78,6 +78,7 @@ from stackd.api.control.service import (
     Tasks,
     VersionResponse,
 )
+from stackd.api.control.sources import SOURCES, SourcesView
 from stackd.api.control.volumes import VOLUMES, Volumes
 from stackd.api.node import PLAN_LEAVE_CLUSTER, LocalNodeView
 from stackd.api.rpc import codec
@@ -579,6 +580,7 @@ class MemoryDaemon:
             APPLY: lambda _: self.apply_response,
             PLAN: lambda _: self.planned,
             SYNC: lambda _: self.state,
+            SOURCES: lambda _: SourcesView(items=self.state.sources),
             EVENTS: lambda _: self.event_list,
             HISTORY: lambda _: Revisions(items=tuple(self.revision_list)),
             STACKS: lambda _: Stacks(items=tuple(self.stack_list)),

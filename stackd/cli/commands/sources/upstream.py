@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from contextlib import closing
 
 import click
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest, CommitState
 from stackd.api.control.plans import PLAN_SOURCE, PlanSourceRequest
 from stackd.api.control.service import STATUS, SYNC, SyncRequest
+from stackd.api.control.sources import SOURCES
 from stackd.api.rpc.method import Empty
 from stackd.api.views import SourceView, StatusView
 from stackd.base.errors import Refused, StackdError, Unavailable
@@ -27,9 +28,9 @@ from stackd.cli.wait.watch import FOLLOW_UP_HINT
 _STOPPED = (CommitState.FAILED, CommitState.ROLLED_BACK, CommitState.REFUSED)
 
 
-def upstream_sources(status: StatusView, name: str) -> list[str]:
+def upstream_sources(sources: Iterable[SourceView], name: str) -> list[str]:
     """Return the sources that a commit passes before the named one, in that order."""
-    upstream = {source.name: source.after for source in status.sources}
+    upstream = {source.name: source.after for source in sources}
     chain: list[str] = []
     while (name := upstream.get(name, "")) in upstream:
         chain.insert(0, name)
@@ -38,7 +39,7 @@ def upstream_sources(status: StatusView, name: str) -> list[str]:
 
 def sync_chain(daemon: Daemon, request: SyncRequest) -> None:
     """Sync the sources that the requested one follows, then that one."""
-    for name in upstream_sources(daemon.call(STATUS, Empty()), request.source):
+    for name in upstream_sources(daemon.call(SOURCES, Empty()).items, request.source):
         sync_or_warn(daemon, SyncRequest(source=name, only_news=True))
     sync_or_warn(daemon, request)
 
@@ -46,7 +47,7 @@ def sync_chain(daemon: Daemon, request: SyncRequest) -> None:
 def sync_or_warn(daemon: Daemon, request: SyncRequest) -> None:
     """Sync a source. An error is only a warning, because it may be that of a newer commit, or of another stack."""
     try:
-        daemon.call(SYNC, request)
+        daemon.call(SYNC, replace(request, only_sources=True))
     except StackdError as error:
         if error.code in ("source.not_found", "api.access.denied"):
             raise
@@ -60,7 +61,7 @@ def await_upstream(daemon: Daemon, invocation: Invocation, name: str, timeout: D
     Returns the newest commit of the branch by selected source, for those that follow another.
     """
     status = daemon.call(STATUS, Empty())
-    chains = {source.name: upstream_sources(status, source.name) for source in selected_sources(status, name)}
+    chains = {source.name: upstream_sources(status.sources, source.name) for source in selected_sources(status, name)}
     seen = {}
     for upstream in dict.fromkeys(upstream for chain in chains.values() for upstream in chain):
         sync_or_warn(daemon, SyncRequest(source=upstream, only_news=True))
@@ -93,7 +94,7 @@ def _awaits_decision(report: Report) -> bool:
 
 def check_promoted(daemon: Daemon, status: StatusView, source: SourceView, commit: str) -> None:
     """Raise the error of a commit that has stopped before it could reach a source, unless that source shows the wait itself."""
-    chain = upstream_sources(status, source.name)
+    chain = upstream_sources(status.sources, source.name)
     for upstream in status.sources:
         if upstream.name in chain and upstream.suspended is not None and not _has_seen_newest(daemon, upstream):
             message = f"source {source.name} follows {upstream.name}, which is suspended"

@@ -56,7 +56,7 @@ def test_only_a_correctly_signed_webhook_triggers_a_sync() -> None:
             assert (await send_request(port, message()))[0] == 202
             status, body = await send_request(port, message("/hooks/main?wait"))
             assert (status, json.loads(body)["state"]) == (200, "rolling")
-            assert manager.asked == [SyncRequest(source="main", only_news=True)] * 2
+            assert manager.asked == [SyncRequest(source="main", only_news=True, only_sources=True)] * 2
             manager.error = Refused("source.suspended", "it is suspended")
             status, body = await send_request(port, message("/hooks/main?wait"))
             assert (status, json.loads(body)["code"]) == (409, "source.suspended")

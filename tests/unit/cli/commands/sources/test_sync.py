@@ -29,7 +29,7 @@ def test_open_pull_request_does_not_make_the_only_source_ambiguous(stackd):
     )
     stackd.control.handlers |= {COMMIT_RESULT: lambda _: result, SYNC_STACKS: lambda _: Empty()}
     assert stackd("sync", "--wait", "--commit", "abcdef0").code == 0
-    assert SyncRequest(source="main", only_news=True) in stackd.control.requests
+    assert SyncRequest(source="main", only_news=True, only_sources=True) in stackd.control.requests
 
 
 def test_sync_of_a_commit_repairs_only_the_stacks_that_it_changed(stackd):
@@ -39,7 +39,7 @@ def test_sync_of_a_commit_repairs_only_the_stacks_that_it_changed(stackd):
     stackd.control.handlers |= {COMMIT_RESULT: lambda _: result, SYNC_STACKS: lambda _: Empty()}
     assert stackd("sync", "main", "--wait", "--commit", "abcdef0").code == 0
     assert [one for one in stackd.control.requests if isinstance(one, SyncRequest | SyncStacksRequest)] == [
-        SyncRequest(source="main", only_news=True),
+        SyncRequest(source="main", only_news=True, only_sources=True),
         SyncStacksRequest(source="main", stacks=("blog",)),
     ]
 
