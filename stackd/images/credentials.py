@@ -12,6 +12,7 @@ import re
 import ssl
 import subprocess
 from dataclasses import dataclass
+from functools import lru_cache
 from pathlib import Path
 
 import msgspec
@@ -127,16 +128,17 @@ def _query_helper(helper: str, registry: str) -> RegistryCredentials | None:
     )
 
 
-def registry_tls_context(registry: str, folder: Path, ca_pem: str = "") -> ssl.SSLContext:
-    """Return the TLS context for connecting to an image registry.
+def registry_tls_context(registry: str, folder: Path, ca_pem: str = "", *, is_insecure: bool = False) -> ssl.SSLContext:
+    """Return the TLS context for connecting to an image registry. It may be shared, so it must not be changed.
 
     It trusts the system CAs, `ca_pem` and Docker's `certs.d/HOST:PORT/*.crt`, and uses any client certificate in that
     directory. Raises StackdError("image.registry.certificate").
     """
-    context = tls_context(ca_pem)
-    for certificates in (_SYSTEM_CERTIFICATES / registry, folder / "certs.d" / registry):
-        if not certificates.is_dir():
-            continue
+    folders = [path for path in (_SYSTEM_CERTIFICATES / registry, folder / "certs.d" / registry) if path.is_dir()]
+    if not (ca_pem or folders):
+        return _shared_context(_system_ca_version(), is_insecure=is_insecure)
+    context = _new_context(ca_pem, is_insecure=is_insecure)
+    for certificates in folders:
         try:
             for file in sorted(certificates.glob("*.crt")):
                 context.load_verify_locations(file)
@@ -146,3 +148,23 @@ def registry_tls_context(registry: str, folder: Path, ca_pem: str = "") -> ssl.S
             text = f"cannot load the certificates in {certificates}: {error}"
             raise StackdError("image.registry.certificate", text) from error
     return context
+
+
+def _new_context(ca_pem: str, *, is_insecure: bool) -> ssl.SSLContext:
+    context = tls_context(ca_pem)
+    if is_insecure:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+@lru_cache(2)
+def _shared_context(_ca_version: object, *, is_insecure: bool) -> ssl.SSLContext:
+    """Return a context with only the system CAs. Parsing them costs many times as much CPU as the lookup of a tag."""
+    return _new_context("", is_insecure=is_insecure)
+
+
+def _system_ca_version() -> object:
+    """Return a value that changes when a system CA is added or removed."""
+    paths = ssl.get_default_verify_paths()
+    return tuple((path, Path(path).stat().st_mtime_ns) for path in (paths.cafile, paths.capath) if path)

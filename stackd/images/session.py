@@ -63,9 +63,8 @@ class RegistrySession:
         self._url = endpoint.url
         self._credentials = credentials or find_credentials(endpoint.name, folder, login)
         self._authorizations: dict[tuple[str, str], str] = {}
-        self._tls = registry_tls_context(endpoint.name, folder, login.authority if login is not None else "")
-        if endpoint.is_insecure:
-            self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
+        authority = login.authority if login is not None else ""
+        self._tls = registry_tls_context(endpoint.name, folder, authority, is_insecure=endpoint.is_insecure)
 
     def request(self, path: str, *, method: str = "GET", start: int = 0) -> Any:
         """Request `/v2/PATH` and return the response. `start` is the first byte of a Range request."""
