@@ -17,7 +17,7 @@ from stackd.manager.auth.scope_filter import is_visible
 from stackd.manager.core.reply import accepted
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.overview import overview_of
-from stackd.manager.views.sources.history_entries import EntryQuery, history_entries
+from stackd.manager.views.sources.history_entries import EntryQuery, history_entries, with_commit_results
 
 
 class StackHandlers:
@@ -44,9 +44,14 @@ class StackHandlers:
             may_see = partial(is_visible, LimitedAccess(self._view, caller.limit))
             items = tuple(filter(may_see, show.history(request.source, passed=request.passed)))[: request.limit or None]
             query = query._replace(is_visible=may_see)
+        now = self._writer.deadline_time()
+        if request.passed:
+            steps = items
+            items = show.whole(
+                "the history's results", lambda: with_commit_results(self._view, steps, query, now), lambda _: steps
+            )
         if not request.entries:
             return service.Revisions(items=items)
-        now = self._writer.deadline_time()
         entries = show.whole("the history's entries", lambda: tuple(history_entries(self._view, query, now)), lambda _: None)
         return service.Revisions(items=items, entries=entries)
 

@@ -8,6 +8,7 @@ from stackd.engine.state.model.releases import Release, StackHold
 from stackd.engine.state.releases.definitions import has_definition
 from stackd.engine.state.releases.history import releases_of
 from stackd.engine.state.releases.holds import hold_of
+from stackd.engine.state.rollbacks import is_rolled_back
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.view import View
 
@@ -63,6 +64,15 @@ def has_returned_by_hand(view: View, stack: str) -> bool:
     if wanted.keys() != {service.name for service in services}:
         return False
     return all(has_definition(view, service, wanted[service.name]) for service in services)
+
+
+def is_kept_back(view: View, stack: str) -> bool:
+    """Return True if a rollback of the stack, or a person's of one service, keeps it from what its files describe."""
+    if stack_hold(view, stack) is not None:
+        return True
+    return any(
+        is_rolled_back(view, service) for service in filter(None, map(view.service_named, rescued_services(view, stack)))
+    )
 
 
 def rollback_cause(view: View, service: Service) -> str:

@@ -5,7 +5,7 @@ A commit's state comes from `commit_result`, which `sync --commit` and the forge
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from functools import partial
 from itertools import islice
 from typing import NamedTuple
@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from stackd.api.control.commits import CommitState
 from stackd.api.control.history import EntryKind, EntryStackView, HistoryEntryView, entry_of_revision
-from stackd.api.control.revisions import HealingView, RevisionView
+from stackd.api.control.revisions import EndingView, HealingView, RevisionView
 from stackd.api.views import rfc3339
 from stackd.base.time import SECOND, Instant
 from stackd.engine.state.model import Revision, Source
@@ -66,6 +66,24 @@ def history_entries(view: View, query: EntryQuery, now: Instant) -> list[History
     return entries
 
 
+def with_commit_results(view: View, items: Sequence[RevisionView], query: EntryQuery, now: Instant) -> tuple[RevisionView, ...]:
+    """Give each step that has converged the result of its commit's entry, so that no part passes for the whole.
+
+    A step that was rolled back afterwards says so itself, with `rolled_back_by`.
+    """
+    converged = {item.id for item in items if item.result == CommitState.CONVERGED and not item.rolled_back_by}
+    entries = _History(view, query, now).entries_of_steps(converged)
+    return tuple(_with_result_of(item, entries.get(item.id)) for item in items)
+
+
+def _with_result_of(step: RevisionView, entry: HistoryEntryView | None) -> RevisionView:
+    if entry is None or entry.state == CommitState.CONVERGED:
+        return step
+    result = CommitState.ROLLING.value if entry.state == CommitState.PAUSED else entry.state  # only an ending says "paused"
+    ending = replace(step.ending or EndingView(state=entry.state), state=entry.state)
+    return replace(step, result=result, message=entry.message, ending=ending)
+
+
 def steps_by_entry(revisions: Iterable[Revision]) -> list[list[Revision]]:
     """Group revisions, oldest first. A commit's deployments belong together until their source leaves that commit."""
     groups: list[list[Revision]] = []
@@ -110,6 +128,15 @@ class _History:
                 shown = passed_view(self._view, status.name, passed)
                 if self._query.commit or shown.builds or not shown.newer:
                     yield _Event(passed.at, passed.commit, partial(self._undeployed, shown))
+
+    def entries_of_steps(self, revisions: Set[str]) -> dict[str, HistoryEntryView]:
+        """Return the entry of each of `revisions` that is a step of a commit."""
+        found: dict[str, HistoryEntryView] = {}
+        for steps in self._commits:
+            asked = [step.id for step in steps if step.id in revisions]
+            if asked and (entry := self._deployed(steps)) is not None:
+                found |= dict.fromkeys(asked, entry)
+        return found
 
     def overtaken(self) -> dict[tuple[str, str], list[HistoryEntryView]]:
         """Return the commits that have no place of their own, oldest first, by the source and the commit that took it."""

@@ -14,6 +14,17 @@ async def entries(team) -> list[dict]:
     return (await team.read("history"))["entries"]
 
 
+async def results(team, commit: str) -> set[str]:
+    """Return each result that the JSON of `stackd history` has for the steps of a commit."""
+    steps = [item for item in (await team.read("history"))["items"] if item["commit"] == commit]
+    steps.append(await team.read(f"history {commit}"))
+    return {result for step in steps for result in (step["result"], step["ending"]["state"])}
+
+
+async def standing(team) -> str:
+    return (await team.read("status"))["sources"][0]["standing"]
+
+
 def states(entry: dict) -> dict[str, str]:
     return {line["stack"]: line["state"] for line in entry["stacks"]}
 
@@ -46,6 +57,7 @@ def test_a_commit_with_a_skipped_stack_has_not_converged() -> None:
         entry, first = await entries(team)
         assert (entry["state"], states(entry)) == ("refused", {"blog": "refused", "shop": "converged"})
         assert (entry["is_last_working"], first["is_last_working"]) == (False, True)
+        assert await results(team, commit) == {"refused"}
         assert "partly deployed" in await team.run("history", 0)
         assert "replcas" in await team.run(f"history {commit}", 0)
 
@@ -58,6 +70,7 @@ def test_a_commit_with_a_skipped_stack_has_not_converged() -> None:
         fix, _, entry, _ = await entries(team)
         assert states(fix) == {"blog": "converged"}
         assert entry["state"] != "converged"
+        assert await results(team, commit) == {entry["state"]}
         assert states(entry) == {"blog": "refused", "shop": "converged"}
 
     with_ordered_team(story, "on_error: skip-stack\n")
@@ -70,12 +83,14 @@ def test_a_commit_converges_once_its_last_stack_is_approved() -> None:
         commit = await team.push(shop=app("web:2"), blog=app("web:2"))
         entry = (await entries(team))[0]
         assert (entry["state"], states(entry)) == ("waiting", {"blog": "converged", "shop": "waiting"})
+        assert await results(team, commit) == {"waiting"}
 
         await team.run("approve main --yes --detach", 0)
         await asyncio.sleep(60)
         (entry,) = [entry for entry in await entries(team) if entry["commit"] == commit]
         assert (entry["state"], states(entry)) == ("converged", {"blog": "converged", "shop": "converged"})
         assert "ann" in entry["approved_by"]
+        assert await results(team, commit) == {"converged"}
 
     with_ordered_team(story, "stacks: {shop: {approval: manual}}\n")
 
@@ -97,5 +112,19 @@ def test_a_rollback_has_its_own_entry_and_makes_the_commit_a_retry() -> None:
             (False, True),
             (False, False),
         ]
+
+    with_ordered_team(story)
+
+
+def test_a_source_has_not_converged_while_a_stack_is_rolled_back() -> None:
+    async def story(team):
+        await team.push(shop=app("web:2"))
+        await team.run("rollback shop --yes --detach", 0)
+        await asyncio.sleep(60)
+        assert await standing(team) == "rolled_back"
+        await team.push(blog=app("web:2"))
+        assert await standing(team) == "rolled_back"
+        await team.push(shop=app("web:3"))
+        assert await standing(team) == "converged"
 
     with_ordered_team(story)
