@@ -14,6 +14,8 @@ class RemedyKind(enum.Enum):
     FIRST_TAG = "push a fix with a higher tag"
     MERGE = "merge main if this branch is older than its {0}"
     EDIT = "correct the files"
+    APPROVE = "a newer change is waiting for approval; run `stackd approve {0}` to deploy it"
+    AWAIT = "a newer change is waiting for {0}"
     APPLY = "deploy a version that works with `stackd apply`"
     DEPLOY = "deploy a version that works"
     GIT_REVERT = "run `git revert {0}`, and push that"

@@ -35,7 +35,7 @@ from stackd.manager.views.releases.history import hold_problems
 from stackd.manager.views.releases.leftovers import failed_revert_problems, revert_problems
 from stackd.manager.views.releases.notices import notice_problems
 from stackd.manager.views.releases.restores import drill_problems
-from stackd.manager.views.remedies import data_rollback_step, fix_of_source
+from stackd.manager.views.remedies import data_rollback_step, fix_after_rollback
 from stackd.manager.views.routes.certificates import certificate_problems
 from stackd.manager.views.routes.dashboard_host import dashboard_problems
 from stackd.manager.views.routes.ingress import name_problems
@@ -137,7 +137,7 @@ def list_problems(show: ContainedViews, overview: Overview, sources: Sequence[So
     """Return all problems of the cluster, the most urgent first."""
     view, (stacks, services, troubles) = show.view, overview
     found_at = {status.name: rfc3339(status.at) for status in view.source_statuses.values()}
-    fixes = {source.name: fix_of_source(view, source) for source in view.sources.values()}
+    fixes = {source.name: fix_after_rollback(view, source) for source in view.sources.values()}
     found = (
         *show.part("the problems of host names", lambda: name_problems(view, show.activity, show.now)),
         *show.part("the problems of ports", lambda: port_problems(view, services, show.now)),

@@ -2,25 +2,49 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from stackd.base.refs import follows_tags
 from stackd.base.remedies import Remedy, RemedyKind
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.releases import Release
 from stackd.engine.state.releases.history import is_complete_revert, rejected_release, rollback_targets
+from stackd.engine.state.releases.holds import holds_of
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.sources.release_tags import tag_of
-from stackd.engine.state.values import SourceKind
+from stackd.engine.state.values import SourceKind, WaitReason
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.stack_data import stack_data
 from stackd.manager.views.needed_outages import needed_stack_down
+
+_GATES_OF_A_FIX = (WaitReason.APPROVAL, WaitReason.WINDOW, WaitReason.IMAGE, WaitReason.STACK)
+"""The gates at which a change is ready. One that waits for its build or promotion may need a fix itself."""
 
 
 def fix_of_stack(view: View, stack: str) -> Remedy:
     """Return the way in which a stack gets a corrected version."""
     source = view.sources.get(source_of(view, stack))
     if source is not None:
-        return fix_of_source(view, source)
+        return waiting_fix(view, source, [stack]) or fix_of_source(view, source)
     return Remedy(RemedyKind.APPLY if view.stored_releases(stack) else RemedyKind.DEPLOY)
+
+
+def waiting_fix(view: View, source: Source, stacks: Collection[str]) -> Remedy | None:
+    """Say what a newer change to one of the failed `stacks` waits for, so that nobody is told to push what they have pushed."""
+    status = view.source_statuses.get(source.name)
+    if status is None or source.suspension is not None:
+        return None
+    waits = (wait for wait in status.waits if wait.reason in _GATES_OF_A_FIX and any(map(wait.concerns, stacks)))
+    if (wait := next(waits, None)) is None:
+        return None
+    if wait.reason is WaitReason.APPROVAL:
+        return Remedy(RemedyKind.APPROVE, source.name)
+    return Remedy(RemedyKind.AWAIT, wait.awaited)
+
+
+def fix_after_rollback(view: View, source: Source) -> Remedy:
+    """Return the way in which the rolled back stacks of a source get a corrected version."""
+    return waiting_fix(view, source, [hold.stack for hold in holds_of(view, source)]) or fix_of_source(view, source)
 
 
 def fix_of_source(view: View, source: Source) -> Remedy:

@@ -27,6 +27,12 @@ class Provenance(NamedTuple):
     is_unapproved_rewrite: bool = False
 
 
+class Touched(NamedTuple):
+    """The `stacks` to which an unapproved commit gives another definition, or None if only deploying it would tell."""
+
+    stacks: frozenset[str] | None
+
+
 class Drafted(NamedTuple):
     """The stacks of a commit, decrypted and with their tags resolved.
 
@@ -59,6 +65,7 @@ class Facts:
     """The `path_losses` for which those are held."""
     has_looked: bool = False
     hidden_files: tuple[Violation, ...] | None = None
+    touched: Touched | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +81,14 @@ class FindProvenance:
     """Asks for `provenance`."""
 
     snapshot: SourceSnapshot
+
+
+@dataclass(frozen=True, slots=True)
+class FindTouched:
+    """Asks for `touched`. No registry or node is asked about a commit that nobody has approved."""
+
+    snapshot: SourceSnapshot
+    changes: CommitChanges
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +158,7 @@ class TryAdmission:
 Question = (
     FindMoved
     | FindProvenance
+    | FindTouched
     | DraftStacks
     | LookAtTasks
     | FindHiddenFiles

@@ -12,13 +12,12 @@ from stackd.api.views import NameView, ProblemView, StackView, StatusView, WaitV
 from stackd.engine.outcome.revisions import FAILURES
 from stackd.engine.state.model.releases import Release
 from stackd.engine.state.releases.history import release_histories
-from stackd.engine.state.rollbacks import is_rolled_back
 from stackd.engine.state.values import RevisionState, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.images.commits import image_labels
 from stackd.manager.views.applications.commits import live_release, release_commit, seen_commit
 from stackd.manager.views.contained import placeholder
-from stackd.manager.views.releases.drift import requested_release, rescued_services, stack_hold
+from stackd.manager.views.releases.drift import is_kept_back, requested_release
 from stackd.manager.views.services.ready_answers import has_error_answer
 from stackd.manager.views.sources.commits import is_refusal
 from stackd.manager.views.sources.sync_state import ERROR, OUT_OF_SYNC, SYNCED
@@ -62,7 +61,9 @@ class _Applications:
                 self._waits[source.name, wait.stack].append(wait)
 
     def describe(self, stack: StackView, history: Sequence[Release]) -> ApplicationView:
-        waits = self._waits[stack.source, stack.name] + self._waits[stack.source, ""]
+        waits = self._waits[stack.source, stack.name]
+        if self._is_touched(stack):
+            waits = waits + self._waits[stack.source, ""]
         live = live_release(self._view, stack, history)
         newer = self._newest_commit(stack, waits)
         if live is not None and newer is not None and newer.commit == live.label:
@@ -79,6 +80,11 @@ class _Applications:
             has_worked=has_worked,
         )
 
+    def _is_touched(self, stack: StackView) -> bool:
+        """Return True if a commit that waits as a whole may change a stack."""
+        status = self._view.source_statuses.get(stack.source)
+        return status is not None and any(not wait.stack and wait.concerns(stack.name) for wait in status.waits)
+
     def _newest_commit(self, stack: StackView, waits: Sequence[WaitView]) -> CommitSummary | None:
         """Return the commit that a stack should get, or None if it is known to have that."""
         source = self._sources.get(stack.source)
@@ -89,11 +95,6 @@ class _Applications:
             return None
         requested = requested_release(self._view, stack.name)
         return release_commit(self._view, requested) if requested else None
-
-    def _is_kept_back(self, stack: str) -> bool:
-        """Return True if a rollback of the stack, or a person's of one service, keeps it from what its files describe."""
-        rescued = filter(None, map(self._view.service_named, rescued_services(self._view, stack)))
-        return stack_hold(self._view, stack) is not None or any(is_rolled_back(self._view, service) for service in rescued)
 
     def _state(
         self, stack: StackView, result: RevisionState | None, waits: Sequence[WaitView], *, has_worked: bool
@@ -115,7 +116,7 @@ class _Applications:
             ApplicationState.BUILDING: any(problem.build for problem in problems),
             ApplicationState.PAUSED: "paused" in kinds or "canary" in kinds,
             ApplicationState.DEPLOYING: result is RevisionState.ROLLING and stack.health != "degraded",
-            ApplicationState.ROLLED_BACK: "rolled-back" in kinds or self._is_kept_back(stack.name),
+            ApplicationState.ROLLED_BACK: "rolled-back" in kinds or is_kept_back(self._view, stack.name),
             ApplicationState.DEGRADED: stack.health == "degraded" or has_errors,
             ApplicationState.SYNC_FAILED: stack.sync == ERROR,
             ApplicationState.NEEDS_APPROVAL: awaits_removal or any(wait.reason == WaitReason.APPROVAL for wait in waits),

@@ -26,7 +26,7 @@ from stackd.manager.views.releases.ending import ending_of_release
 from stackd.manager.views.releases.restores import saved_view
 from stackd.manager.views.releases.revisions import revision_view
 from stackd.manager.views.releases.stack_results import rollback_of
-from stackd.manager.views.remedies import data_rollback_step, fix_of_source
+from stackd.manager.views.remedies import data_rollback_step, fix_of_source, waiting_fix
 
 
 def release_views(view: View, stack: str) -> tuple[StackReleaseView, ...]:
@@ -128,7 +128,7 @@ def _hold_problem(view: View, source: Source, hold: StackHold) -> ProblemView:
         revision=hold.commit,
         what=f"stack {hold.stack} is {AFTER_STACK_ROLLBACK}",
         why=why,
-        next=fix_of_source(view, source).text,
+        next=(waiting_fix(view, source, [hold.stack]) or fix_of_source(view, source)).text,
         other_steps=tuple(others),
         since=rfc3339(hold.at),
         evidence=tuple(

@@ -45,18 +45,18 @@ def stacks_behind(view: View, now: Instant) -> dict[str, str]:
 def _waiting(view: View, source: Source, names: set[str], now: Instant) -> set[str]:
     """Return those of a source's stacks whose change waits, there or in a source that it has to pass first.
 
-    A commit that waits as a whole may change any of them.
+    A commit that waits as a whole may change any of them, unless its wait says which.
     """
     waiting: set[str] = set()
     for stage in source_chain(view, source):
         status = view.source_statuses.get(stage.name)
         if status is None:
             continue
-        if any(not wait.definition for wait in status.waits):
+        if any(not wait.definition and wait.touched is None for wait in status.waits):
             return names
         if stage.after and promotion_of(view, stage, now).pending is not None:
             return names
-        for name in (*status.held_prune, *(wait.stack for wait in status.waits)):
+        for name in (*status.held_prune, *(name for wait in status.waits for name in wait.touched or (wait.stack,))):
             waiting.add(name.removesuffix(stage.suffix) + source.suffix)
     return names & waiting
 

@@ -15,7 +15,7 @@ from stackd.manager.deploy.staging import prepare
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.decide import decide
 from stackd.manager.sources.deciding.decision import progress_after
-from stackd.manager.sources.deciding.facts import Drafted, DraftStacks, Facts, FindProvenance, Provenance
+from stackd.manager.sources.deciding.facts import Drafted, DraftStacks, Facts, FindProvenance, FindTouched, Provenance, Touched
 from stackd.manager.sources.deciding.gates import Moment
 from stackd.manager.sources.options import POLL, SyncOptions
 from stackd.security.keys import KEY_BYTES, RootKey
@@ -47,7 +47,9 @@ def test_stacks_are_drafted_only_for_a_commit_that_is_approved():
     assert isinstance(decided(NO_FACTS), FindProvenance)
     facts = replace(NO_FACTS, provenance=Provenance("content"))
     assert isinstance(decided(facts), DraftStacks)
-    assert decided(facts, needs_approval=True).outcome.code == UNAPPROVED
+    assert isinstance(decided(facts, needs_approval=True), FindTouched)
+    unapproved = decided(replace(facts, touched=Touched(frozenset({"shop"}))), needs_approval=True)
+    assert (unapproved.outcome.code, unapproved.verdict.waits[0].touched) == (UNAPPROVED, ("shop",))
 
 
 def test_a_closed_gate_holds_only_its_own_stack():
