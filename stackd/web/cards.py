@@ -9,7 +9,6 @@ import msgspec
 
 from stackd.api.views import ProblemView, ReasonView, StatusView
 from stackd.api.views.problem_folding import fold_problems, mark_of
-from stackd.api.views.problems import OUTAGE_PREFIX
 
 _STATUS_OF_MARK = {"problem": "bad", "progress": "progress", "warning": "warn"}
 _DECISIONS = ("approval", "canary", "held-back")
@@ -31,8 +30,6 @@ _COMMIT_LINKS = {
     **dict.fromkeys(("approval", "window", "image", "stack-order"), "Changes"),
 }
 
-_OR = "; or "
-
 
 class Cause(msgspec.Struct, frozen=True):
     """One reason for a problem, and the ways to settle it if a person has to choose."""
@@ -48,7 +45,6 @@ class Card(msgspec.Struct, frozen=True, kw_only=True):
     - `causes`, `hint`: the problem's `why` and `next`, with each choice on its own line.
     - `commit_link`: the label of the link to the problem's commit, or "".
     - `awaited_stack`: the stack for which its change waits, or "".
-    - `is_undone_by_rollback`: the rollback of its stack ends the failed release that has caused it.
     """
 
     problem: ProblemView
@@ -58,7 +54,6 @@ class Card(msgspec.Struct, frozen=True, kw_only=True):
     actions: tuple[str, ...]
     commit_link: str
     awaited_stack: str
-    is_undone_by_rollback: bool
     consequences: tuple[Card, ...]
 
 
@@ -73,8 +68,8 @@ def cards_of(status: StatusView) -> tuple[Card, ...]:
     def card(problem: ProblemView, consequences: tuple[ProblemView, ...] = ()) -> Card:
         causes = _causes(problem, errors[problem.source, problem.stack])
         hint = "" if problem.build else problem.next
-        if problem.kind in ("hazard", "stack-order") and _OR in hint:
-            causes = (Cause(problem.why, tuple(hint.split(_OR))),)
+        if len(problem.choices) > 1:
+            causes = (Cause(problem.why, problem.choices),)
             hint = ""
         return Card(
             problem=problem,
@@ -84,7 +79,6 @@ def cards_of(status: StatusView) -> tuple[Card, ...]:
             actions=card_actions(problem),
             commit_link=_COMMIT_LINKS.get(problem.kind, "") if problem.revision else "",
             awaited_stack=awaited.get(problem.stack, "") if problem.kind == "stack-order" else "",
-            is_undone_by_rollback=_is_undone_by_rollback(problem),
             consequences=tuple(map(card, consequences)),
         )
 
@@ -108,7 +102,7 @@ def _causes(problem: ProblemView, errors: Sequence[ReasonView]) -> tuple[Cause, 
 def card_actions(problem: ProblemView) -> tuple[str, ...]:
     if problem.is_ended_by_sync:
         return ("sync",)
-    is_undone = _is_undone_by_rollback(problem)
+    is_undone = problem.is_undone_by_rollback
     may_roll_back = problem.follows_update if problem.kind == "failing" else is_undone
     actions = _ACTIONS.get(problem.kind, ("rollback",) if may_roll_back else ())
     if problem.needed_stack_down and problem.kind != "canary":  # there the button aborts a release that waits for a verdict
@@ -116,9 +110,3 @@ def card_actions(problem: ProblemView) -> tuple[str, ...]:
     if is_undone or problem.rolls_back_stack:
         return tuple("release" if action == "rollback" else action for action in actions)
     return actions
-
-
-def _is_undone_by_rollback(problem: ProblemView) -> bool:
-    if problem.needed_stack_down or problem.failure.startswith(OUTAGE_PREFIX):
-        return False
-    return bool(problem.failure) and (problem.rolls_back_stack or problem.kind == "unavailable")

@@ -10,9 +10,11 @@ from collections.abc import Sequence
 
 import msgspec
 
+from stackd.api.control.revisions import RevisionView
 from stackd.api.views import StatusView
 from stackd.web.cards import Card, cards_of
 from stackd.web.pipelines import Stage, stages_of
+from stackd.web.results import revisions_with_verdicts
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -25,12 +27,17 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 def with_summary(update: bytes) -> bytes:
-    """Add a `summary` to a dashboard update that has a new status."""
+    """Add a `summary` to a dashboard update that has a new status, and a `verdict` to each of its revisions."""
     fields = msgspec.json.decode(update, type=dict[str, msgspec.Raw])
-    if "clusters" not in fields:
+    added: dict[str, object] = {}
+    if "clusters" in fields:
+        (status,) = msgspec.json.decode(fields["clusters"], type=tuple[StatusView])
+        added["summary"] = summarize(status)
+    if "revisions" in fields:
+        added["revisions"] = revisions_with_verdicts(msgspec.json.decode(fields["revisions"], type=list[RevisionView]))
+    if not added:
         return update
-    (status,) = msgspec.json.decode(fields["clusters"], type=tuple[StatusView])
-    return msgspec.json.encode({**fields, "summary": summarize(status)})
+    return msgspec.json.encode({**fields, **added})
 
 
 def summarize(status: StatusView) -> Summary:

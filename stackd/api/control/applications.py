@@ -126,6 +126,12 @@ class Deployment(Message, frozen=True, kw_only=True):
     steps: tuple[CommitStepView, ...] = ()
     entry: HistoryEntryView | None = None
     """The entry of the history to which the first of `items` belongs, with the result of the whole commit."""
+    waiting_commit: str = ""
+    """The commit's full ID if changes of it wait at a gate, so that it has a plan. Otherwise ""."""
+    stacks_to_roll_back: tuple[str, ...] = ()
+    """The stacks in which it is failing, and whose rollback ends that."""
+    may_return: bool = False
+    """The first of `items`, or else of `releases`, has worked and no longer runs, and can be deployed again."""
 
 
 class VariablesRequest(Message, frozen=True, kw_only=True):

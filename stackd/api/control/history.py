@@ -105,6 +105,24 @@ def entry_of_revision(revision: RevisionView) -> HistoryEntryView:
     )
 
 
+def describe_state(state: str) -> str:
+    return state.replace("_", " ")
+
+
+def describe_result(entry: HistoryEntryView) -> str:
+    """Word an entry's result, for `stackd history` and the dashboard."""
+    if entry.earlier_state:
+        return f"{entry.earlier_state}, then rolled back"
+    result = "partly deployed" if entry.is_partial else describe_state(entry.state)
+    states = {build.state for build in entry.builds}
+    if states.isdisjoint(("failed", "building")):
+        return result
+    phase = "build failed" if "failed" in states else "building"
+    if any(stack.state == "converged" for stack in entry.stacks) and entry.state != "converged":
+        return f"partly deployed, {phase}"
+    return f"{result}, {phase}" if entry.revisions and result != "failed" else phase
+
+
 def find_entry(revision: RevisionView, entries: Sequence[HistoryEntryView]) -> HistoryEntryView | None:
     """Return the entry that has a revision, or a commit without one, among the entries of its commit."""
     for entry in entries:

@@ -96,6 +96,15 @@ class ProblemView(View, frozen=True, kw_only=True):
     """`next` is a sync of the whole source."""
     needed_stack_down: str = ""
     """A stack that `stack` needs, and that is down. Meanwhile no rollback is advised."""
+    choices: tuple[str, ...] = ()
+    """If a person has to choose, each of the ways that `next` joins in one line."""
+
+    @property
+    def is_undone_by_rollback(self) -> bool:
+        """Return True if the rollback of its stack ends the failed release that has caused it."""
+        if self.needed_stack_down or self.failure.startswith(OUTAGE_PREFIX):
+            return False
+        return bool(self.failure) and (self.rolls_back_stack or self.kind == "unavailable")
 
     @property
     def remedies(self) -> Remedies:
@@ -104,7 +113,11 @@ class ProblemView(View, frozen=True, kw_only=True):
     def with_remedies(self, *remedies: str) -> ProblemView:
         """Replace all remedies. The likeliest comes first, and empty or repeated ones are left out."""
         steps = tuple(dict.fromkeys(filter(None, remedies)))
-        return replace(self, next=steps[0] if steps else "", other_steps=steps[1:])
+        likeliest = steps[0] if steps else ""
+        return replace(self, next=likeliest, other_steps=steps[1:], choices=self.choices if likeliest == self.next else ())
+
+    def with_choices(self, *choices: str) -> ProblemView:
+        return replace(self, next="; or ".join(choices), choices=choices)
 
 
 class WarningView(View, frozen=True, kw_only=True):

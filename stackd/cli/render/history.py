@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
-from stackd.api.control.history import EntryKind, EntryStackView, HistoryEntryView
+from stackd.api.control.history import EntryKind, EntryStackView, HistoryEntryView, describe_result, describe_state
 from stackd.base.formatting import describe_principal, format_short_duration, format_time
 from stackd.base.ids import COMMIT_DIGITS
 from stackd.base.time import Instant
@@ -61,23 +61,6 @@ def _stack_rows(stacks: Sequence[EntryStackView], *, wide: bool) -> Iterator[tup
 def stack_lines(entry: HistoryEntryView) -> list[str]:
     """Format the result of each of an entry's stacks, with its whole message."""
     return [" " + ": ".join(filter(None, (stack.stack, describe_state(stack.state), stack.message))) for stack in entry.stacks]
-
-
-def describe_state(state: str) -> str:
-    return state.replace("_", " ")
-
-
-def describe_result(entry: HistoryEntryView) -> str:
-    if entry.earlier_state:
-        return f"{entry.earlier_state}, then rolled back"
-    result = "partly deployed" if entry.is_partial else describe_state(entry.state)
-    states = {build.state for build in entry.builds}
-    if states.isdisjoint(("failed", "building")):
-        return result
-    phase = "build failed" if "failed" in states else "building"
-    if any(stack.state == "converged" for stack in entry.stacks) and entry.state != "converged":
-        return f"partly deployed, {phase}"
-    return f"{result}, {phase}" if entry.revisions and result != "failed" else phase
 
 
 def _actor(entry: HistoryEntryView) -> str:

@@ -7,21 +7,29 @@ from collections.abc import Callable
 from stackd.api.control import applications as api
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
+from stackd.api.views import ProblemView
 from stackd.base.errors import NotFound
 from stackd.engine.state.view import View
 from stackd.manager.images.commits import image_labels
 from stackd.manager.views.applications.deployments import find_deployment
 from stackd.manager.views.applications.variables import variable_names
+from stackd.manager.views.contained import ContainedViews
+from stackd.manager.views.problem_list import current_problems
 
 
 class ApplicationHandlers:
-    def __init__(self, view: Callable[[], View]) -> None:
+    def __init__(self, view: Callable[[], View], show: Callable[[], ContainedViews]) -> None:
         self._view = view
+        self._show = show
+
+    def _find_problems(self) -> tuple[ProblemView, ...]:
+        show = self._show()
+        return current_problems(show, show.conditions())
 
     @handles(api.DEPLOYMENT)
     async def deployment(self, request: api.DeploymentRequest, caller: Caller) -> api.Deployment:
         view = self._view()
-        return find_deployment(view, request, caller.limit, view.now)
+        return find_deployment(view, request, caller.limit, view.now, self._find_problems)
 
     @handles(api.VARIABLES)
     async def variables(self, request: api.VariablesRequest, caller: Caller) -> api.VariableNames:

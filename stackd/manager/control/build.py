@@ -154,7 +154,7 @@ class Control(DaemonHandlers):
             RunHandlers(writer, session_of, tags),
             OneOffHandlers(writer, execs, tags),
             WhyHandlers(show),
-            ApplicationHandlers(view),
+            ApplicationHandlers(view, show),
             DashboardHandlers(writer, identity.node_id, status.current),
             BackupHandlers(view, execute, sealer, backups, surveyor),
             SignInHandlers(writer),

@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from stackd.api.control.history import describe_result
 from stackd.api.control.service import HISTORY, HistoryRequest
 from stackd.engine.state.values import Role
 from tests.integration.web.delivery_support import TEXTS
@@ -53,7 +54,7 @@ def stack_file(version, command="trap 'exit 0' TERM; sleep 3600 & wait", failure
 
 
 def row_of(entry):
-    result = f"{entry.earlier_state}, then rolled back" if entry.earlier_state else entry.state.replace("_", " ")
+    result = describe_result(entry)
     return [entry.commit[:7], result, sorted(f"{line.stack} {line.state.replace('_', ' ')}" for line in entry.stacks)]
 
 
@@ -240,6 +241,7 @@ def test_an_approval_and_the_rollback_of_its_commit(story):
     files = {"shop.yaml": stack_file(1) + "    environment: {MODE: live}\n"}
     commit = story.push("Wait", files, until="1 decision is waiting")
     assert story.history[0][:2] == [commit[:7], "waiting"]
+    assert sorted(story.texts(".state")) == ["Live", "Needs approval"]
     browser.activate("Changes")
     assert "Waiting changes" in browser.wait_for("MODE")
     browser.screenshot(story.folder / "plan.png")

@@ -207,7 +207,7 @@ class DashboardServer:
     async def _run(self) -> None:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
         pictures = DashboardHandlers(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # only needs a changing view
-        applications = ApplicationHandlers(lambda: self.view)
+        applications = ApplicationHandlers(lambda: self.view, lambda: ContainedViews(self.view, self.faults))
         calls = RpcRouter(
             handlers_of(self, pictures, applications, WhyHandlers(lambda: ContainedViews(self.view, self.faults)))
         )

@@ -8,10 +8,13 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from stackd.api.control.history import EntryStackView, HistoryEntryView
+from stackd.api.control.revisions import CommitBuildView, RevisionView
 from stackd.api.views import ChoiceView, ProblemView, ReasonView, SourceView
 from stackd.manager import views
 from stackd.manager.views.contained import placeholder
 from stackd.web.cards import Cause, cards_of
+from stackd.web.results import Verdict, verdict_of
 from stackd.web.summary import summarize, with_summary
 from tests.support.builders.engine import ToyCluster
 
@@ -56,8 +59,9 @@ def test_a_card_offers_the_actions_that_end_its_problem(problem, actions):
 @pytest.mark.parametrize(
     ("problem", "causes", "hint"),
     [
-        (a_problem("hazard", next="a; or b"), [Cause("", ("a", "b"))], ""),
-        (a_problem("hazard", next="a"), [Cause("")], "a"),
+        (a_problem("hazard").with_choices("a; or c", "b"), [Cause("", ("a; or c", "b"))], ""),
+        (a_problem("hazard").with_choices("a", "b").with_remedies("c"), [Cause("")], "c"),
+        (a_problem("hazard").with_choices("a"), [Cause("")], "a"),
     ],
 )
 def test_a_card_lists_the_choices_of_each_hazard(problem, causes, hint):
@@ -74,3 +78,26 @@ def test_the_card_of_a_skipped_stack_lists_its_own_reasons_with_their_choices():
     status = a_status(a_problem("source", source="main", stack="shop"))
     (card,) = cards_of(replace(status, sources=(placeholder(SourceView, name="main", reasons=reasons),)))
     assert card.causes == (Cause("shop.yaml:3: x (y); or z", ("a", "b")), Cause("w"))
+
+
+def test_each_revision_of_an_update_gets_a_verdict():
+    update = with_summary(msgspec.json.encode({"revisions": [placeholder(RevisionView, id="1", result="rolled_back")]}))
+    (revision,) = json.loads(update)["revisions"]
+    assert (revision["id"], revision["verdict"]) == ("1", {"status": "warn", "text": "rolled back"})
+
+
+@pytest.mark.parametrize(
+    ("fields", "verdict"),
+    [
+        ({"state": "converged"}, Verdict("ok", "converged")),
+        ({"state": "rolled_back", "earlier_state": "failed"}, Verdict("warn", "failed, then rolled back")),
+        (
+            {"state": "waiting", "stacks": (EntryStackView(stack="shop", state="converged"),)},
+            Verdict("warn", "partly deployed"),
+        ),
+        ({"state": "waiting", "builds": (placeholder(CommitBuildView, state="building"),)}, Verdict("progress", "building")),
+        ({"state": "overtaken", "builds": (placeholder(CommitBuildView, state="failed"),)}, Verdict("bad", "build failed")),
+    ],
+)
+def test_a_verdict_has_the_words_of_the_history(fields, verdict):
+    assert verdict_of(placeholder(HistoryEntryView, **fields)) == verdict

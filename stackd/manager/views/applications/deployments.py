@@ -18,6 +18,13 @@ from stackd.engine.state.sources.promotion import revisions_of
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.engine.state.view import View
 from stackd.manager.auth.scope_filter import is_visible
+from stackd.manager.views.applications.offers import (
+    FindProblems,
+    may_return_to_release,
+    may_return_to_revision,
+    stacks_to_roll_back,
+    waiting_commit,
+)
 from stackd.manager.views.applications.steps import steps_of
 from stackd.manager.views.contained import placeholder
 from stackd.manager.views.releases.history import release_view
@@ -28,7 +35,9 @@ from stackd.manager.views.sources.history_entries import EntryQuery, history_ent
 RELEASES_LISTED = 20
 
 
-def find_deployment(view: View, request: DeploymentRequest, limit: StackLimit | None, now: Instant) -> Deployment:
+def find_deployment(
+    view: View, request: DeploymentRequest, limit: StackLimit | None, now: Instant, find_problems: FindProblems
+) -> Deployment:
     if not request.commit:
         return Deployment()
     entries = list(_entries(view, request))
@@ -51,7 +60,24 @@ def find_deployment(view: View, request: DeploymentRequest, limit: StackLimit | 
         built_stacks=tuple(sorted(_built_stacks(view, request, shown) & stacks)),
         steps=steps_of(view, shown[0], stacks, whole) if shown else (),
         entry=whole,
+        waiting_commit=waiting_commit(view, request.source, request.commit, stacks, now) if stacks or limit is None else "",
+        stacks_to_roll_back=stacks_to_roll_back(view, _steps_of_first(shown, whole), find_problems),
+        may_return=_may_return(view, entries, releases, whole),
     )
+
+
+def _steps_of_first(shown: Sequence[RevisionView], whole: HistoryEntryView | None) -> Sequence[RevisionView]:
+    if whole is None:
+        return shown[:1]
+    return [step for step in shown if step.id in whole.revisions]
+
+
+def _may_return(
+    view: View, entries: Sequence[RevisionView], releases: Sequence[StackReleaseView], whole: HistoryEntryView | None
+) -> bool:
+    if entries:
+        return may_return_to_revision(view, entries[0], whole)
+    return bool(releases) and may_return_to_release(view, releases[0])
 
 
 def _history_entry(view: View, revision: RevisionView, limit: StackLimit | None, now: Instant) -> HistoryEntryView | None:

@@ -27,9 +27,8 @@ def hazard_problems(view: View) -> Iterator[ProblemView]:
     for stack, hazard in chain(own, _distinct_conflicts(Neighbours(view).conflicts())):
         what = _describe(stack, hazard)
         subject = stack or hazard.subject
-        yield ProblemView(
-            level=KNOW, kind="hazard", code=hazard.code, subject=subject, stack=stack, what=what, next=hazard.hint
-        )
+        problem = ProblemView(level=KNOW, kind="hazard", code=hazard.code, subject=subject, stack=stack, what=what)
+        yield problem.with_choices(*hazard.choices)
 
 
 def _distinct_conflicts(conflicts: Iterable[Conflict]) -> Iterable[tuple[str, Hazard]]:

@@ -45,5 +45,4 @@ def _with_possible_steps(problem: ProblemView, parent: str) -> ProblemView:
     """Adapt the steps for an ordinary source to a preview, which has its parent's settings and takes no user's images."""
     possible = [step for step in (problem.next, *problem.other_steps) if f"stackd sync {problem.source} --build" not in step]
     steps = [step.replace(f"stackd source update {problem.source} ", f"stackd source update {parent} ") for step in possible]
-    first, *others = steps or [""]
-    return replace(problem, next=first, other_steps=tuple(others))
+    return problem.with_remedies(*steps)

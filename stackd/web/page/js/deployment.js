@@ -7,11 +7,11 @@ import { pipeline, pipelines } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
 import { planDetails } from './forecasts.js';
-import { ago, authorOf, badge, clock, duration, endingOf, evidence, ownResult, plural, principalName, resultBadge, shortHash, showAllButton, survivors, withCode } from './format.js';
+import { ago, authorOf, badge, clock, duration, endingOf, evidence, ownResult, plural, principalName, shortHash, showAllButton, survivors, verdictBadge, withCode } from './format.js';
 import { redeployButton, stackLines } from './history.js';
 import { deploymentHref, deploymentLink, externalLink, forgeLink } from './links.js';
 import { rollout } from './overview.js';
-import { isRolling, summary } from './problems.js';
+import { isRolling } from './problems.js';
 import { loaded } from './requests.js';
 import { steps } from './steps.js';
 import { state } from './store.js';
@@ -26,7 +26,7 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
   const sources = pipelines().find((one) => one.includes(source));
   const present = sources && h('section', { key: 'now' }, h('h2', {}, 'The source now'), h('div.pipelines', {}, pipeline(sources)));
   const approve = commit && source?.awaits.startsWith(commit) && actionButton('approve', { source: name, commit: source.awaits });
-  const plan = waitingChanges(ui, name, revision?.commit ?? commit);
+  const plan = found.waiting_commit && planSection(ui, name, found.waiting_commit);
   if (!revision)
     return [
       h('header.title', { key: 'none' }, h('h1', {}, `No deployment of ${shortHash(commit)} yet`), h('p.actions', {}, approve)),
@@ -43,9 +43,9 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
       'header.title',
       { key: 'title' },
       h('h1.subject', { title: revision.subject }, revision.subject || `Deployment ${shortHash(revision.commit)}`),
-      resultBadge(entry ? { ending: entry, builds: entry.builds } : revision),
+      verdictBadge(entry ?? revision),
       survivors(revision),
-      h('p.actions', {}, approve, rollbackButtons(revision, entry, source, live)),
+      h('p.actions', {}, approve, offeredRollbacks(found, revision)),
     ),
     steps(found.steps),
     (revision.id || !plan) && outcome(entry ? { ...revision, ending: entry, message: entry.message } : revision),
@@ -69,21 +69,13 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
 }
 
 /** Render the plan of a commit that waits, as a whole or for some stacks. The cluster hides what the user's role may not see. */
-function waitingChanges(ui, name, commit) {
-  const source = state.sources.get(name);
-  const waiting = [...state.stacks.values()].filter((stack) => stack.source === name && WAITING.includes(stack.state));
-  const commits = source
-    ? [source.awaits, source.promotion?.commit, source.waits.some((wait) => wait.reason !== 'build') && source.seen]
-    : waiting.map((stack) => stack.newer?.commit);
-  const whole = commit && commits.find((known) => known && known.startsWith(commit));
-  if (!whole) return null;
-  const version = JSON.stringify([source?.revision, waiting.map((stack) => [stack.name, stack.updated_at])]);
-  const plan = loaded(ui, 'plan', { source: name, commit: whole }, version);
+function planSection(ui, name, commit) {
+  const stacks = [...state.stacks.values()].filter((stack) => stack.source === name && stack.sync !== 'synced');
+  const version = JSON.stringify([state.sources.get(name)?.revision, stacks.map((stack) => [stack.name, stack.updated_at])]);
+  const plan = loaded(ui, 'plan', { source: name, commit }, version);
   const lines = plan?.outline?.length ? plan.outline : ['No changes.'];
   return h('section', { key: 'plan' }, h('h2', {}, 'Waiting changes'), planDetails(plan && { ...plan, lines }));
 }
-
-const WAITING = ['needs_approval', 'waiting']; // a user who shares a source sees only the states of their stacks
 
 const NOT_SEEN =
   'If you have just pushed this commit, it appears here as soon as the source has it. ' +
@@ -100,15 +92,11 @@ function findDeployment(ui, source, commit, id) {
 }
 
 /** Render the buttons that undo a failed deployment, or that return to an earlier one that worked. */
-function rollbackButtons(revision, entry, source, live) {
-  const { id, commit } = revision;
-  const cards = summary().cards.flatMap((card) => [card, ...card.consequences]);
-  const broken = cards.filter((card) => card.is_undone_by_rollback && card.problem.failure.startsWith(id + '-')).map((card) => card.problem);
-  const stacks = [...new Set([...broken, ...(revision.remains ?? []).filter((remains) => remains.rollback)].map((one) => one.stack))];
+function offeredRollbacks({ entry, stacks_to_roll_back: stacks = [], may_return: mayReturn }, revision) {
   if (stacks.length) return stacks.map((stack) => h('span', { key: stack }, actionButton('release', { stack }, `Roll back ${stack}…`)));
-  if (!revision.kept || ownResult(revision) !== 'converged') return null;
-  if (revision.number) return !live.length && actionButton('release', { stack: revision.stacks[0], id: String(revision.number) }, 'Roll back to this…');
-  return source?.label !== commit && redeployButton(entry ?? revision, entry?.revisions.at(-1) ?? id, 'this');
+  if (!mayReturn) return null;
+  if (revision.number) return actionButton('release', { stack: revision.stacks[0], id: String(revision.number) }, 'Roll back to this…');
+  return redeployButton(entry ?? revision, entry?.revisions.at(-1) ?? revision.id, 'this');
 }
 
 /** Render why a deployment waits or has failed, and what remains of it. A build explains itself. */
@@ -148,7 +136,7 @@ function facts(ui, revision, ending, live, others) {
     'Newer commit': deploymentLink({ source: revision.source, commit: revision.newer }),
     'Same commit':
       others.length > 0 &&
-      others.map((other) => h('p', {}, resultBadge(other), h('a', { href: deploymentHref(other) }, other.back_from ? 'rollback' : other.changed?.join(', '), ' ', ago(other.deployed_at)))),
+      others.map((other) => h('p', {}, verdictBadge(other), h('a', { href: deploymentHref(other) }, other.back_from ? 'rollback' : other.changed?.join(', '), ' ', ago(other.deployed_at)))),
   };
   return h('dl.facts', {}, Object.entries(rows).map(([name, value]) => value && [h('dt', {}, name), h('dd', {}, value)]));
 }

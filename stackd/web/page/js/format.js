@@ -105,7 +105,6 @@ export const STATUS_CLASS = {
   'awaiting-approval': 'decision',
   building: 'progress',
   built: 'ok',
-  build_failed: 'bad',
   passed: 'ok',
 };
 
@@ -120,15 +119,8 @@ export function ownResult(revision) {
   return ending.earlier_state || ending.state;
 }
 
-/** Render how a deployment or release has ended, and whether it was rolled back afterwards. */
-export function resultBadge(revision) {
-  const { state: result, earlier_state: earlier } = endingOf(revision);
-  if (earlier) return labelled('warn', `${earlier}, then rolled back`);
-  const states = (revision.builds ?? []).map((build) => build.state);
-  if (!states.includes('failed') && !states.includes('building')) return badge(result);
-  const phase = badge(states.includes('failed') ? 'build_failed' : 'building');
-  return ['waiting', 'overtaken'].includes(result) ? phase : h('span', {}, badge(result), ' ', phase);
-}
+/** Render the server's `verdict` on an entry, a revision or a release (`web/results.py`). */
+export const verdictBadge = ({ verdict }) => h('span.badge.verdict', {}, icon(verdict.status), verdict.text);
 
 /** Name the stacks that run a commit although it has failed, or was rolled back, in others. */
 export const survivors = ({ live_in: stacks }) => stacks?.length > 0 && h('p.survivors', {}, `Still live in ${stacks.join(', ')}`);

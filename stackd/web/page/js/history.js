@@ -8,7 +8,7 @@ import { filterMenus, sourcePasses } from './filters.js';
 import { deploymentLink } from './links.js';
 import { loaded } from './requests.js';
 import { state } from './store.js';
-import { ago, authorOf, badge, duration, endingOf, labelled, principalName, resultBadge, shortHash, withCode } from './format.js';
+import { ago, authorOf, badge, duration, endingOf, labelled, principalName, shortHash, verdictBadge, withCode } from './format.js';
 
 const STACKS_SHOWN = 6;
 
@@ -108,7 +108,7 @@ const result = (entry) =>
   h(
     'div',
     {},
-    h('p', {}, resultBadge({ ending: entry, builds: entry.builds }), entry.duration_seconds != null && h('span.muted', {}, ` in ${duration(entry.duration_seconds)}`)),
+    h('p', {}, verdictBadge(entry), entry.duration_seconds != null && h('span.muted', {}, ` in ${duration(entry.duration_seconds)}`)),
     entry.is_last_working && h('p', {}, labelled('ok', 'Last version that worked')),
     h('p.muted', {}, withCode(shortenHashes(entry.message))),
     stackLines(entry),

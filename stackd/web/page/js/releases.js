@@ -2,7 +2,7 @@
 
 import { actionButton } from './actions.js';
 import { h } from './dom.js';
-import { ago, authorOf, imageTags, principalName, resultBadge, showAllButton, table } from './format.js';
+import { ago, authorOf, imageTags, principalName, showAllButton, table, verdictBadge } from './format.js';
 import { deploymentLink } from './links.js';
 import { loaded } from './requests.js';
 import { state } from './store.js';
@@ -22,7 +22,7 @@ export function releasesSection(ui, stack, { items = [], error }) {
     String(release.number),
     imageTags(changedFirst(release, items[at + 1])),
     h('div', {}, h('p', {}, deploymentLink(release), ' ', release.subject), h('p.muted', {}, origin(release), ', ', ago(release.deployed_at)), note(stack, release)),
-    resultBadge(release),
+    verdictBadge(release),
     [caption(stack, release), (release.is_held || !release.is_current) && release.kept && returnButton(stack.name, release)],
   ];
   return h(
