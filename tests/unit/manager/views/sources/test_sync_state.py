@@ -25,11 +25,11 @@ def test_only_the_stack_that_waits_is_out_of_sync_until_it_is_deployed_or_its_ch
     tell(story, settings)
 
 
-def test_no_stack_is_synced_while_a_whole_commit_waits(tell):
+def test_a_commit_that_waits_as_a_whole_leaves_the_other_stacks_synced(tell):
     async def story(team):
         await team.run("approve main --yes", 0)
         await team.push(shop=app("app:2"))
-        assert await unsynced(team) == {"shop": "out-of-sync", "blog": "out-of-sync"}
+        assert await unsynced(team) == {"shop": "out-of-sync"}
         await team.run("approve main --yes", 0)
         assert await unsynced(team) == {}
 
