@@ -51,6 +51,13 @@ def is_named_after(stack: str, name: str) -> bool:
     return name.startswith((scoped(stack, ""), scoped(_short_stack(stack), "")))
 
 
+def with_suffix(name: str, suffix: str, limit: int) -> str:
+    """Append an environment's suffix to a fixed name, which is cut if both don't fit into `limit` characters."""
+    if len(name) + len(suffix) > limit:
+        name = _ending_in_hash(name, limit - len(suffix))
+    return name + suffix
+
+
 def _fitting_name(stack: str, key: str, item: Named | None, limit: int) -> str:
     if item is not None and item.name:
         return item.name

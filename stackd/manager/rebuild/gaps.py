@@ -8,7 +8,10 @@ from collections.abc import Iterator
 
 from stackd.api.control.cluster_file import GapKind, GapView, RebuildPlanView, RestoredVolumeView
 from stackd.base.errors import Refused
+from stackd.engine.admit.commands.services.stack_objects import listed_names
 from stackd.engine.state.model import Service, Source
+from stackd.engine.state.model.manifest import StackManifest
+from stackd.engine.state.releases.history import current_manifest
 from stackd.engine.state.sources.builds import builds_of
 from stackd.engine.state.sources.cluster_file_entries import declaration, managing_source
 from stackd.engine.state.sources.ownership import source_of
@@ -23,9 +26,11 @@ from stackd.manager.rebuild.export import exported_entries
 from stackd.manager.rebuild.trial import RebuildTrial, Snapshots
 from stackd.manager.sources.cluster_file.draft import own_differences
 from stackd.manager.sources.cluster_file.losses import shortfalls
+from stackd.manager.views.stacks.environment_names import EnvironmentNames, Origin
 from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.cluster_file.keys import Entries
 from stackd.spec.cluster_file.write import HIDDEN, differences
+from stackd.spec.stack import External, ExternalKind
 from stackd.spec.syntax.shorthand import image_with_tag
 from stackd.spec.volumes.mount_kinds import HOST_PATHS, writes_to
 
@@ -44,6 +49,7 @@ def rebuild_plan(
         *(() if is_file_refused else _file_gaps(live, snapshots, entries, sealer)),
         *(() if is_file_refused else _entry_gaps(entries, exported_entries(trial.configured, sealer))),
         *_source_gaps(live, trial, snapshots),
+        *_name_gaps(live, trial.view),
         *_service_gaps(live, trial),
         *(one for one in data if isinstance(one, GapView)),
     )
@@ -117,6 +123,26 @@ def _source_gaps(live: View, trial: RebuildTrial, snapshots: Snapshots) -> Itera
         else:
             why = "its files are in a directory on a host" if owner else "it was deployed by hand"
             yield _gap(GapKind.STACK, stack.name, why, "commit it to a git source, and run `stackd sync SOURCE --adopt`")
+
+
+def _name_gaps(live: View, rebuilt: View) -> Iterator[GapView]:
+    """Yield the networks, configs and secrets that stacks keep only because they run with them."""
+    for stack in sorted((row for row in rebuilt.stacks.values() if row.suffix), key=lambda row: row.name):
+        before, after = current_manifest(live, stack.name), current_manifest(rebuilt, stack.name)
+        if before is None or after is None:
+            continue
+        names = EnvironmentNames(rebuilt, Origin.of_stack(rebuilt, stack))
+        for name in sorted(_object_names(before) - _object_names(after), key=lambda name: (name.kind, name.name)):
+            if counterpart := names.counterpart(name):
+                why = f"it would switch from the {name.kind} {name.name} to {counterpart}"
+                fix = (
+                    f"list {name.name} under `x-stackd.shared_names` to keep it, or write {counterpart} in the stack's overlay"
+                )
+                yield _gap(GapKind.STACK, stack.name, why, fix)
+
+
+def _object_names(stack: StackManifest) -> set[External]:
+    return {*stack.externals, *(External(kind=kind, name=name) for kind in ExternalKind for name in listed_names(stack, kind))}
 
 
 def _service_gaps(live: View, trial: RebuildTrial) -> Iterator[GapView]:

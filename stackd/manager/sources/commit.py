@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 from stackd.base.errors import Problem
@@ -13,6 +13,7 @@ from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.sources.end_to_end_stacks import without_end_to_end_stacks
+from stackd.manager.views.stacks.environment_names import Origin, in_own_environment
 from stackd.spec.load import LoadedStack
 from stackd.spec.stack import StackSpec
 
@@ -45,6 +46,17 @@ class SourceCommit:
 
 
 def deployable_part(view: View, source: str, snapshot: SourceSnapshot) -> SourceSnapshot:
-    """Return a snapshot without the stacks of end-to-end tests, except those that the source already runs."""
+    """Return a snapshot with the names of its environment, and without the end-to-end tests that the source doesn't run."""
     running = {stack.name: stack.owner.file for stack in view.stacks.values() if stack.owner.source == source}
-    return without_end_to_end_stacks(snapshot, running)
+    return with_environment_names(view, source, without_end_to_end_stacks(snapshot, running))
+
+
+def with_environment_names(view: View, source: str, snapshot: SourceSnapshot) -> SourceSnapshot:
+    suffix = snapshot.settings.environment.suffix
+    if not suffix:
+        return snapshot
+    specs = in_own_environment(view, Origin.of_source(view, source, suffix), [stack.spec for stack in snapshot.stacks])
+    stacks = (
+        stack if spec is stack.spec else replace(stack, spec=spec) for stack, spec in zip(snapshot.stacks, specs, strict=True)
+    )
+    return replace(snapshot, stacks=tuple(stacks))

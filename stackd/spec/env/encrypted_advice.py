@@ -6,7 +6,9 @@ import posixpath
 import re
 import shlex
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache
+from typing import NamedTuple
 
 from stackd.base.errors import Position
 from stackd.base.remedies import Remedy, RemedyKind
@@ -27,33 +29,56 @@ _MISSING = ("spec.variable.unset", "spec.variable.required")
 _MISSING_FILE = ("spec.file.missing",)
 
 
-def encrypted_names(stack: StackSpec) -> dict[str, list[str]]:
-    """Return the encrypted variables and secrets that a stack's services get, by the path of their file."""
+class EncryptedUse(NamedTuple):
+    """A service's use of the variable or secret `name` of the encrypted file `path`.
+
+    It arrives in the secret at `target`. `entry` is the item of `environment` that reads it from there, for an `env_file`.
+    """
+
+    path: str
+    name: str
+    target: str
+    entry: str = ""
+
+
+def encrypted_uses(stack: StackSpec) -> Iterator[EncryptedUse]:
     paths = {file.label: file.path for file in stack.variable_files}
     secrets = {secret.name: secret for secret in stack.secrets if secret.encrypted}
-    found: dict[str, set[str]] = defaultdict(set)
-    for service in stack.services:
+    for service in stack.services if secrets else ():
         container = service.task.container
-        templated = _templated_variables(container.env)
+        templated = _templated_entries(container.env)
         for ref in container.secrets:
             secret = secrets.get(ref.source)
             if secret is None:
                 continue
+            path = split_key(secret.encrypted)[0]
             if secret.from_variables:
                 for variable in PLACEHOLDER.finditer(secret.data.decode(errors="replace")):
-                    found[paths.get(variable["label"], secret.encrypted)].add(variable["name"])
-                continue
-            key = secret.name.removeprefix(scoped(stack.name, ""))
-            found[split_key(secret.encrypted)[0]].update(templated.get(posixpath.basename(ref.target), [key]))
+                    yield EncryptedUse(paths.get(variable["label"], secret.encrypted), variable["name"], ref.target)
+            elif entries := templated.get(posixpath.basename(ref.target)):
+                yield from (EncryptedUse(path, entry.partition("=")[0], ref.target, entry) for entry in entries)
+            else:
+                yield EncryptedUse(path, secret.name.removeprefix(scoped(stack.name, "")), ref.target)
+
+
+def encrypted_names(stack: StackSpec) -> dict[str, list[str]]:
+    """Return the encrypted variables and secrets that a stack's services get, by the path of their file."""
+    return _names_by_path(encrypted_uses(stack))
+
+
+def _names_by_path(uses: Iterable[EncryptedUse]) -> dict[str, list[str]]:
+    found: dict[str, set[str]] = defaultdict(set)
+    for use in uses:
+        found[use.path].add(use.name)
     return {path: sorted(found[path]) for path in sorted(found)}
 
 
-def _templated_variables(env: Sequence[str]) -> dict[str, list[str]]:
-    """Return the variables that come from an encrypted `env_file`, by the target of its secret."""
+def _templated_entries(env: Sequence[str]) -> dict[str, list[str]]:
+    """Return the entries that come from an encrypted `env_file`, by the target of its secret."""
     found: dict[str, list[str]] = defaultdict(list)
     for entry in env:
         if template := VARIABLE_TEMPLATE.search(entry):
-            found[template[1]].append(entry.partition("=")[0])
+            found[template[1]].append(entry)
     return found
 
 
@@ -61,22 +86,31 @@ def inheritance_message(stack: str, path: str, names: Sequence[str]) -> str:
     return f"{stack} inherits encrypted values from {path}: {', '.join(names)}"
 
 
-def warn_of_inherited_values(stack: StackSpec, around: LoadContext, overrides: Sequence[FileText], problems: Problems) -> None:
-    """Name the encrypted values that an environment takes from files that are neither named after it nor in its overlay."""
-    environment = around.named_environment.name
+def inherited_values(
+    stack: StackSpec, around: LoadContext, overrides: Sequence[FileText], accepted: Sequence[str]
+) -> tuple[EncryptedUse, ...]:
+    """Return the encrypted values that an environment takes from files that are neither named after it nor in its overlay."""
     if _is_production(around.named_environment):
-        return
+        return ()
     overlays = [layer.text.decode(errors="replace") for layer in overrides if _is_own(layer.file, around)]
-    hint = "to give it values of its own, deploy it with --environment NAME"
-    if environment:
-        hint = f"give {environment} its own with {_edit_command(_own_file(around))}; "
-        hint += "for an env_file or a secret, name another file in its overlay"
     listed_for_it = {file.content.file for file in around.shared_files if file.is_for_environment}
-    for path, names in encrypted_names(stack).items():
+
+    @cache
+    def is_common(path: str) -> bool:
         written = _in_project(path, around).removesuffix(ENCRYPTED_SUFFIX)
         is_chosen = written != VARIABLES_FILE and any(_mentions(overlay, written) for overlay in overlays)
-        if not (_is_own(path, around) or is_chosen or path in listed_for_it):
-            problems.warning(INHERITED, inheritance_message(stack.name, path, names), Position(path), hint)
+        return not (_is_own(path, around) or is_chosen or path in listed_for_it)
+
+    return tuple(use for use in encrypted_uses(stack) if use.name not in accepted and is_common(use.path))
+
+
+def warn_of_inherited_values(stack: str, inherited: Iterable[EncryptedUse], around: LoadContext, problems: Problems) -> None:
+    hint = "to give it values of its own, deploy it with --environment NAME"
+    if environment := around.named_environment.name:
+        hint = f"give {environment} its own with {_edit_command(_own_file(around))}; "
+        hint += "for an env_file or a secret, name another file in its overlay"
+    for path, names in _names_by_path(inherited).items():
+        problems.warning(INHERITED, inheritance_message(stack, path, names), Position(path), hint)
 
 
 def advise_on_missing_variables(around: LoadContext, env_overrides: Mapping[str, str], problems: Problems) -> None:

@@ -395,6 +395,19 @@ EXTENSION_KEYS = (
         default_text="all",
     ),
     ExtensionKey(
+        "shared_names",
+        kinds.NAMES,
+        "The networks, secrets and configs that [all environments share](../guides/environments.md#stacks-that-use-each-other)."
+        " Their names get no suffix.",
+        scope=Scope.STACK,
+    ),
+    ExtensionKey(
+        "inherits",
+        kinds.NAMES,
+        "The encrypted variables that other environments may [have in common with production](../guides/environments.md#overlays).",
+        scope=Scope.STACK,
+    ),
+    ExtensionKey(
         "rehearse",
         structured.REHEARSAL,
         "The [settings and schedule of rehearsals](../specification/volumes.md#rehearsals), which run a copy of the stack on"

@@ -15,6 +15,7 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
 from stackd.manager.deploy.data_paths.inspector import PathInspector
 from stackd.manager.deploy.encrypted_hazards import encrypted_hazards
+from stackd.manager.deploy.environment_hazards import crossing_hazards, inheritance_hazards, new_inheritance, production_of
 from stackd.manager.deploy.hazard_gate import NO_HAZARDS, HazardsByStack, merged, stops, violations_of
 from stackd.manager.deploy.orphaned_volumes import changes_volumes, orphaned_volumes, replacement_hazards
 from stackd.manager.deploy.possible_migrations import migration_hazards
@@ -24,6 +25,7 @@ from stackd.manager.sources.builds.unbuilt_code import unbuilt_code_hazards
 from stackd.manager.sources.deciding.stack_drafts import StackDrafts
 from stackd.manager.views.hazards.definitions import written_definition
 from stackd.manager.views.hazards.finders import hazards_of
+from stackd.manager.views.stacks.environment_names import Origin
 from stackd.spec.stack import StackSpec
 
 
@@ -45,7 +47,8 @@ class HazardStops:
             return await self._of_preview(origin.parent, drafts)
         conflicts = await self.paths.find_file_conflicts(drafts.gated) if self.paths is not None else NO_HAZARDS
         splits = split_folder_hazards(view, self.source, self.snapshot.stacks)
-        in_change = merged(conflicts, splits, self._migrations(drafts), self._encrypted(drafts, decrypted))
+        of_environment = await self._of_environment(drafts)
+        in_change = merged(conflicts, splits, of_environment, self._migrations(drafts), self._encrypted(drafts, decrypted))
         violations = stops(view, drafts.gated, drafts.ignored, self.snapshot.file_hazards, in_change, removed=removed)
         for stack, hazards in (await unbuilt_code_hazards(view, self.source, self.snapshot)).items():
             violations += violations_of(stack, hazards)
@@ -59,6 +62,16 @@ class HazardStops:
     def _migrations(self, drafts: StackDrafts) -> HazardsByStack:
         needed = needed_by(self.snapshot.stack_names(), self.snapshot.settings)
         return migration_hazards(self.view, (stack.spec for stack in self.snapshot.stacks), drafts.gated, needed)
+
+    async def _of_environment(self, drafts: StackDrafts) -> HazardsByStack:
+        view, snapshot = self.view, self.snapshot
+        origin = Origin.of_source(view, self.source, snapshot.settings.environment.suffix)
+        stacks = [stack.spec for stack in (*snapshot.stacks, *snapshot.refused)]
+        crossings = crossing_hazards(view, origin, stacks, drafts.gated, drafts.ignored)
+        if not (inheritance := new_inheritance(view, snapshot)):
+            return crossings
+        production = production_of(view, self.source, snapshot)
+        return merged(crossings, await self.off_loop(inheritance_hazards, inheritance, snapshot, production))
 
     def _encrypted(self, drafts: StackDrafts, decrypted: Sequence[StackSpec]) -> HazardsByStack:
         gated = {stack.name for stack in drafts.gated.manifests}

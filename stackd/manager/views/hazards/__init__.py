@@ -6,5 +6,6 @@
 - `databases`, `folders`, `open_ports`, `routes`: the finders.
 - `neighbours`, `wildcard_rules`: the hazards that a stack has because of another.
 - `data_choices`: the answers to that question.
+- `other_environments`: what a stack with a suffix uses of another environment.
 - `foreseen`: what they would find on a new server.
 """

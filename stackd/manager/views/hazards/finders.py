@@ -16,6 +16,7 @@ from stackd.manager.views.hazards.folders import folder_hazards
 from stackd.manager.views.hazards.later_images import find_outdated_images
 from stackd.manager.views.hazards.neighbours import Neighbours
 from stackd.manager.views.hazards.open_ports import open_port_hazards
+from stackd.manager.views.hazards.other_environments import running_crossings
 from stackd.manager.views.hazards.routes import route_hazards
 from stackd.spec.hazards import Hazard, distinct
 
@@ -44,9 +45,12 @@ def _own_hazards(view: View, definition: Definition) -> list[Hazard]:
 def running_hazards(view: View, name: str) -> tuple[Hazard, ...]:
     """Return the hazards that a stack runs with, but not those of `neighbours`. A source reports those of its files itself."""
     stack = view.stacks.get(name)
-    if stack is None or stack.preview is not None:
+    if stack is None:
         return ()
-    hazards = _own_hazards(view, running_definition(view, name))
+    hazards = list(running_crossings(view, stack))
+    if stack.preview is not None:
+        return tuple(hazards)
+    hazards += _own_hazards(view, running_definition(view, name))
     if not stack.owner.source:
         hazards += stack.file_hazards or ()
     return tuple(distinct(hazards))

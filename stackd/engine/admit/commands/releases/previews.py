@@ -65,7 +65,7 @@ def check_previews(view: View, given: DeployRevision) -> None:
     refuse(
         violation
         for stack in given.stacks
-        for violation in _sharing_violations(view, stack, preview_id_of(view, stack.name, environment))
+        for violation in _sharing_violations(view, stack, preview_id_of(view, stack.name, environment), environment.suffix)
     )
 
 
@@ -223,7 +223,7 @@ def _volumes_of(view: View, specs: Iterable[SpecDigest]) -> set[str]:
     return {name for stored in stored_specs for name in persistent_volumes(stored.spec)}
 
 
-def _sharing_violations(view: View, stack: StackManifest, preview_id: str) -> Iterator[Violation]:
+def _sharing_violations(view: View, stack: StackManifest, preview_id: str, suffix: str) -> Iterator[Violation]:
     """Yield a violation for each mount, address, network, config or secret that a preview would share with other stacks."""
     preview = _stored_preview(view, stack.name)
     own_volumes = preview.volumes if preview is not None else ()
@@ -234,7 +234,7 @@ def _sharing_violations(view: View, stack: StackManifest, preview_id: str) -> It
     for kind, objects in (("network", stack.networks), ("config", stack.configs), ("secret", stack.secrets)):
         for definition in objects:
             name = definition.name
-            if is_named_after(stack.name, name):
+            if is_named_after(stack.name, name) or (suffix and name.endswith(suffix)):
                 continue
             message = f'the preview {stack.name} would own the {kind} "{name}", whose name is the same in every stack copy'
             hint = "remove the `name:` key in the preview's overlay file"
