@@ -10,9 +10,9 @@ from stackd.api.views import PlanView
 from stackd.base.waiting import describe_wait
 from stackd.cli.apply.interfaces import Cluster
 from stackd.cli.stack_loading import StackFile
-from stackd.gitops.conflicts.shared_objects import defined_objects
 from stackd.gitops.settings.order import Edge, Relation, order_changes
 from stackd.spec.defaults import ALL_STACKS, ALONE
+from stackd.spec.environment_names import defined_names, possible_counterparts
 
 
 def needs_of(files: Iterable[StackFile]) -> tuple[tuple[str, str], ...]:
@@ -66,11 +66,12 @@ class ApplyOrder:
 
 def _uses_of_objects(files: Sequence[StackFile], owners: Set[str]) -> Iterator[Edge]:
     """Yield each stack that uses a network, config or secret which one of the `owners` defines."""
-    specs = [file.spec for file in files]
-    defined = {named: spec.name for spec in specs if spec.name in owners for named in defined_objects(spec)}
-    for spec in specs:
-        used = (defined.get((external.kind, external.name)) for external in spec.externals)
-        yield from (Edge(spec.name, owner, Relation.USES) for owner in used if owner is not None)
+    defined = {name: file.spec.name for file in files if file.spec.name in owners for name in defined_names(file.spec)}
+    for file in files:
+        used = list(file.spec.externals)
+        if file.inputs is not None and (suffix := file.inputs.context.named_environment.suffix):
+            used += (own for external in file.spec.externals for own in possible_counterparts(external, suffix))
+        yield from (Edge(file.spec.name, defined[name], Relation.USES) for name in used if name in defined)
 
 
 def _unconverged(cluster: Cluster, files: Sequence[StackFile], stacks: Set[str]) -> set[str]:

@@ -11,6 +11,7 @@ import msgspec
 
 from stackd.base.errors import Position, Problem
 from stackd.spec.compose.keys import effective_task
+from stackd.spec.environment_names import defined_names
 from stackd.spec.load import LoadedStack
 from stackd.spec.load_context import COMPOSE_FORMAT
 from stackd.spec.names import PREDEFINED_NETWORKS
@@ -54,12 +55,12 @@ def conflicts_between(stacks: Iterable[LoadedStack]) -> Iterator[tuple[str, Prob
     """Yield an error, with the stack's name, for each stack that defines the same object or publishes the same port as an
     earlier one in `stacks`.
     """
-    owners: dict[tuple[ExternalKind, str], str] = {}
+    owners: dict[External, str] = {}
     publishers: dict[tuple[str, PublishMode], str] = {}
     for stack in stacks:
-        for kind, name in defined_objects(stack.spec):
-            if (owner := owners.setdefault((kind, name), stack.spec.name)) != stack.spec.name:
-                message = f'{kind} "{name}" is also defined by the stack {owner}'
+        for defined in defined_names(stack.spec):
+            if (owner := owners.setdefault(defined, stack.spec.name)) != stack.spec.name:
+                message = f'{defined.kind} "{defined.name}" is also defined by the stack {owner}'
                 yield (
                     stack.spec.name,
                     Problem("deploy.object.owned", message, Position(stack.file), "rename it, or use `external: true`"),
@@ -80,17 +81,10 @@ def conflicts_between(stacks: Iterable[LoadedStack]) -> Iterator[tuple[str, Prob
 
 def undefined_externals(stacks: Sequence[StackSpec]) -> list[External]:
     """Return the external networks, configs and secrets that the user has to create, because none of `stacks` defines them."""
-    known = {one for stack in stacks for one in defined_objects(stack)} | {
-        (ExternalKind.NETWORK, one) for one in PREDEFINED_NETWORKS
-    }
-    needed = {(one.kind, one.name) for stack in stacks for one in stack.externals}
-    return [External(kind=kind, name=name) for kind, name in sorted(needed - known)]
-
-
-def defined_objects(spec: StackSpec) -> Iterator[tuple[ExternalKind, str]]:
-    yield from ((ExternalKind.NETWORK, network.name) for network in spec.networks)
-    yield from ((ExternalKind.CONFIG, config.name) for config in spec.configs)
-    yield from ((ExternalKind.SECRET, secret.name) for secret in spec.secrets)
+    known = {defined for stack in stacks for defined in defined_names(stack)}
+    known.update(External(kind=ExternalKind.NETWORK, name=name) for name in PREDEFINED_NETWORKS)
+    needed = {external for stack in stacks for external in stack.externals}
+    return sorted(needed - known, key=lambda external: (external.kind, external.name))
 
 
 def _ports(spec: StackSpec) -> Iterator[tuple[str, str, PublishMode]]:

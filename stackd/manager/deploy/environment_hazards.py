@@ -54,7 +54,7 @@ def crossing_hazards(
 
 
 def _is_deployed(view: View, manifest: StackManifest, specs: Mapping[SpecDigest, SpecRow], gaining: set[str]) -> bool:
-    """Return True if a stack is its current release, apart from resolved tags and from the defaults of the `gaining` services."""
+    """Return True if a stack is its current release, apart from resolved tags and the defaults that services are `gaining`."""
     release = current_manifest(view, manifest.name)
     if release is None or replace(release, services=(), owner=manifest.owner) != replace(manifest, services=()):
         return False
@@ -125,7 +125,7 @@ def _inheritance_hazard(stack: LoadedStack, path: str, names: Sequence[str], env
     own = "give the source an `--environment`, and that its own values"
     if environment.name and environment.name not in PRODUCTION_NAMES:
         file = posixpath.join(posixpath.dirname(stack.file), environment.variables_file + ENCRYPTED_SUFFIX)
-        own = f"set its own values with `stackd secret edit {file}`, and name that file in its overlay if an `env_file` reads them"
+        own = f"set its own values with `stackd secret edit {file}` (for an `env_file`, name that file in the overlay)"
     accepted = ", ".join(sorted({*stack.accepted_inheritance, *names}))
     return Hazard(
         code=INHERITED,

@@ -404,7 +404,7 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "inherits",
         kinds.NAMES,
-        "The encrypted variables that other environments may [have in common with production](../guides/environments.md#overlays).",
+        "The encrypted variables that an environment may [share with production](../guides/environments.md#overlays).",
         scope=Scope.STACK,
     ),
     ExtensionKey(
