@@ -7,7 +7,7 @@ of a service's health. See design/sources.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from stackd.api.views import ACT, ProblemView, rfc3339
 from stackd.base.time import SECOND, Clock, Instant
@@ -18,6 +18,7 @@ from stackd.engine.state.model import Revision, Service, Source, Stack
 from stackd.engine.state.model.promotion_candidates import Candidate
 from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.sources.stack_promotion import candidates_of, stack_offer, upstream_of
+from stackd.engine.state.sources.staged_users import judged_users
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.controller import Controller
@@ -39,12 +40,16 @@ class PromotionWatch:
     def __init__(self, writer: Writer, clock: Clock) -> None:
         self._writer = writer
         self._clock = clock
+        self._failing_before: dict[str, frozenset[str]] = {}
+        """The stacks that had a problem when each candidate began to wait, by its key."""
         self.controller = Controller("promotions", self.follow, (Revision, Source, Candidate))
 
     async def follow(self) -> None:
         """Compare the candidates with the list of problems, for as long as there are any."""
         while True:
             candidates, stacks = {one.id: one for one in _candidates(self._writer.view)}, list(_stacks(self._writer.view))
+            waiting = {row.key for _, row in stacks if row.group}
+            self._failing_before = {key: failing for key, failing in self._failing_before.items() if key in waiting}
             if not (candidates or stacks):
                 return
             show, began = ContainedViews.of(self._writer), self._clock.now()
@@ -57,9 +62,20 @@ class PromotionWatch:
                     await self._writer.submit(ReportCandidate(revision=revision.id, problem=problem))
             by_stack = {one.stack: one.what for one in reversed(failures)}
             for name, row in stacks:
-                if (problem := by_stack.get(name, "")) != row.problem:
+                if (problem := self._problem_of(name, row, by_stack)) != row.problem:
                     await self._writer.submit(ReportStackProblem(candidate=row.key, manifest=row.manifest, problem=problem))
             await asyncio.sleep(max(CHECK_SECONDS, busy_seconds / MAX_BUSY_SHARE))
+
+    def _problem_of(self, name: str, row: Candidate, problems: Mapping[str, str]) -> str:
+        """Return the problem of the upstream's stack `name`, or else a new one of a stack that needs it."""
+        # After a change of leader, a recorded problem shows that the present ones may be the candidate's fault.
+        old = self._failing_before.setdefault(row.key, frozenset(() if row.problem else problems))
+        if name in problems:
+            return problems[name]
+        if problems.keys() <= old:
+            return ""
+        users = judged_users(self._writer.view, row, name.removeprefix(row.stack))
+        return next((problems[user] for user in users if user in problems and user not in old), "")
 
 
 def _candidates(view: View) -> Iterator[Revision]:

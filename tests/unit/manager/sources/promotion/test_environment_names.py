@@ -7,8 +7,8 @@ from unittest.mock import patch
 
 import pytest
 
-from stackd.api.control.service import APPLY, STATUS, ApplyRequest, StackOrigin
 from stackd.api.control.file_keys import ADD_FILE_KEY, AddFileKeyRequest
+from stackd.api.control.service import APPLY, STATUS, ApplyRequest, StackOrigin
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
@@ -260,7 +260,10 @@ def test_only_a_changed_apply_asks_about_a_network_that_the_stack_runs_on():
         await apply(manager, "platform-staging", app(), suffix="-staging")
         tasks = list(manager.tasks("orders-staging_web"))
         assert await apply(manager, "orders-staging", guest("platform_default"), suffix="-staging") == ""
-        assert await apply(manager, "orders-staging", guest("platform_default", "app:2"), suffix="-staging") == "environment.crossed"
+        assert (
+            await apply(manager, "orders-staging", guest("platform_default", "app:2"), suffix="-staging")
+            == "environment.crossed"
+        )
         assert list(manager.tasks("orders-staging_web")) == tasks
 
     play(story)
@@ -312,7 +315,9 @@ def test_value_that_staging_runs_with_stops_no_change_but_a_further_one_does(sho
         await company.staging.finish_upgrade()
         await company.push(shop=shop.replace("app:1", "app:2"))
         assert (company.staging.images(), company.stops()) == ({"shop-staging": "app:2"}, {})
-        await company.push(files={".env.enc": encrypted("PAYMENT=live\nTAG=1\nSMS=live", "TAG").decode()}, shop=shop.replace("TAG", "SMS"))
+        await company.push(
+            files={".env.enc": encrypted("PAYMENT=live\nTAG=1\nSMS=live", "TAG").decode()}, shop=shop.replace("TAG", "SMS")
+        )
         assert company.staging.status.error.endswith("from .env.enc: SMS")
 
     with_key(story, OLDEST_LEVEL)
