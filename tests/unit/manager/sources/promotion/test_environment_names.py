@@ -83,7 +83,7 @@ class Company:
         }
 
     def stops(self) -> dict[str, list[str]]:
-        return {file.stack: [reason.code for reason in file.reasons] for file in self.staging.status.skipped}
+        return {file.stack: [reason.code for reason in file.reasons] for file in self.staging.status.skipped if file.stack}
 
     async def crossings(self) -> dict[str, str]:
         problems = (await self.manager.calls.call(STATUS, Empty(), ANN)).problems
@@ -134,7 +134,9 @@ def test_names_that_have_the_suffix_stay_and_writing_one_out_changes_nothing():
         await company.push(blog=guest(name))
         assert company.uses("blog-staging") == {"net_staging"}
         tasks = company.staging.tasks()
-        await company.push(files={"orders.staging.yaml": "networks: {default: {name: platform-staging_default}}"})
+        await company.push(
+            files={"orders.staging.yaml": "networks: {default: {name: platform-staging_default, external: true}}"}
+        )
         assert (company.staging.replaced_since(tasks), company.stops()) == (set(), {})
 
     with_company(story)
@@ -157,7 +159,7 @@ def test_stack_asks_if_only_production_has_what_it_uses(answer):
     async def story(company):
         await company.push("stacks: {platform: {only: [production]}}", platform=PLATFORM, orders=orders(), blog=app())
         assert company.stops() == {"orders-staging": ["environment.crossed"]}
-        assert SHARED in company.staging.status.skipped[0].reasons[0].choices[1]
+        assert SHARED in company.staging.status.error
         assert company.staging.images() == {"blog-staging": "app:1"}
         await company.push(**answer)
         assert (company.uses("orders-staging"), company.stops(), await company.crossings()) == (OF_PRODUCTION, {}, {})
@@ -318,6 +320,6 @@ def test_value_that_staging_runs_with_stops_no_change_but_a_further_one_does(sho
         await company.push(
             files={".env.enc": encrypted("PAYMENT=live\nTAG=1\nSMS=live", "TAG").decode()}, shop=shop.replace("TAG", "SMS")
         )
-        assert company.staging.status.error.endswith("from .env.enc: SMS")
+        assert "from .env.enc: SMS (" in company.staging.status.error
 
     with_key(story, OLDEST_LEVEL)
