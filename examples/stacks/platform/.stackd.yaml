@@ -1,3 +1,7 @@
+environments:
+  production: {}
+  staging: {}
+
 stacks:
   orders: {needs: [platform]}
   billing: {needs: [platform]}

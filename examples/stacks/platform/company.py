@@ -1,4 +1,4 @@
-"""A company's orders: `company.py` migrates the database to $SCHEMA, and `create_application` serves what that schema has."""
+"""A company's orders: `company.py` migrates the database to $SCHEMA, and `create_application` serves and adds orders."""
 
 import contextlib
 import os
@@ -36,6 +36,8 @@ def create_application():
     count_orders()
 
     def application(environ, start_response):
+        if environ["REQUEST_METHOD"] == "POST":
+            query("insert into orders default values")
         body = f"schema {SCHEMA}: {count_orders()} orders\n"
         start_response("200 OK", [("Content-Type", "text/plain")])
         return [body.encode()]

@@ -9,7 +9,7 @@ services:
     deploy:
       replicas: 2
     x-stackd:
-      route: {host: billing.test, port: 8000, tls: off}
+      route: {host: "billing.${STACKD_ENVIRONMENT}.test", port: 8000, tls: off}
 
 networks:
   default: {name: platform, external: true}

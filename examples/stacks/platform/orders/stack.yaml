@@ -9,7 +9,7 @@ services:
     deploy:
       replicas: 2
     x-stackd:
-      route: {host: orders.test, port: 8000, tls: off}
+      route: {host: "orders.${STACKD_ENVIRONMENT}.test", port: 8000, tls: off}
 
 networks:
   default: {name: platform, external: true}

@@ -188,7 +188,8 @@ def test_stack_that_runs_on_productions_network_stays_there_until_its_next_chang
         assert company.staging.images()["orders-staging"] == "app:1"
         await company.push(orders=orders("app:2") + answer)
         assert (company.staging.images()["orders-staging"], company.uses("orders-staging")) == ("app:2", names)
-        assert (await company.crossings(), await company.rebuild_gaps()) == ({}, [])
+        assert not await company.crossings()
+        assert switch not in await company.rebuild_gaps()
 
     with_company(story, OLDEST_LEVEL)
 

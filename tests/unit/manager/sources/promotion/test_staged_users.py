@@ -18,6 +18,8 @@ from tests.support.builders.planned_source import app
 from tests.support.simulator.loop import VirtualClock
 from tests.unit.manager.sources.promotion.stack_promotion_support import BY_STACK
 
+pytestmark = pytest.mark.slow
+
 NEEDS = "stacks: {shop: {needs: [blog]}}\n"
 LONG = 150
 
@@ -123,7 +125,7 @@ def test_only_new_server_errors_of_a_user_stop_the_clock(is_old, image):
 
         def answer_with_errors():
             counts = tuple(57 * (status == "5xx") for status in STATUS_CLASSES)
-            task = manager.tasks("shop-staging_web")[-1]
+            task = max(manager.tasks("shop-staging_web"), key=lambda task: task.created_at)
             report = TrafficReport(routes=(("staging.test", counts),), tasks=((task.id, counts),))
             manager.writer.ingress_activity.record(report, {"staging.test"}, manager.view)
 
