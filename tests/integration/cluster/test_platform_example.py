@@ -191,7 +191,7 @@ def test_staging_keeps_its_writes_and_a_broken_platform_from_production_through_
         assert company.select("platform", COLUMNS) == "id note"
 
         for round_, node in enumerate(("node1", "node2", "node3"), start=1):
-            company.run("node", "drain", node, "--yes")
+            company.run("node", "update", "--availability", "drain", "--yes", node)
             assert not [task.name for task in cluster[0].running_tasks() if task.node == node]
             company.run("node", "update", "--availability", "active", node)
             company.until_served(2)

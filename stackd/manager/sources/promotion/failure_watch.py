@@ -98,10 +98,12 @@ def is_release_failure(view: View, activity: IngressActivity, problem: ProblemVi
     stay listed after the change that fixes them.
     """
     stack, service = view.stacks.get(problem.stack), view.service_named(problem.subject)
-    if stack is None or problem.expected:
+    if stack is None:
         return False
     if service is not None and problem.kind == SERVER_ERRORS:
-        return _has_new_errors(view, activity, stack, service)
+        return _has_new_errors(view, activity, stack, service)  # even `expected` ones, which follow a needed stack's change
+    if problem.expected:
+        return False
     if service is not None and service.runs is not None and problem.kind.startswith("run-"):
         run = service.runs.last if problem.kind == "run-failed" else service.runs.current
         return run is not None and run.started_at >= stack.updated_at
