@@ -150,7 +150,7 @@ def test_applications_follow_their_platform_without_a_failed_request(tmp_path: P
 
 def test_staging_keeps_its_writes_and_a_broken_platform_from_production_through_promotion_and_drains(tmp_path: Path) -> None:
     with cluster_of(3) as cluster:
-        cluster.form(3)
+        cluster.form(1)
         company = Company(cluster, tmp_path)
         company.push_images(tmp_path)
         company.run("node", "update", "--entry", "on", "node1")

@@ -24,6 +24,7 @@ from tests.support.simulator.loop import run
 from tests.support.state_checks import check_state
 
 WITH_DATA = app(more="volumes: ['data:/data']") + "volumes: {data: {}}\n"
+SHARING = "x-stackd: {shared_names: [shop_default]}\n"
 
 
 async def apply(manager, text=WITH_DATA, name="pr", preview=HOUR, caller=ANN, **options):
@@ -149,7 +150,7 @@ def test_a_preview_that_cannot_be_isolated_is_refused(text, options, code):
 def test_the_plan_of_a_preview_ends_before_it_expires_and_warns_of_an_external_network():
     async def story(manager):
         await apply(manager, app(), "shop", 0)
-        stack = load(app() + "networks: {default: {external: true, name: shop_default}}", name="pr").spec
+        stack = load(app() + SHARING + "networks: {default: {external: true, name: shop_default}}", name="pr").spec
         return await manager.calls.call(PLAN, PlanRequest(stacks=(stack,), files=("a.yaml",), preview_ns=10**9), ANN)
 
     plan = play(story)
@@ -268,7 +269,7 @@ def test_copy_of_a_stack_does_not_make_the_proxy_middleware_names_of_the_origina
 def test_a_preview_does_not_repeat_the_fixed_addresses_of_its_original():
     async def story(manager):
         await apply(manager, app() + "networks: {default: {ipam: {config: [{subnet: 10.9.0.0/24}]}}}", "shop", 0)
-        shared = "networks: {lan: {external: true, name: shop_default}}"
+        shared = SHARING + "networks: {lan: {external: true, name: shop_default}}"
         error = await apply(manager, app(more="networks: {lan: {ipv4_address: 10.9.0.9}}") + shared)
         assert error.code == "preview.shared"
         assert await apply(manager, app(more="mac_address: '02:00:00:00:00:01'")) is None

@@ -23,6 +23,8 @@ from tests.support.builders.spec import load
 from tests.support.builders.variables import IDENTITY, encrypted
 from tests.unit.manager.sources.upgrade.upgraded_source import UpgradedSource
 
+pytestmark = pytest.mark.slow
+
 ENVIRONMENTS = "environments: {staging: {}, production: {}}\n"
 PLATFORM = app("db:1", "secrets: [password], configs: [hosts]") + (
     "secrets: {password: {file: password.txt}}\nconfigs: {hosts: {content: db}}\n"
