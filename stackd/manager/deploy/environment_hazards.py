@@ -17,8 +17,8 @@ from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.deploy.present_versions import PresentVersions
 from stackd.manager.deploy.staging import PreparedStacks
+from stackd.manager.views.environment_names import EnvironmentNames, Origin
 from stackd.manager.views.hazards.other_environments import find_crossings
-from stackd.manager.views.stacks.environment_names import EnvironmentNames, Origin
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted_advice import INHERITED, EncryptedUse, encrypted_uses
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX

@@ -26,7 +26,7 @@ from stackd.manager.rebuild.export import exported_entries
 from stackd.manager.rebuild.trial import RebuildTrial, Snapshots
 from stackd.manager.sources.cluster_file.draft import own_differences
 from stackd.manager.sources.cluster_file.losses import shortfalls
-from stackd.manager.views.stacks.environment_names import EnvironmentNames, Origin
+from stackd.manager.views.environment_names import EnvironmentNames, Origin
 from stackd.spec.builds.recipe import is_built_name
 from stackd.spec.cluster_file.keys import Entries
 from stackd.spec.cluster_file.write import HIDDEN, differences

@@ -13,7 +13,7 @@ from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.sources.end_to_end_stacks import without_end_to_end_stacks
-from stackd.manager.views.stacks.environment_names import Origin, in_own_environment
+from stackd.manager.views.environment_names import Origin, in_own_environment
 from stackd.spec.load import LoadedStack
 from stackd.spec.stack import StackSpec
 

@@ -23,9 +23,9 @@ from stackd.manager.deploy.sops import KeyUser, SopsDecryptor
 from stackd.manager.deploy.split_folders import split_folder_hazards
 from stackd.manager.sources.builds.unbuilt_code import unbuilt_code_hazards
 from stackd.manager.sources.deciding.stack_drafts import StackDrafts
+from stackd.manager.views.environment_names import Origin
 from stackd.manager.views.hazards.definitions import written_definition
 from stackd.manager.views.hazards.finders import hazards_of
-from stackd.manager.views.stacks.environment_names import Origin
 from stackd.spec.stack import StackSpec
 
 

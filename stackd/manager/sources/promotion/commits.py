@@ -13,9 +13,10 @@ from stackd.base.ids import ManifestDigest
 from stackd.base.time import SECOND, Duration, Instant
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.releases.promotion_obstacles import Obstacle, obstacles
 from stackd.engine.state.sources.progress import waits_of
 from stackd.engine.state.sources.promotion import has_passed, promotable_commits, promotion_of
-from stackd.engine.state.sources.stack_promotion import Obstacle, candidates_of, obstacles, stack_offer
+from stackd.engine.state.sources.stack_promotion import candidates_of, stack_offer
 from stackd.engine.state.values import Approval
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot

@@ -16,9 +16,9 @@ from stackd.engine.outcome.revisions import FAILURES, latest_revision
 from stackd.engine.slots.slots import is_live
 from stackd.engine.state.model import Revision, Service, Source, Stack
 from stackd.engine.state.model.promotion_candidates import Candidate
+from stackd.engine.state.releases.staged_users import judged_users
 from stackd.engine.state.routes.lookups import routes_of
 from stackd.engine.state.sources.stack_promotion import candidates_of, stack_offer, upstream_of
-from stackd.engine.state.sources.staged_users import judged_users
 from stackd.engine.state.view import View
 from stackd.ingress.traffic import STATUS_CLASSES
 from stackd.manager.core.controller import Controller

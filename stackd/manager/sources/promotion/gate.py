@@ -9,8 +9,9 @@ from stackd.base.time import Instant
 from stackd.engine.admit.inputs import ReportDefinitions
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Revision, Source
+from stackd.engine.state.releases.promotion_obstacles import obstacles
 from stackd.engine.state.sources.stack_groups import RevertGroups
-from stackd.engine.state.sources.stack_promotion import after_reading, candidates_of, link, obstacles
+from stackd.engine.state.sources.stack_promotion import after_reading, candidates_of, link
 from stackd.engine.state.values import Approval, TrialState, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.gitops.snapshot import SourceSnapshot

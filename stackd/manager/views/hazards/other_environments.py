@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from stackd.engine.state.model import Stack
 from stackd.engine.state.releases.history import current_manifest
 from stackd.engine.state.view import View
+from stackd.manager.views.environment_names import EnvironmentNames, Origin
 from stackd.manager.views.hazards.definitions import running_definition
-from stackd.manager.views.stacks.environment_names import EnvironmentNames, Origin
 from stackd.spec.hazards import Hazard
 from stackd.spec.stack import External, ExternalKind
 

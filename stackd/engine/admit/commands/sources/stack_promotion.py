@@ -9,8 +9,9 @@ from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Revision, Source
 from stackd.engine.state.model.promotion_candidates import Candidate, candidate_key
+from stackd.engine.state.releases.promotion_obstacles import obstacles
 from stackd.engine.state.sources.progress import waits_of
-from stackd.engine.state.sources.stack_promotion import candidates_of, obstacles, stack_offer, with_linked
+from stackd.engine.state.sources.stack_promotion import candidates_of, stack_offer, with_linked
 from stackd.engine.state.values import Approval, TrialState
 from stackd.engine.state.view import View
 
