@@ -135,7 +135,8 @@ def test_file_that_cannot_give_the_value_fails_without_quoting_it(data, message)
 
 
 def test_name_without_a_value_is_no_plain_secret():
-    assert load(service_file("environment: [POSTGRES_PASSWORD]")).warnings == ()
+    warnings = load(service_file("environment: [POSTGRES_PASSWORD]")).warnings
+    assert [warning.code for warning in warnings] == ["spec.variable.listed_unset"]
 
 
 @pytest.mark.parametrize(
