@@ -11,7 +11,7 @@ NODE_FEATURES = ("specs-level-13",)
 CODE: tuple[str, ...] = (
     "stackd.agent.layers.unnamed_predecessors",
     "stackd.engine.slots.volumes.container_records:_keeps_findings",
-    "stackd.engine.state.values.sources:SkippedFile.reasons_or_text",
+    "stackd.engine.state.sources.previous_release",
     "stackd.engine.state.volumes.outside_data:_unrecorded_containers",
     "stackd.agent.tasks.added_volumes:AddedVolumes._is_settled_by_previous_release",
     "stackd.agent.tasks.added_volumes:AddedVolumes._unnamed_source",

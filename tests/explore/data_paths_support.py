@@ -3,6 +3,7 @@
 import asyncio
 import shlex
 
+from stackd.engine.state.sources.reasons import sync_error
 from tests.explore import virtual_cli
 from tests.explore.hints.server import Server
 from tests.explore.world import Command
@@ -34,7 +35,7 @@ class Shop(Server):
 
     async def wait_message(self):
         await asyncio.sleep(1)
-        return self.cluster.view.source_statuses.get("main").error
+        return sync_error(self.cluster.view.source_statuses.get("main")).message
 
     async def output(self, line):
         command = Command(tuple(shlex.split(line)))

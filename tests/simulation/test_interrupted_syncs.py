@@ -10,6 +10,7 @@ from functools import cache
 import pytest
 from msgspec.structs import replace
 
+from stackd.engine.state.sources.reasons import waiting_removals
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.gated_source import GatedSource, database
 from tests.support.builders.live_manager import play
@@ -171,7 +172,7 @@ def ending(history, interruption):
             assert source.images() == FIRST, "a change has passed a closed gate"
         await source.open_window()
         releases = {stack: len(manager.view.stored_releases(stack)) for stack in source.images()}
-        return source.images(), releases, source.waits(), source.status.held_prune, source.status.error
+        return source.images(), releases, source.waits(), waiting_removals(source.status), source.error.message
 
     return play(story, FaultyNode())
 

@@ -6,13 +6,13 @@ source has never deployed, all removals are held back.
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from stackd.base.digest_encoding import encode_for_digest
 from stackd.base.errors import Problem, StackdError
 from stackd.base.levels import without_notes
-from stackd.base.waiting import STACKS_SKIPPED
+from stackd.base.waiting import DATA_HOLD_CODES, STACKS_SKIPPED, name_skipped
 from stackd.gitops.snapshot import BrokenStack, SourceSnapshot
 from stackd.spec.hazards import Hazard, without_warnings_of
 from stackd.spec.stack.digest import blob_digest
@@ -51,10 +51,10 @@ def _unreported_warnings(snapshot: SourceSnapshot, problems: Mapping[str, Proble
     return tuple(without_warnings_of(only_reported, snapshot.warnings))
 
 
-def skipped_error(broken: Sequence[BrokenStack], held: Container[str]) -> StackdError:
-    """Return the error that reports the skipped stacks, with the first one's cause. Some are only `held` for their data."""
-    first, names = broken[0], list(dict.fromkeys(one.name for one in broken))
-    others = f" (and {len(names) - 1} more)" if len(names) > 1 else ""
+def skipped_error(broken: Sequence[BrokenStack]) -> StackdError:
+    """Return the error with which a sync that has skipped stacks ends, with the first one's cause."""
+    first = broken[0]
+    subject = name_skipped(first.name, len({stack.name for stack in broken}))
     where = f"{first.problem.position}: " if first.problem.position else ""
-    code = first.problem.code if first.name in held else STACKS_SKIPPED  # scripts know a hold by its code
-    return StackdError(code, f"skipped stack {first.name}{others}: {where}{first.problem.message}", hint=first.problem.hint)
+    code = first.problem.code if first.problem.code in DATA_HOLD_CODES else STACKS_SKIPPED  # scripts know a hold by its code
+    return StackdError(code, f"{subject}: {where}{first.problem.message}", hint=first.problem.hint)

@@ -7,6 +7,7 @@ from contextlib import suppress
 from stackd.api.control.commits import CommitState
 from stackd.base.errors import StackdError, Unavailable
 from stackd.engine.state.model import Source
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.manager.control.handlers import SourceControl
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.data_gate import DataGate
@@ -35,7 +36,7 @@ async def sync_stacks(
 
 def check_not_refused(writer: Writer, source: Source, focus: Focus) -> None:
     """Raise StackdError if an error keeps the source's newest commit from the stacks of `focus`."""
-    if (status := writer.view.source_statuses.get(source.name)) is not None and status.error:
+    if (status := writer.view.source_statuses.get(source.name)) is not None and sync_error(status).message:
         result = commit_result(writer.view, source, status.seen, writer.deadline_time(), focus)
         if result.state is CommitState.REFUSED:
             raise StackdError("source.commit.refused", result.message, hint="push a commit that corrects the error")

@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from stackd.api.views import WarningView
 from stackd.base.ids import ManifestDigest
+from stackd.base.waiting import CONTESTED, ORPHANED
 from stackd.engine.admit.inputs import Rejected
 from stackd.engine.slots.slots import spec_of
 from stackd.engine.slots.volumes.data_guard import returning_service
@@ -36,8 +37,6 @@ RECENT_REVISIONS = 10
 """Number of a git source's latest revisions that are searched for a removed volume, to detect a rename that spans two
 commits.
 """
-
-ORPHANED = "volume.orphaned"
 
 _STRONG = 2
 """Score for an equal mount path or image when comparing two volume mounts to detect a rename. Each equal name adds 1."""
@@ -219,7 +218,7 @@ def contest_refusal(old: VolumeUse, new: VolumeUse, source: str) -> Rejected:
     """
     kind = "folder" if "/" in new.volume else "volume"
     return Rejected(
-        code="volume.in_use",
+        code=CONTESTED,
         message=f"the commit is waiting: {new.service} would use {kind} {new.volume} while {old.service} still runs on it",
         hint=f"run `stackd sync {source} --approve-prune` to remove the stack {old.stack} in the same deployment",
     )

@@ -6,6 +6,7 @@ from stackd.engine.state.model import Source
 from stackd.engine.state.model.builds import Build
 from stackd.engine.state.sources.builds import awaited_builds
 from stackd.engine.state.sources.progress import waits_of
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.engine.state.view import View
 from stackd.manager.views.sources.commits import is_refusal
 
@@ -21,7 +22,8 @@ def has_failed(view: View, preview: Source) -> bool:
     if waits := [wait for wait in waits_of(status) if not wait.other]:  # the others share the fate of what they wait for
         failed = {build.key for build in awaited_builds(view, preview) if _has_ended(build)}
         return all(wait.build in failed for wait in waits)
-    return bool(status.error) and is_refusal(status.error_code) and not status.error_code.startswith(_OUTAGES)
+    error = sync_error(status)
+    return bool(error.message) and is_refusal(error.code) and not error.code.startswith(_OUTAGES)
 
 
 def _has_ended(build: Build) -> bool:

@@ -16,6 +16,7 @@ from stackd.engine.state.model import Service, Source, Task, User
 from stackd.engine.state.model.outcomes import OutcomeState
 from stackd.engine.state.services.task_waits import NODE_AWAITED, VOLUME_UNCHECKED
 from stackd.engine.state.sources.cluster_file_entries import unbound_nodes
+from stackd.engine.state.sources.reasons import has_own_error, sync_error
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import PauseReason, RevisionState
 from stackd.engine.state.view import View
@@ -23,7 +24,6 @@ from stackd.engine.state.volumes.copies import identity_of
 from stackd.manager.rebuild.crowded_groups import member_moves
 from stackd.manager.views.sources.builds import builds_underway
 from stackd.manager.views.sources.cluster_file import UNBOUND
-from stackd.manager.views.sources.commits import skips_only_stacks
 from stackd.manager.views.sources.stack_waits import WaitCause, cause_of_wait
 from stackd.manager.volumes.backup_policy import paused_schedules, scheduled_backups
 
@@ -45,6 +45,7 @@ def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProg
     is_next = any(cause.is_underway and cause.stack not in busy for cause in following.values())
     moves = list(member_moves(view))
     crowded = {move.service for move in moves} - {service.name for service in unfinished}
+    has_errors = any(sync_error(status).message for status in view.source_statuses.values())
     return RebuildProgressView(
         lines={f"source {one.name}": f"source {one.name}: waiting for its first commit" for one in expected}
         | {build.key: f"{build.subject}: waiting for its build" for build in builds}
@@ -54,7 +55,7 @@ def rebuild_progress(view: View, problems: Sequence[ProblemView]) -> RebuildProg
             for service, one in health.items()
         },
         is_busy=bool(expected or builds or is_next) or any(_is_under_way(view, one) for one in unfinished),
-        has_failed=any(one.error for one in view.source_statuses.values()) or is_stuck or bool(unfinished and not nodes),
+        has_failed=has_errors or is_stuck or bool(unfinished and not nodes),
         stacks=tuple(sorted(one.name for one in view.stacks.values())),
         nodes=nodes,
         steps=(*(move.step for move in moves), *_steps(view, problems)),
@@ -71,14 +72,16 @@ def _following_stacks(view: View) -> Iterator[tuple[str, WaitCause]]:
     """Yield the stacks that wait for others, in the sources that are polled without an error."""
     for source in view.sources.values():
         status = view.source_statuses.get(source.name)
-        if status is not None and source.suspension is None and (not status.error or skips_only_stacks(status)):
+        if status is not None and source.suspension is None and not has_own_error(status):
             yield from ((wait.stack, cause_of_wait(view, source, status, wait)) for wait in status.waits if wait.other)
 
 
 def _holds_stacks(view: View, source: Source) -> bool:
     """Return True if a source has yet to deploy its commit, or some of its stacks."""
     status = view.source_statuses.get(source.name)
-    return latest_revision(view, source.name) is None or (status is not None and bool(status.error or status.waits))
+    if latest_revision(view, source.name) is None:
+        return True
+    return status is not None and bool(sync_error(status).message or status.waits)
 
 
 def _data(view: View) -> Iterator[str]:

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from stackd.base.errors import StackdError
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.gitops.sources.directory_source import DirectorySource
 from stackd.gitops.sources.disks import Disks
 from stackd.gitops.sources.watched_directory import SWEEP_SECONDS, WatchedDirectory
@@ -43,7 +44,7 @@ class Followed:
         await until(lambda: any(report.seen == self.cluster.deployed[-1].label for report in self.cluster.reports))
 
     async def reports(self, error_code: str) -> None:
-        await until(lambda: self.cluster.reports[-1].error_code == error_code)
+        await until(lambda: sync_error(self.cluster.reports[-1]).code == error_code)
 
 
 def watch(root: Path, **options) -> WatchedDirectory:
@@ -114,7 +115,7 @@ def test_stack_stays_as_it_is_while_a_file_is_missing_and_other_stacks_change(ro
         (root / path).rename(root.parent / "away")
         for image in ("app:2", "app:3"):
             (root / "shop.yaml").write_text(a_stack_file(image))
-            await until(lambda wanted=image: watched.image() == wanted or watched.cluster.reports[-1].error)
+            await until(lambda wanted=image: watched.image() == wanted or sync_error(watched.cluster.reports[-1]).message)
             assert watched.image("blog") == "blog:1"
         (root.parent / "away").rename(root / path)
         (root / "blog/.env").write_text("TAG=2")
@@ -215,7 +216,7 @@ def test_directory_source_reports_an_error_and_changes_nothing_until_it_is_fixed
     async def scenario(watched: Followed) -> None:
         (root / "shop.yaml").write_text("services: [\n")
         (root / "other.yaml").unlink()
-        await until(lambda: bool(watched.cluster.reports[-1].error))
+        await until(lambda: bool(sync_error(watched.cluster.reports[-1]).message))
         assert watched.cluster.stacks == {"shop", "other"}
         (root / "shop.yaml").write_text(a_stack_file("app:2"))
         await until(lambda: watched.cluster.stacks == {"shop"})
@@ -330,7 +331,7 @@ def test_deleting_the_watched_stack_directory_is_a_sync_error_until_it_is_recrea
 
 def test_watched_stack_directory_that_does_not_exist_yet_is_deployed_once_it_is_created(tmp_path: Path) -> None:
     async def scenario(watched: Followed) -> None:
-        assert watched.cluster.reports[-1].error_code == "source.unreadable"
+        assert sync_error(watched.cluster.reports[-1]).code == "source.unreadable"
         write(tmp_path / "fresh", {"shop.yaml": a_stack_file("app:1")})
         await until(lambda: watched.cluster.stacks == {"shop"})
 

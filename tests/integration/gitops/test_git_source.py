@@ -13,6 +13,7 @@ import pytest
 
 from stackd.base.errors import StackdError
 from stackd.base.time import MILLISECOND, Duration
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.gitops.git.mirror import GitMirror
 from stackd.gitops.git.remote import Remote, validate_remote
 from stackd.gitops.snapshot import SourceSnapshot
@@ -228,7 +229,7 @@ def test_git_source_resumes_syncing_after_an_outage(repository: Repository) -> N
             repository.path.rename(away)
             await until(lambda: cluster.reports[-1].error_code == "source.git.failed")
             await asyncio.to_thread(away.rename, repository.path)
-            await until(lambda: not cluster.reports[-1].error)
+            await until(lambda: not sync_error(cluster.reports[-1]).message)
             await asyncio.to_thread(repository.commit, {"blog.yaml": a_stack_file()})
             await until(lambda: cluster.stacks == {"shop", "blog"})
 

@@ -7,6 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from stackd.base.errors import StackdError
+from stackd.engine.state.sources.reasons import waiting_removals
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
 
@@ -66,6 +67,6 @@ def test_the_plan_of_a_commit_equals_its_deployment(commits) -> None:
             }
             assert sum(one.created for one in plan.services) == len(set(manager.view.tasks) - tasks)
             if not plan.refused:
-                assert plan.held_prune == manager.view.source_statuses["main"].held_prune
+                assert plan.held_prune == waiting_removals(manager.view.source_statuses["main"])
 
     play(story)

@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from stackd.base.errors import StackdError
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import ApproveSource
+from stackd.engine.state.sources.reasons import SyncError, sync_error
 from stackd.manager.sources.options import SyncOptions
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
@@ -31,6 +32,10 @@ class GatedSource(PlannedSource):
     @property
     def status(self):
         return self.manager.view.source_statuses[self.name]
+
+    @property
+    def error(self) -> SyncError:
+        return sync_error(self.status)
 
     def waits(self) -> dict[str, str]:
         return {wait.stack: wait.reason for wait in self.status.waits}

@@ -11,6 +11,7 @@ from stackd.base.errors import Refused
 from stackd.base.time import HOUR
 from stackd.engine.admit.inputs import ForceUpdate, RemoveService, ScaleService, StartRun, StopRun, SuspendSource
 from stackd.engine.admit.precondition import Precondition, StalePlan, Subject
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.values.user_limits import StackLimit
 from stackd.manager.control.build import Control
@@ -265,7 +266,7 @@ def test_sync_deploys_nothing_and_reports_no_error_after_a_change_while_it_reads
         dashboard.before_write(change, skip=int(what == "service"))
         with pytest.raises(StalePlan):
             await dashboard.run("sync")
-        assert (len(manager.view.revisions), manager.view.source_statuses.get("main").error) == (revisions, "")
+        assert (len(manager.view.revisions), sync_error(manager.view.source_statuses.get("main")).message) == (revisions, "")
 
     play(story)
 

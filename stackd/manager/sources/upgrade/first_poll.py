@@ -16,6 +16,7 @@ from stackd.engine.state.releases.history import current_release
 from stackd.engine.state.releases.holds import hold_of
 from stackd.engine.state.sources.progress import progress_of
 from stackd.engine.state.sources.promotion import revisions_of
+from stackd.engine.state.sources.reasons import waiting_removals
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values.pending_changes import WHOLE_COMMIT
 from stackd.engine.state.values.revision_kind import RevisionKind
@@ -149,7 +150,7 @@ def _undeployed_changes(
     is_paused = source.hold is not None and source.hold.commit == status.seen
     if WHOLE_COMMIT in pending or is_paused:
         return
-    pending.update(status.held_prune)
+    pending.update(waiting_removals(status))
     read = (commits.seen or commits.newest).stacks_as_read
     changes = {name: reading_of(stack, sealer) for name, stack in read.items()}
     changes |= {row.name: ABSENT for row in view.stacks.values() if row.owner.source == source.name and row.name not in read}

@@ -9,17 +9,18 @@ from msgspec.structs import replace
 
 from stackd.base.errors import Problem, Refused, SpecErrors, StackdError
 from stackd.base.ids import COMMIT_DIGITS
+from stackd.base.waiting import ORPHANED
 from stackd.engine.admit.commands.sources.lifecycle import DEFERRAL_CODES, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource
 from stackd.engine.state.sources.progress import refused_stacks_of
+from stackd.engine.state.sources.reasons import removal_reasons_of, skipped_files_of
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import SkippedCommit, SkippedFile
-from stackd.engine.state.values.pending_changes import NewNeeds, SyncProgress
+from stackd.engine.state.values.pending_changes import NewNeeds, SyncProgress, removal_reasons
 from stackd.gitops.git.mirror import Commit
 from stackd.gitops.snapshot import SourceSnapshot
 from stackd.gitops.sources.broken_stacks import skipped_error
 from stackd.manager.core.interfaces import SecretSealer
-from stackd.manager.deploy.orphaned_volumes import ORPHANED
 from stackd.manager.sources.deciding.decision import Decision, PreparedDeployment, progress_after
 from stackd.manager.sources.deciding.renamed_stacks import with_rename_hints
 from stackd.manager.sources.new_warnings import with_new_warnings
@@ -69,24 +70,44 @@ class PollResult:
         return set(commit.snapshot.stack_names()).difference(commit.unchanged, deployment.command.left)
 
     @property
-    def error(self) -> StackdError | None:
-        """Return what kept the commit, or some of its stacks, from being deployed. Waiting is no error."""
+    def own_error(self) -> StackdError | None:
+        """Return why the source can't be read, or why its whole commit is refused."""
         if self.failure is not None or self.decision is None:
             return self.failure
-        snapshot = self.decision.selection.snapshot
+        selection = self.decision.selection
         if isinstance(self.reply, Rejected) and self.is_refused:
-            return refusal_error(with_rename_hints(self.reply, self.decision.selection.renames), snapshot)
-        return skipped_error(snapshot.broken, self.decision.held) if snapshot.broken else None
+            return refusal_error(with_rename_hints(self.reply, selection.renames), selection.snapshot)
+        return None
+
+    @property
+    def error(self) -> StackdError | None:
+        """Return what kept the commit, or some of its stacks, from being deployed. Waiting is no error."""
+        error = self.own_error
+        if error is not None or self.decision is None:
+            return error
+        broken = self.decision.selection.snapshot.broken
+        return skipped_error(broken) if broken else None
+
+    @property
+    def error_message(self) -> str:
+        error = self.error
+        return "" if error is None else format_error(error, self._short_commit())
 
     def report(self, before: SourceStatus | None, progress: SyncProgress, sealer: SecretSealer) -> ReportSource:
         """Return the report that follows the status `before`. If the source couldn't be read, only the error changes."""
         report = ReportSource(name=self.source, seen="", progress=progress)
-        if (error := self.error) is not None:
-            report = replace(report, error=format_error(error, self._short_commit()), error_code=error.code)
+        if (error := self.own_error) is not None:
+            report = replace(report, error=self.error_message, error_code=error.code)
         if self.snapshot is None:
             if before is None:
                 return report
-            return replace(report, held_prune=before.held_prune, warnings=before.warnings, skipped=before.skipped)
+            return replace(
+                report,
+                removals=removal_reasons_of(before),
+                warnings=before.warnings,
+                skipped=skipped_files_of(before),
+                unlisted_stacks=before.unlisted_stacks,
+            )
         selected = self.snapshot if self.decision is None else self.decision.selection.snapshot
         if self.snapshot.label and not self.snapshot.problems:
             report = replace(report, outlets=notification_targets(self.snapshot))
@@ -102,13 +123,16 @@ class PollResult:
         )
         doubts = (Problem(ORPHANED, text) for text in progress.data_doubts)
         warnings = (*doubts, *self.stale_files, *selected.warnings)
+        skipped = self._skipped_files(selected, sealer)
+        unlisted = {stack.name for stack in selected.broken} - {file.stack for file in skipped}
         return replace(
             report,
             seen=selected.label,
             tag=self.snapshot.tag,
-            held_prune=self._held_removals(),
+            removals=removal_reasons(self._held_removals(), progress.refused_stacks or ()),
             warnings=format_warnings(warnings),
-            skipped=self._skipped_files(selected, sealer),
+            skipped=skipped,
+            unlisted_stacks=len(unlisted),
             passed=tuple(self._undeployed_commits(selected, before)),
             progress=with_new_warnings(progress, before, self.snapshot, warnings),
         )
@@ -116,7 +140,7 @@ class PollResult:
     def _skipped_files(self, snapshot: SourceSnapshot, sealer: SecretSealer) -> tuple[SkippedFile, ...]:
         if self.decision is None:
             return skipped_files(snapshot, sealer)
-        return skipped_files(snapshot, sealer, self.decision.held, self.decision.gates_of_skipped)
+        return skipped_files(snapshot, sealer, self.decision.gates_of_skipped)
 
     def _short_commit(self) -> str:
         if self.snapshot is None or not self.snapshot.author:

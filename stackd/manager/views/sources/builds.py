@@ -13,6 +13,7 @@ from stackd.engine.state.images.build_retries import will_retry
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.builds import Build, BuildState
 from stackd.engine.state.sources.builds import awaited_builds, wanted_builds
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.engine.state.values import FailureEvidence, Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.core.lookup import node_name
@@ -69,7 +70,7 @@ def builds_underway(view: View, source: Source) -> list[Build]:
         return []
     builds = list(filter(None, (view.builds.get(wait.build) for wait in status.waits if wait.build)))
     failed = {build.stack for build in builds if build.stops_stack}
-    arrived = [build for build in builds if build.state is BuildState.BUILT and not status.error]
+    arrived = [build for build in builds if build.state is BuildState.BUILT and not sync_error(status).message]
     taken = [build for build in wanted_builds(view, source) if choose_builder(view, source, build).node]
     return [build for build in (*taken, *arrived) if build.stack not in failed]
 

@@ -15,13 +15,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from stackd.api.control.commits import CommitResultView, CommitState
-from stackd.api.views import ServiceResultView, SourceView
+from stackd.api.views import ServiceResultView
 from stackd.base.time import SECOND, Instant
 from stackd.base.waiting import (
     APPROVAL,
     LOSS_APPROVAL,
     RESUMPTION,
-    STACKS_SKIPPED,
     WINDOW,
     Awaited,
     awaited_after_rollback,
@@ -35,6 +34,7 @@ from stackd.engine.state.releases.history import release_histories
 from stackd.engine.state.sources.approvals import CommitApproval
 from stackd.engine.state.sources.progress import progress_of, stacks_of_source, undeployed_stacks
 from stackd.engine.state.sources.promotion import promotion_of, revisions_of
+from stackd.engine.state.sources.reasons import skips_stacks, sync_error, waiting_removals
 from stackd.engine.state.sources.stack_promotion import stack_offer
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import RevisionState, TrialState, Wait, WaitReason
@@ -151,13 +151,6 @@ def _service_results(
     if found.state in UNSUCCESSFUL or any(has_deferred_failure(view, release) for release in releases):
         return tuple(service_results(view, releases))
     return ()
-
-
-def skips_only_stacks(source: SourceStatus | SourceView) -> bool:
-    """Return True if a source's error concerns only its skipped stacks, and the others are deployed."""
-    if source.error_code.startswith("volume."):
-        return any(file.is_held for file in source.skipped)
-    return source.error_code == STACKS_SKIPPED
 
 
 def source_chain(view: View, source: Source) -> list[Source]:
@@ -332,9 +325,9 @@ class _Commit:
         if polled is None:
             is_unreported = own is self._history[-1] and (self._status is None or self._status.at <= own.created_at)
             return (_UNDEPLOYED if is_unreported else OVERTAKEN) if is_left else None
-        if (skips_only_stacks(polled) or (is_left and not polled.waits)) and (refused := self._refusal(polled)):
+        if (skips_stacks(polled) or (is_left and not polled.waits)) and (refused := self._refusal(polled)):
             return refused
-        return self._held_back(polled) if is_left or polled.waits or polled.held_prune else None
+        return self._held_back(polled) if is_left or polled.waits or waiting_removals(polled) else None
 
     def _undeployed(self) -> Finding:
         """Return the state of a commit that has no revision."""
@@ -352,17 +345,18 @@ class _Commit:
         return OVERTAKEN if upstream is None else self._unpromoted(upstream)
 
     def _refusal(self, polled: SourceStatus) -> Finding | None:
-        if skips_only_stacks(polled) and (self.stacks or self._independent):
+        if skips_stacks(polled) and (self.stacks or self._independent):
             skipped = next((one for one in polled.skipped if one.stack and self._concerns(one.stack)), None)
             if skipped is None:
                 return None
             message = f"skipped stack {skipped.stack}: {skipped.reason}"
             return Finding(CommitState.REFUSED, "; ".join(filter(None, (message, self._removal_behind_refusal(polled)))))
-        return self._refused(polled.error) if polled.error and is_refusal(polled.error_code) else None
+        error = sync_error(polled)
+        return self._refused(error.message) if error.message and is_refusal(error.code) else None
 
     def _removal_behind_refusal(self, polled: SourceStatus) -> str:
         """Say which removals of `stacks` wait for a skipped new stack, or return ""."""
-        removed = list(filter(self._concerns, polled.held_prune))
+        removed = list(filter(self._concerns, waiting_removals(polled)))
         reason = explain_held_removals(progress_of(polled).refused_stacks or (), removed)
         if not reason or self._focus.hides_others:
             return ""
@@ -418,7 +412,7 @@ class _Commit:
             return Finding(state, "; ".join(dict.fromkeys((*map(self._describe_wait, waits), *hints))))
         if own:
             return Finding(CommitState.PENDING, "approved")
-        if removed := list(filter(self._concerns, polled.held_prune)):
+        if removed := list(filter(self._concerns, waiting_removals(polled))):
             unapproved = LOSS_APPROVAL.describe(f"the removal of {', '.join(removed)}", source.name)
             return Finding(CommitState.BLOCKED, self._removal_behind_refusal(polled) or unapproved)
         return None

@@ -28,13 +28,13 @@ from stackd.engine.state.model.releases import StackHold
 from stackd.engine.state.releases.holds import hold_of, holds_of, pauses_as_a_whole
 from stackd.engine.state.releases.stack_needs import is_settled
 from stackd.engine.state.sources.approvals import CommitApproval
-from stackd.engine.state.sources.progress import progress_of, refused_stacks_of, undeployed_stacks
+from stackd.engine.state.sources.progress import progress_of, undeployed_stacks
+from stackd.engine.state.sources.reasons import has_own_error, removal_reasons_of, skipped_files_of
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import SkippedFile, TrialState, Wait, WaitReason
-from stackd.engine.state.values.pending_changes import WHOLE_COMMIT, explain_held_removals
+from stackd.engine.state.values import Reason, SkippedFile, TrialState, Wait, WaitReason
+from stackd.engine.state.values.pending_changes import WHOLE_COMMIT
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import retry_command
-from stackd.manager.views.sources.commits import skips_only_stacks
 from stackd.manager.views.sources.promotion import promotion_view
 from stackd.manager.views.sources.waits import commit_to_approve, wait_view
 
@@ -79,7 +79,7 @@ class _Reasons:
                 until=rfc3339(suspension.until),
                 needs_user=not suspension.until,
             )
-        elif status.error and not skips_only_stacks(status):
+        elif has_own_error(status):
             yield reason(kind="error", code=status.error_code, message=status.error)
         if source.hold is not None and pauses_as_a_whole(source):
             yield reason(
@@ -109,11 +109,11 @@ class _Reasons:
 
     def of_stacks(self, is_meant: Callable[[str], bool]) -> Iterator[ReasonView]:
         status = self._status
-        for file in status.skipped:
+        for file in skipped_files_of(status):
             if is_meant(file.stack):
                 yield from self._of_skipped(file)
         yield from (self._rollback(hold) for hold in holds_of(self._view, self._source) if is_meant(hold.stack))
-        yield from map(self._removal, filter(is_meant, status.held_prune))
+        yield from (self._removal(reason) for reason in removal_reasons_of(status) if is_meant(reason.subject))
         yield from self._at_gates([wait for wait in status.waits if is_meant(wait.stack)])
         of_skipped = (gate for file in status.skipped for gate in file.later_gates)
         later = [wait for wait in (*of_skipped, *progress_of(status).later_waits()) if is_meant(wait.stack)]
@@ -127,13 +127,13 @@ class _Reasons:
         return not 0 < later.until <= self._view.now
 
     def _of_skipped(self, file: SkippedFile) -> Iterator[ReasonView]:
-        for reason in file.reasons_or_text(self._status.error_code):
+        for reason in file.reasons:
             yield self._reason(
                 kind="data" if reason.code.startswith("volume.") else "error",
                 code=reason.code,
                 stack=file.stack,
                 subject=reason.subject,
-                place=reason.place,
+                place=reason.place or file.path,
                 message=reason.message,
                 choices=tuple(ChoiceView(text=choice) for choice in reason.choices),
                 needs_user=True,
@@ -159,15 +159,16 @@ class _Reasons:
             needs_user=True,
         )
 
-    def _removal(self, stack: str) -> ReasonView:
-        message = f"the removal of {stack} is {LOSS_APPROVAL.state}"
-        keep = "restore its files to keep it"
-        if cause := explain_held_removals(refused_stacks_of(self._status), (stack,)):
-            message = f"the removal of {stack} is waiting: {cause}"
-            keep = "correct or delete the new stack"
-        choices = (ChoiceView(text=keep), self._choice("approve-prune", LOSS_APPROVAL))
-        code = "source.waits.removal"
-        return self._reason(kind="removal", code=code, stack=stack, message=message, choices=choices, needs_user=True)
+    def _removal(self, reason: Reason) -> ReasonView:
+        edits = (ChoiceView(text=choice) for choice in reason.choices)
+        return self._reason(
+            kind="removal",
+            code=reason.code,
+            stack=reason.subject,
+            message=reason.message,
+            choices=(*edits, self._choice("approve-prune", LOSS_APPROVAL)),
+            needs_user=True,
+        )
 
     def _at_gates(self, waits: list[Wait], *, is_next: bool = False) -> Iterator[ReasonView]:
         for wait in waits:

@@ -8,10 +8,11 @@ from collections.abc import Mapping
 from stackd.base.time import Instant
 from stackd.engine.state.model import Source, Stack
 from stackd.engine.state.sources.promotion import promotion_of
+from stackd.engine.state.sources.reasons import has_own_error, waiting_removals
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.view import View
 from stackd.manager.views.releases.drift import has_left_definition, has_returned_by_hand, stack_hold
-from stackd.manager.views.sources.commits import skips_only_stacks, source_chain
+from stackd.manager.views.sources.commits import source_chain
 
 SYNCED = "synced"
 OUT_OF_SYNC = "out-of-sync"
@@ -56,17 +57,15 @@ def _waiting(view: View, source: Source, names: set[str], now: Instant) -> set[s
             return names
         if stage.after and promotion_of(view, stage, now).pending is not None:
             return names
-        for name in (*status.held_prune, *(name for wait in status.waits for name in wait.touched or (wait.stack,))):
+        for name in (*waiting_removals(status), *(name for wait in status.waits for name in wait.touched or (wait.stack,))):
             waiting.add(name.removesuffix(stage.suffix) + source.suffix)
     return names & waiting
 
 
 def _broken(view: View, status: SourceStatus, stacks: list[Stack]) -> set[str]:
-    if skips_only_stacks(status) and status.skipped:
-        names = {file.stack for file in status.skipped}
-        # A broken file may be listed under another name than that of its stack. Several stacks can share a base file.
-        paths = {file.path for file in status.skipped if file.stack and file.stack not in view.stacks}
-        return {stack.name for stack in stacks if stack.name in names or stack.owner.file in paths}
-    if status.error:
+    if has_own_error(status):
         return {stack.name for stack in stacks}
-    return set()
+    names = {file.stack for file in status.skipped}
+    # A broken file may be listed under another name than that of its stack. Several stacks can share a base file.
+    paths = {file.path for file in status.skipped if file.stack and file.stack not in view.stacks}
+    return {stack.name for stack in stacks if stack.name in names or stack.owner.file in paths}

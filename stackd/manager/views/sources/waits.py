@@ -9,11 +9,11 @@ from stackd.engine.admit.commands.sources.lifecycle import UNAPPROVED, deferral_
 from stackd.engine.state.model import Source
 from stackd.engine.state.model.builds import BuildState
 from stackd.engine.state.sources.approvals import CommitApproval
+from stackd.engine.state.sources.reasons import has_own_error
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import Wait, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.images.builder_choice import choose_builder
-from stackd.manager.views.sources.commits import skips_only_stacks
 from stackd.manager.views.sources.stack_waits import cause_of_wait
 
 
@@ -43,7 +43,7 @@ def wait_view(view: View, source: Source, status: SourceStatus, wait: Wait) -> W
     if build is not None and build.state is BuildState.WANTED:
         obstacle = choose_builder(view, source, build).obstacle
     cause = cause_of_wait(view, source, status, wait) if wait.other else None
-    is_polled = not status.error or skips_only_stacks(status)
+    is_polled = not has_own_error(status)
     return WaitView(
         stack=wait.stack,
         reason=wait.reason.value,

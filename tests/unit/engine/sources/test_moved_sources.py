@@ -6,6 +6,7 @@ from stackd.base.ids import NodeId, RevisionId
 from stackd.engine.admit.inputs import PutSource, ReportSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, SourceKind
+from stackd.engine.state.values.pending_changes import removal_reasons
 from tests.support.builders.engine import ToyCluster, a_spec, settings
 from tests.unit.engine.sources.moved_sources_support import INFRA
 
@@ -17,7 +18,7 @@ def put(cluster: ToyCluster, location: str, **fields: object) -> bool:
 
 
 def report(cluster: ToyCluster, *held: str) -> bool:
-    cluster.submit(ReportSource(name="infra", seen="c2", revision=RevisionId("r2"), held_prune=held))
+    cluster.submit(ReportSource(name="infra", seen="c2", revision=RevisionId("r2"), removals=removal_reasons(held, ())))
     return cluster.view.sources.get("infra").moved
 
 

@@ -4,6 +4,7 @@ import pytest
 
 from stackd.engine.admit.inputs import PutSource
 from stackd.engine.state.model import Source
+from stackd.engine.state.sources.reasons import waiting_removals
 from stackd.engine.state.values import SYSTEM, SourceKind
 from stackd.gitops.reader import StackReader
 from stackd.gitops.sources.backup_copies import without_backup_copies
@@ -76,7 +77,7 @@ def test_a_stack_that_is_renamed_to_a_backup_keeps_running_until_its_removal_is_
         await become_directory(manager)
         await source.push({"shop/compose.yaml": app(), "blog.yaml": app()})
         await source.push({"shop/compose.yaml": None, COPY: app()})
-        assert (source.images().keys(), manager.view.source_statuses["main"].held_prune) == ({"shop", "blog"}, ("shop",))
+        assert (source.images().keys(), waiting_removals(manager.view.source_statuses["main"])) == ({"shop", "blog"}, ("shop",))
         await source.sync(approve_prune=True)
         assert source.images().keys() == {"blog"}
 

@@ -12,6 +12,7 @@ from stackd.api.control.service import APPLY, ApplyRequest
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.manager.views.hazards import finders
 from stackd.spec.hazards import Hazard
 from tests.explore import virtual_cli
@@ -231,12 +232,12 @@ def test_source_skips_only_the_stack_with_hazards_and_names_them_all():
         with pytest.raises(StackdError, match="skipped stack shop"):
             await source.push({})
         assert source.images() == {"shop": "web:1", "blog": "blog:2"}
-        assert NOT_SET in status(source).error
-        assert "web.env:1: Swarm takes the value of A literally" in status(source).error
+        assert NOT_SET in sync_error(status(source)).message
+        assert "web.env:1: Swarm takes the value of A literally" in sync_error(status(source)).message
         assert status(source).warnings == ()
 
         await source.push({".env": "PASSWORD=", ".stackd.yaml": "env_file: compose"})
-        assert (source.images()["shop"], running(manager).env, status(source).error) == ("web:2", ("A=x",), "")
+        assert (source.images()["shop"], running(manager).env, sync_error(status(source)).message) == ("web:2", ("A=x",), "")
 
     play(story)
 

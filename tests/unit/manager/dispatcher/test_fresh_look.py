@@ -160,7 +160,7 @@ def test_source_looks_once_for_a_commit_and_not_for_later_polls():
         assert not node.looked_at
         node.written = (DATABASE,)
         await source.change(shop=app("v2"))
-        assert "keeps the database" in source.status.error
+        assert "keeps the database" in source.error.message
         await source.poll()
         assert node.looked_at == ["shop_web"]
 
@@ -175,7 +175,7 @@ def test_stack_that_waits_for_its_window_is_looked_at_when_that_opens():
         node.written = (DATABASE,)
         await asyncio.sleep(3600)
         await source.poll()
-        assert "keeps the database" in source.status.error
+        assert "keeps the database" in source.error.message
         assert source.images()["shop"] == "v1"
 
     with_node(story)

@@ -7,6 +7,7 @@ import pytest
 from stackd.base.errors import StackdError
 from stackd.cli.stack_search import find_stacks
 from stackd.cli.stack_selection import StackSelection
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.gitops.layout.end_to_end import FOR_END_TO_END_TESTS, in_end_to_end_folder
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource, app
@@ -42,7 +43,7 @@ def test_source_skips_a_test_stack_and_says_why(name):
         await source.push({"shop.yaml": app("shop:1"), TEST: name + app("db:1")})
         assert source.images() == {"shop": "shop:1"}
         assert [(file.path, file.reason) for file in status(source).skipped] == [(TEST, FOR_END_TO_END_TESTS)]
-        assert (status(source).error, status(source).warnings) == ("", ())
+        assert (sync_error(status(source)).message, status(source).warnings) == ("", ())
 
     play(story)
 

@@ -15,6 +15,7 @@ from stackd.engine.admit.inputs import PutSource, ReportSource
 from stackd.engine.state.model import Source, Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, NodeCondition, SourceKind
+from stackd.engine.state.values.pending_changes import removal_reasons
 from stackd.manager import views
 from stackd.spec.stack import FailureAction, Placement, UpdateConfig
 from tests.support.builders.engine import ToyCluster, a_spec, settings
@@ -151,7 +152,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         " `stackd source update main --ssh-key KEY --known-hosts FILE`",
     ),
     "removal held back": (
-        source_says(held_prune=("blog", "shop")),
+        source_says(removals=removal_reasons(["blog", "shop"], ())),
         "source main no longer has blog, shop",
         "the removal is waiting for approval",
         "the stacks keep running",

@@ -16,6 +16,7 @@ from stackd.engine.state.model import Event, Source
 from stackd.engine.state.status import TaskStatus
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, SourceKind
+from stackd.engine.state.values.pending_changes import removal_reasons
 from stackd.manager import views
 from stackd.spec.diff.changes import as_json, changed_fields, file_key
 from stackd.spec.stack import (
@@ -213,7 +214,7 @@ def test_cluster_sync_status_follows_the_poll_results_of_its_git_sources() -> No
         await manager.deploy_from_source(a_stack("shop", a_service()))
         await manager.submit(ReportSource(name="main", seen="abc"))
         assert await sync() == "synced"
-        await manager.submit(ReportSource(name="main", seen="abc", held_prune=("blog",)))
+        await manager.submit(ReportSource(name="main", seen="abc", removals=removal_reasons(["blog"], ())))
         status = await manager.calls.call(STATUS, Empty(), ANN)
         assert (status.sync, status.converged, status.held_back) == ("out-of-sync", False, ("blog",))
         assert status.sources[0].standing == "held-back"

@@ -16,7 +16,9 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
+from stackd.engine.state.sources.previous_release import REASONS_LEVEL, with_reasons, without_reasons
 from stackd.engine.state.sources.progress import deferred_changes, progress_of, with_progress
+from stackd.engine.state.sources.reasons import sync_error, waiting_removals
 from stackd.engine.state.sources.release_tags import with_tag
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import (
@@ -70,21 +72,26 @@ def record_tag(draft: Draft, given: DeployCommit) -> None:
 
 def _ends_move(source: Source, given: ReportSource) -> bool:
     """Return True once all stacks of a moved source exist at the new location or were pruned."""
-    return source.moved and bool(given.revision) and not (given.error or given.held_prune)
+    return source.moved and bool(given.revision) and not (_has_errors(given) or given.removals)
+
+
+def _has_errors(given: ReportSource) -> bool:
+    return bool(given.error) or any(file.stack for file in given.skipped)
 
 
 def _status_after(view: View, given: ReportSource) -> SourceStatus:
-    before = view.source_statuses.get(given.name) or SourceStatus(name=given.name, at=view.now)
+    before = with_reasons(view.source_statuses.get(given.name) or SourceStatus(name=given.name, at=view.now))
     status = msgspec.structs.replace(
         before,
         revision=given.revision or before.revision,
         seen=given.seen or before.seen,
         error=given.error,
         error_code=given.error_code,
-        held_prune=given.held_prune,
+        removals=given.removals,
         warnings=given.warnings,
         outlets=given.outlets or before.outlets,
         skipped=given.skipped,
+        unlisted_stacks=given.unlisted_stacks,
         passed=_skipped_commits(view, before.passed, given),
         known_tags=_known_tags(view, before, given),
     )
@@ -93,7 +100,11 @@ def _status_after(view: View, given: ReportSource) -> SourceStatus:
         status = msgspec.structs.replace(status, earlier_readings=given.earlier_readings)
     if given.progress is not None:
         status = with_progress(status, merge_progress(given.progress, progress_of(before), view.now))
-    return msgspec.structs.replace(status, deferred=deferred_changes(before, status))
+    status = msgspec.structs.replace(status, deferred=deferred_changes(before, status))
+    if view.supports(REASONS_LEVEL):
+        return status
+    error = sync_error(status)
+    return without_reasons(status, error.message, error.code)
 
 
 def _known_tags(view: View, before: SourceStatus, given: ReportSource) -> KnownTags | None:
@@ -130,7 +141,7 @@ def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: Report
         if one.error or one.commit not in deployed:  # an unreported poll may have deployed the commit
             before = found.get(one.commit) or SkippedCommit(commit=one.commit, at=view.now)
             found[one.commit] = msgspec.structs.replace(one, at=before.at, failed_builds=before.failed_builds)
-    if (given.revision or not given.error) and all(one.commit != given.seen for one in given.passed):
+    if (given.revision or not _has_errors(given)) and all(one.commit != given.seen for one in given.passed):
         found.pop(given.seen, None)  # the commit has been deployed since
     return tuple(
         msgspec.structs.replace(one, newer=given.seen)
@@ -141,22 +152,22 @@ def _skipped_commits(view: View, known: tuple[SkippedCommit, ...], given: Report
 
 
 def _prune_approval_message(status: SourceStatus) -> str:
-    stacks = ", ".join(status.held_prune)
+    stacks = ", ".join(waiting_removals(status))
     return LOSS_APPROVAL.describe(f"the removal of {stacks}", status.name)
 
 
 def _emit_events(draft: Draft, before: SourceStatus | None, status: SourceStatus) -> None:
-    had_error = before.error if before is not None else ""
-    if status.error and status.error != had_error:
-        draft.event("source.error", status.name, status.error)
-    elif had_error and not status.error:
+    had_error = sync_error(before).message
+    error = sync_error(status).message
+    if error and error != had_error:
+        draft.event("source.error", status.name, error)
+    elif had_error and not error:
         draft.event("source.recovered", status.name, "the source is readable again")
     known = {(wait.stack, wait.reason) for wait in before.waits} if before is not None else set()
     for wait in status.waits:
         if (wait.stack, wait.reason) not in known:
             draft.event("source.waits", status.name, wait.describe("a commit"), stack=wait.stack)
-    held = before.held_prune if before is not None else ()
-    if status.held_prune and status.held_prune != held:
+    if waiting_removals(status) not in ((), waiting_removals(before)):
         draft.event("source.prune_held", status.name, _prune_approval_message(status))
     _name_skipped_tags(draft, before, status)
 

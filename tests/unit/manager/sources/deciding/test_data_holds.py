@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from stackd.base.errors import StackdError
+from stackd.engine.state.sources.reasons import waiting_removals
 from tests.support.builders.gated_source import database, with_source
 from tests.support.builders.planned_source import app
 from tests.unit.manager.sources.promotion.stack_promotion_support import PASSED, with_teams
@@ -30,8 +31,8 @@ def test_a_hold_covers_its_group_and_no_later_commit(settings, waiting, fix):
     async def story(source):
         await source.change(db=database("files", "v2"), shop=app("v2"))
         assert held(source) == waiting
-        assert "--abandon-volume db_data" in source.status.error
-        assert source.status.error_code == "volume.orphaned"
+        assert "--abandon-volume db_data" in source.error.message
+        assert source.error.code == "volume.orphaned"
         source.restart()
         await source.change(blog=app("v2"))
         await source.poll()
@@ -40,7 +41,7 @@ def test_a_hold_covers_its_group_and_no_later_commit(settings, waiting, fix):
             await source.poll(abandoned=("db_data",))
         else:
             await source.change(db=database("data", "v2"))
-        assert (updated(source), source.status.error, source.status.progress.pending) == (["blog", "db", "shop"], "", ())
+        assert (updated(source), source.error.message, source.status.progress.pending) == (["blog", "db", "shop"], "", ())
 
     with_source(story, settings=settings)
 
@@ -49,7 +50,7 @@ def test_the_whole_source_waits_if_errors_stop_it():
     async def story(source):
         await source.change(db=database("files", "v2"))
         await source.change(blog=app("v2"))
-        assert (updated(source), source.status.error_code) == ([], "volume.orphaned")
+        assert (updated(source), source.error.code) == ([], "volume.orphaned")
 
     with_source(story, settings="on_error: stop")
 
@@ -81,7 +82,7 @@ def test_a_renamed_stack_keeps_running_while_others_come_and_go(settings):
         await source.change(blog=None)
         assert (sorted(source.images()), held(source)) == (["db", "news", "shop", "wiki"], ["db", "store"])
         await source.poll(abandoned=("db_data",))
-        assert (sorted(source.images()), source.status.error) == (["news", "shop", "store", "wiki"], "")
+        assert (sorted(source.images()), source.error.message) == (["news", "shop", "store", "wiki"], "")
 
     with_source(story, settings=settings)
 
@@ -103,7 +104,7 @@ def test_a_volume_that_a_removed_stack_still_uses_holds_only_its_new_user():
     async def story(source):
         await source.change(db=None, store=named("v1"))
         await source.change(blog=app("v2"))
-        assert (updated(source), held(source), source.status.held_prune) == (["blog"], ["store"], ("db",))
+        assert (updated(source), held(source), waiting_removals(source.status)) == (["blog"], ["store"], ("db",))
         await source.poll(approve_prune=True)
         assert sorted(source.images()) == ["blog", "shop", "store", "wiki"]
 

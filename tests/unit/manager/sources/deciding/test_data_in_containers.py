@@ -40,11 +40,11 @@ def test_only_the_stack_with_the_data_waits_for_an_answer(change):
     async def story(source):
         before = source.manager.service()
         await source.change(shop=change, blog=app("v2"))
-        assert "shop.yaml:2:3: shop_web keeps the database /var/shop/orders.db" in source.status.error
+        assert "shop.yaml:2:3: shop_web keeps the database /var/shop/orders.db" in source.error.message
         assert source.manager.service() == before
         assert source.images()["blog"] == "v2"
         await source.change(shop=change.replace("{image", f"{{{DISPOSABLE}, image"))
-        assert not source.status.error
+        assert not source.error.message
         assert source.manager.view.service_named("shop_web") != before
 
     with_data(story)
@@ -53,7 +53,7 @@ def test_only_the_stack_with_the_data_waits_for_an_answer(change):
 def test_whole_commit_waits_if_errors_stop_it():
     async def story(source):
         await source.change(shop=app("v2"), blog=app("v2"))
-        assert source.status.error_code == QUESTION
+        assert source.error.code == QUESTION
         assert (source.images()["shop"], source.images()["blog"]) == ("v1", "v1")
 
     with_data(story, "on_error: stop")
@@ -84,7 +84,7 @@ def test_renamed_stack_asks_and_the_old_one_stays():
     async def story(source):
         before = source.manager.service()
         await source.change(shop=None, store=app("v1"))
-        assert "under the name store_web" in source.status.error
+        assert "under the name store_web" in source.error.message
         assert source.manager.service() == before
         assert "store" not in source.images()
 
@@ -97,7 +97,7 @@ def test_commits_that_keep_the_container_pass_although_its_tag_has_moved():
         source.manager.registry["v1"] = "sha256:" + "2" * 64
         await source.change(blog=app("v2"))
         await source.change(shop=app("v1", "deploy: {labels: {team: sales}}"))
-        assert not source.status.error
+        assert not source.error.message
         assert source.manager.tasks() == tasks
 
     with_data(story)
@@ -126,7 +126,7 @@ def test_new_content_of_a_config_asks_about_the_other_stacks_that_use_it():
         tasks = source.manager.tasks("cart_web")
         source.commit({"motd": "goodbye"})
         await source.poll()
-        assert "cart_web keeps the database" in source.status.error
+        assert "cart_web keeps the database" in source.error.message
         assert source.manager.tasks("cart_web") == tasks
 
     with_data(story)
@@ -156,7 +156,7 @@ def test_sync_asks_before_it_undoes_a_change_by_hand_and_a_commit_to_another_sta
     async def main(manager):
         source = await changed_by_hand(manager)
         await source.change(blog=app("v2"))
-        assert not source.status.error
+        assert not source.error.message
         with pytest.raises(StackdError, match="keeps the database"):
             await source.sync()
         assert variables(manager) == ("LOG=debug",)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
+from stackd.engine.state.sources.reasons import waiting_removals
 from stackd.manager.views.sources.commits import commit_result
 from tests.support.builders.gated_source import GatedSource
 from tests.support.builders.live_manager import ANN, play
@@ -34,13 +35,13 @@ def test_the_removal_waits_across_commits_until_the_new_stack_is_deployed(store)
     async def story(manager):
         source = await started(manager)
         await source.change(shop=None, store=store, blog=app("v2"))
-        assert (source.images()["shop"], source.images()["blog"], source.status.held_prune) == ("v1", "v2", ("shop",))
+        assert (source.images()["shop"], source.images()["blog"], waiting_removals(source.status)) == ("v1", "v2", ("shop",))
         source.restart()
         await source.change(blog=app("v3"))
         await source.change(store=REFUSED)
         assert (source.images()["shop"], source.images()["blog"]) == ("v1", "v3")
         await source.change(store=CORRECTED)
-        assert (set(source.images()), source.status.held_prune, source.status.error) == ({"store", *OTHERS}, (), "")
+        assert (set(source.images()), waiting_removals(source.status), source.error.message) == ({"store", *OTHERS}, (), "")
 
     play(story)
 
@@ -67,7 +68,7 @@ def test_the_stack_is_removed_once_the_new_one_is_deleted_or_the_removal_approve
         source = await started(manager)
         await source.change(shop=None, store=REFUSED)
         await (source.change(store=None) if way == "deleted" else source.poll(approve_prune=True))
-        assert (set(source.images()), source.status.held_prune) == (OTHERS, ())
+        assert (set(source.images()), waiting_removals(source.status)) == (OTHERS, ())
 
     play(story)
 
@@ -79,7 +80,7 @@ def test_a_stack_that_was_refused_earlier_holds_no_removal(interruption):
         await source.change(store=REFUSED)
         await source.change(interruption)
         await source.change(SKIP, blog=None, store=REFUSED + "# edited\n")
-        assert ("blog" in source.images(), source.status.held_prune) == (False, ())
+        assert ("blog" in source.images(), waiting_removals(source.status)) == (False, ())
 
     play(story)
 
@@ -91,9 +92,9 @@ def test_each_new_stack_holds_only_the_removals_of_its_own_commit():
         await source.change(shop=None, store=REFUSED)
         await source.change(notes=None)
         await source.change(blog=None, journal=app("v2", "replcas: 2"))
-        assert ("notes" in source.images(), source.status.held_prune) == (False, ("blog", "shop"))
+        assert ("notes" in source.images(), waiting_removals(source.status)) == (False, ("blog", "shop"))
         await source.change(store=CORRECTED)
-        assert ("store" in source.images(), source.status.held_prune) == (True, ("blog",))
+        assert ("store" in source.images(), waiting_removals(source.status)) == (True, ("blog",))
 
     play(story)
 
@@ -105,7 +106,7 @@ def test_the_wait_survives_a_commit_that_is_refused_as_a_whole_and_another_renam
         await source.change("on_error: [\n")
         await source.change(SKIP)
         await source.change(store=None, market=REFUSED)
-        assert ("shop" in source.images(), source.status.held_prune) == (True, ("shop",))
+        assert ("shop" in source.images(), waiting_removals(source.status)) == (True, ("shop",))
 
     play(story)
 
@@ -150,7 +151,7 @@ def test_a_stack_with_data_needs_its_volume_abandoned_as_well():
         source = await started(manager)
         await source.change(db=None, store=REFUSED)
         await source.poll(approve_prune=True)
-        assert "`stackd sync main --approve-prune --abandon-volume db_data`" in source.status.error
+        assert "`stackd sync main --approve-prune --abandon-volume db_data`" in source.error.message
         assert "db" in source.images()
         await source.poll(approve_prune=True, abandoned=("db_data",))
         assert "db" not in source.images()

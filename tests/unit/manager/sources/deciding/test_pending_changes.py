@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from stackd.base.errors import Unavailable
 from stackd.engine.admit.inputs import PutSource, ScaleService
+from stackd.engine.state.sources.reasons import waiting_removals
 from stackd.engine.state.values import SYSTEM
 from stackd.manager.sources.deciding.lookups import Lookups
 from stackd.manager.sources.options import SyncOptions
@@ -51,7 +52,7 @@ def test_an_approved_removal_covers_no_later_one():
         await source.change(shop=app("v1"))
         await source.change(shop=None, wiki=None)
         await source.open_window()
-        assert (sorted(source.images()), source.status.held_prune) == (["db", "shop", "wiki"], ("shop", "wiki"))
+        assert (sorted(source.images()), waiting_removals(source.status)) == (["db", "shop", "wiki"], ("shop", "wiki"))
 
     with_source(story)
 
@@ -62,7 +63,7 @@ def test_an_abandoned_volume_is_protected_from_a_later_definition():
         await source.poll(abandoned=("db_data",))
         await source.change(db=database("typo", "v2"))
         await source.open_window()
-        assert (source.images()["db"], source.status.error_code) == ("v1", "volume.orphaned")
+        assert (source.images()["db"], source.error.code) == ("v1", "volume.orphaned")
 
     with_source(story)
 
@@ -75,7 +76,7 @@ def test_a_waiting_adoption_takes_no_later_stack_and_keeps_manual_changes():
         await source.manager.writer.execute(ScaleService(name="shop_web", replicas=3, principal=SYSTEM, override=True))
         await source.change(mail=app("v2"))
         await source.open_window()
-        assert source.status.error_code == "deploy.owner"
+        assert source.error.code == "deploy.owner"
         await source.change(mail=None)
         assert (source.images()["chat"], source.manager.service().settings.replicas) == ("v2", 3)
 

@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from stackd.engine.state.sources.reasons import sync_error
 from tests.support.builders.planned_source import app
 
 STACKS = {
@@ -23,7 +24,7 @@ def test_printed_line_keeps_the_name_of_a_stack(tell, kind, settings):
         service = team.manager.service("ops_web").id
         team.source.repository_name = "store"
         line = re.search("`(names: .*?)`", await team.run(UPDATE))[1]
-        error = team.manager.view.source_statuses["main"].error
+        error = sync_error(team.manager.view.source_statuses["main"]).message
         assert not error or line in error
         await team.push(compose=STACKS[kind].replace("app:1", "app:2"), **{".stackd": line})
         assert team.source.images()["ops"] == "app:2"

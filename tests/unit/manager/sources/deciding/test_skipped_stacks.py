@@ -8,6 +8,7 @@ from stackd.base.errors import SpecErrors, StackdError
 from stackd.cli.checkout import DigestOnlyStore
 from stackd.engine.admit.inputs import CreateNetwork
 from stackd.engine.outcome.revisions import latest_revision
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.engine.state.values import SYSTEM
 from stackd.gitops.reader import StackReader
 from stackd.gitops.trees.worktree import worktree
@@ -60,7 +61,7 @@ def test_stack_with_errors_keeps_running_unchanged_while_the_other_stacks_are_de
         assert [stack_view(view, view.stacks[name]).sync for name in "ab"] == ["synced", "error"]
         assert latest_revision(view, "main").stacks == ("a", "b")
         await push(repository, tmp_path, "three", {"b.yaml": stack("b:3")})
-        assert (repository.images()["b_app"], manager.view.source_statuses["main"].error) == ("b:3", "")
+        assert (repository.images()["b_app"], sync_error(manager.view.source_statuses["main"]).message) == ("b:3", "")
 
     play(story)
 

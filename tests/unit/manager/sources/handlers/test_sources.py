@@ -24,6 +24,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.records import encode
 from stackd.base.time import SECOND
 from stackd.engine.admit.inputs import RaiseLevel
+from stackd.engine.state.sources.reasons import waiting_removals
 from stackd.gitops.git.credentials import NO_CREDENTIALS, Credentials
 from stackd.manager.core.source_secrets import unseal_credentials
 from tests.support.builders.commits import Repository
@@ -112,7 +113,7 @@ def test_renamed_repository_keeps_its_tasks_under_the_new_url() -> None:
         await repository.poll()
         assert set(manager.view.tasks) == tasks
         source, status = manager.view.sources.get("main"), manager.view.source_statuses.get("main")
-        assert (source.location, source.moved, status.held_prune) == ("https://git.test/renamed.git", False, ())
+        assert (source.location, source.moved, waiting_removals(status)) == ("https://git.test/renamed.git", False, ())
 
     play(story)
 

@@ -9,6 +9,7 @@ from stackd.api.control.service import STATUS
 from stackd.api.control.sources import APPROVE_SOURCE, ApproveSourceRequest, HotfixRequest
 from stackd.api.rpc.method import Empty
 from stackd.base.time import MINUTE
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.manager.sources.handlers.hotfixes import HotfixHandlers
 from tests.support.builders.commits import FaultyNode
 from tests.support.builders.live_manager import ANN, play
@@ -36,7 +37,7 @@ class Teams:
     async def released(self, seconds: float = PASSED) -> dict[str, str]:
         """Let time pass, and return production's images that aren't the first one."""
         await asyncio.sleep(seconds)
-        assert not self.manager.view.source_statuses["production"].error
+        assert not sync_error(self.manager.view.source_statuses["production"]).message
         return {stack: image for stack, image in self.production.images().items() if image != "v1"}
 
     async def waits(self) -> dict[str, str]:

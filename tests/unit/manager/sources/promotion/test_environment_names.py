@@ -161,7 +161,7 @@ def test_stack_asks_if_only_production_has_what_it_uses(answer):
     async def story(company):
         await company.push("stacks: {platform: {only: [production]}}", platform=PLATFORM, orders=orders(), blog=app())
         assert company.stops() == {"orders-staging": ["environment.crossed"]}
-        assert SHARED in company.staging.status.error
+        assert SHARED in company.staging.error.message
         assert company.staging.images() == {"blog-staging": "app:1"}
         await company.push(**answer)
         assert (company.uses("orders-staging"), company.stops(), await company.crossings()) == (OF_PRODUCTION, {}, {})
@@ -323,6 +323,6 @@ def test_value_that_staging_runs_with_stops_no_change_but_a_further_one_does(sho
         await company.push(
             files={".env.enc": encrypted("PAYMENT=live\nTAG=1\nSMS=live", "TAG").decode()}, shop=shop.replace("TAG", "SMS")
         )
-        assert "from .env.enc: SMS (" in company.staging.status.error
+        assert "from .env.enc: SMS (" in company.staging.error.message
 
     with_key(story, OLDEST_LEVEL)

@@ -10,6 +10,7 @@ from stackd.base.errors import StackdError
 from stackd.engine.admit.inputs import PutSource
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Source
+from stackd.engine.state.sources.reasons import waiting_removals
 from stackd.engine.state.values import SYSTEM, SourceKind, UserRole
 from tests.support.builders.live_manager import ANN, play
 from tests.support.builders.planned_source import PlannedSource, app
@@ -81,7 +82,8 @@ def test_changing_the_stack_name_suffix_of_a_git_source_needs_approval_to_remove
         source = await PlannedSource(manager).add(environment="staging")
         await source.push(LISTED | {"shop.yaml": app()})
         await (await source.add(environment="staging", suffix="-s")).sync()
-        return sorted(row.name for row in manager.view.stacks.values()), manager.view.source_statuses.get("main").held_prune
+        stacks = sorted(row.name for row in manager.view.stacks.values())
+        return stacks, waiting_removals(manager.view.source_statuses["main"])
 
     assert play(story) == (["shop", "shop-s"], ("shop",))
 

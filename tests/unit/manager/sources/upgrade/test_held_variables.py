@@ -18,14 +18,14 @@ def test_change_is_held_and_names_the_variable_until_it_is_accepted(trigger):
     async def story(source):
         tasks = source.tasks()
         await upgrade_with_another_value(source, PASSWORD="second")
-        assert (source.tasks(), source.status.error) == (tasks, "")
+        assert (source.tasks(), source.error.message) == (tasks, "")
         assert any("PASSWORD" in warning.message for warning in (await source.planned()).warnings)
         await (source.change(shop=SHOP % 2) if trigger == "commit" else source.reread())
         assert source.tasks() == tasks
-        assert "shop_db has data, and its variable PASSWORD would change" in source.status.error
-        assert "second" not in source.status.error
+        assert "shop_db has data, and its variable PASSWORD would change" in source.error.message
+        assert "second" not in source.error.message
         await source.reread("shop", variables=("PASSWORD",))
-        assert (source.spec("shop_db").container.env, source.status.error) == (("PASSWORD=second",), "")
+        assert (source.spec("shop_db").container.env, source.error.message) == (("PASSWORD=second",), "")
 
     before_upgrade(story)
 
@@ -50,7 +50,7 @@ def test_variable_in_the_image_of_a_service_with_data_is_held_too():
         await upgrade_with_another_value(source, VERSION="17")
         await source.change(shop=shop % 2)
         assert source.spec("shop_db").container.image == "db:1"
-        assert "its variable VERSION would change" in source.status.error
+        assert "its variable VERSION would change" in source.error.message
 
     before_upgrade(story)
 

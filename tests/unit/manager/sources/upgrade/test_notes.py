@@ -92,12 +92,12 @@ def test_source_deploys_nothing_and_asks_for_nothing_until_its_next_change(commi
             await source.change(shop=SHOP % 2)
             await source.approve()
             await source.poll()
-            assert (source.releases(), source.status.error) == ({"shop": 2}, "")
+            assert (source.releases(), source.error.message) == ({"shop": 2}, "")
         before = source.releases(), work(source.manager)
         await source.finish_upgrade()
         await source.change()
         assert (source.releases(), work(source.manager)) == before
-        assert (source.waits(), source.status.error) == ({}, "")
+        assert (source.waits(), source.error.message) == ({}, "")
         assert (await source.planned()).warnings == ()
 
         tasks = source.tasks()

@@ -19,7 +19,7 @@ def test_neither_the_upgrade_nor_a_sync_nor_a_commit_to_another_stack_changes_a_
         await source.poll()
         await source.finish_upgrade()
         await source.sync_by_hand()
-        assert (source.tasks(), source.releases(), source.status.error) == (tasks, releases, "")
+        assert (source.tasks(), source.releases(), source.error.message) == (tasks, releases, "")
         await source.change(blog=app("blog:2"))
         assert source.replaced_since(tasks) == {"blog_web"}
         assert source.releases() == releases | {"blog": 2}
@@ -104,7 +104,7 @@ def test_rolled_back_release_stays_out_until_it_is_retried(is_rolled_back_before
             await source.roll_back("blog")
         await source.change(wiki=app("wiki:2"))
         await source.reread()
-        assert (source.images()["blog"], source.status.error) == ("blog:1", "")
+        assert (source.images()["blog"], source.error.message) == ("blog:1", "")
         await source.manager.writer.execute(FreeStacks(source="main", stacks=("blog",), principal=ANN.principal))
         await source.poll()
         assert source.images()["blog"] == "blog:2"
@@ -149,7 +149,7 @@ def test_commit_that_waits_as_a_whole_changes_only_its_own_stack_once_it_is_appr
         assert source.releases() == releases
         await source.approve()
         await source.poll()
-        assert (source.releases(), source.status.error) == (releases | {"blog": 2}, "")
+        assert (source.releases(), source.error.message) == (releases | {"blog": 2}, "")
 
     before_upgrade(story, needs_approval=True)
 

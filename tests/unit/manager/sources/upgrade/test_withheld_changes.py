@@ -17,7 +17,7 @@ async def refuse(source, **stacks):
     """Have the previous release refuse a change of `blog`, and then remove the cause, as a relaxed check would."""
     with source.previous_release():
         await source.change(blog=NEEDS_NETWORK, **stacks)
-    assert source.status.error
+    assert source.error.message
     await source.manager.writer.execute(CreateNetwork(spec=NetworkSpec(name="edge"), principal=ANN.principal))
 
 
@@ -33,9 +33,9 @@ def test_skipped_stack_stays_through_a_commit_to_another_stack_until_it_is_rerea
         await source.change(wiki=app("wiki:2"))
         await source.sync_by_hand()
         assert source.replaced_since(tasks) == {"wiki_web"}
-        assert "`stackd sync main --reread --stack blog`" in source.status.error
+        assert "`stackd sync main --reread --stack blog`" in source.error.message
         await source.reread("blog")
-        assert (source.images()["blog"], source.status.error) == ("blog:2", "")
+        assert (source.images()["blog"], source.error.message) == ("blog:2", "")
 
     before_upgrade(story, has_history=has_history)
 
@@ -45,7 +45,7 @@ def test_skipped_stack_is_deployed_by_its_own_next_change():
         await refuse(source)
         await source.finish_upgrade()
         await source.change(blog=NEEDS_NETWORK.replace("blog:2", "blog:3"))
-        assert (source.images()["blog"], source.status.error) == ("blog:3", "")
+        assert (source.images()["blog"], source.error.message) == ("blog:3", "")
 
     before_upgrade(story)
 
@@ -73,8 +73,8 @@ def test_commit_that_stopped_at_an_error_isnt_deployed_in_part_now_that_broken_s
         source.stops_at_errors = False
         tasks, releases = source.tasks(), source.releases()
         await source.finish_upgrade()
-        assert (source.tasks(), source.status.error_code) == (tasks, "source.upgrade.withheld")
-        assert "imag" in source.status.error
+        assert (source.tasks(), source.error.code) == (tasks, "source.upgrade.withheld")
+        assert "imag" in source.error.message
         await source.change(news=app("news:1"))
         assert source.releases() == releases | {"news": 1}
         await (source.change(**correction) if correction else source.reread())
@@ -89,7 +89,7 @@ def test_with_on_error_stop_the_next_commit_is_deployed_whole():
         await refuse(source, shop=SHOP % 2)
         tasks = source.tasks()
         await source.finish_upgrade()
-        assert (source.tasks(), source.status.error_code) == (tasks, "source.upgrade.withheld")
+        assert (source.tasks(), source.error.code) == (tasks, "source.upgrade.withheld")
         await source.change(wiki=app("wiki:2"))
         assert source.replaced_since(tasks) == {"blog_web", "shop_web", "wiki_web"}
 

@@ -113,7 +113,7 @@ def test_deleting_a_tag_deploys_none_that_existed_at_the_rollback(deletes_first)
         for tag in ("v1.1.1", "v1.1.0"):
             repository.restart()
             await repository.poll()
-            assert (repository.running, repository.status.error) == ("v1.0.0", "")
+            assert (repository.running, repository.error.message) == ("v1.0.0", "")
             assert repository.source.hold is not None
             assert "before the rollback" in (await repository.skipped())[tag]
             assert "before the rollback" in str(await repository.plan())

@@ -8,6 +8,7 @@ import pytest
 
 from stackd.base.errors import Position, Problem, Refused, StackdError
 from stackd.engine.admit.inputs import RemoveStack, UpdateCluster
+from stackd.engine.state.sources.reasons import sync_error, waiting_removals
 from stackd.engine.state.values import SYSTEM, WaitReason
 from stackd.gitops.git.mirror import Commit
 from stackd.gitops.reader import StackReader
@@ -99,7 +100,7 @@ def test_sync_loop_deploys_a_gitops_source_and_reports_its_status() -> None:
 def test_gitops_sync_reports_a_warning_and_still_deploys() -> None:
     async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         assert len(cluster.deployed) == 1
-        assert (cluster.reports[-1].error, cluster.reports[-1].warnings) == ("", ("no effect (join them)",))
+        assert (sync_error(cluster.reports[-1]).message, cluster.reports[-1].warnings) == ("", ("no effect (join them)",))
         await poll_again(provider, a_snapshot("a"))
         assert cluster.reports[-1].warnings == ()
 
@@ -118,7 +119,7 @@ def test_gitops_sync_does_not_redeploy_or_report_if_nothing_changed() -> None:
 
 def test_git_sync_error_includes_the_commit_id() -> None:
     async def scenario(_origin: ScriptedProvider, cluster: SyncedCluster, _watcher: SourceWatcher) -> None:
-        assert cluster.reports[0].error.endswith("(commit 1234567890ab)")
+        assert sync_error(cluster.reports[0]).message.endswith("(commit 1234567890ab)")
 
     run_scenario(dataclasses.replace(broken(), label="1234567890abcdef", author="Ann <ann@example.com>"), scenario)
 
@@ -194,10 +195,12 @@ def test_gitops_sync_deploys_nothing_on_error_and_reports_error_and_recovery_onc
         await poll_again(provider, broken())
         await poll_again(provider, broken())
         assert len(cluster.reports) == 2
-        assert cluster.reports[1].error_code == "spec.key.unknown"
-        assert cluster.reports[1].error == ('web.yaml:3:5: unknown key "imaeg" (and 1 more) (did you mean "image"?)')
+        assert sync_error(cluster.reports[1]).code == "spec.key.unknown"
+        assert sync_error(cluster.reports[1]).message == (
+            'web.yaml:3:5: unknown key "imaeg" (and 1 more) (did you mean "image"?)'
+        )
         await poll_again(provider, a_snapshot("a"))
-        assert (cluster.reports[2].error, cluster.reports[2].seen) == ("", "one")
+        assert (sync_error(cluster.reports[2]).message, cluster.reports[2].seen) == ("", "one")
         assert len(cluster.manager.view.revisions) == 1
         assert cluster.stacks == {"a"}
 
@@ -209,7 +212,7 @@ def test_gitops_sync_prunes_nothing_when_the_source_is_unreadable() -> None:
         await poll_again(provider, StackdError("source.git.failed", "git fetch: no route to host"))
         assert cluster.stacks == {"a", "b"}
         assert cluster.pruned == [()]
-        assert (cluster.reports[-1].error_code, cluster.reports[-1].seen) == ("source.git.failed", "one")
+        assert (sync_error(cluster.reports[-1]).code, cluster.reports[-1].seen) == ("source.git.failed", "one")
 
     run_scenario(a_snapshot("a", "b"), scenario)
 
@@ -227,12 +230,12 @@ def test_gitops_sync_reports_a_prune_that_needs_approval_and_applies_it_once_app
     async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
         await poll_again(provider, a_snapshot(label="two"))
         assert cluster.stacks == {"a", "b"}
-        assert cluster.reports[-1].held_prune == ("a", "b")
+        assert waiting_removals(cluster.reports[-1]) == ("a", "b")
         await watcher.sync_now()
         assert cluster.stacks == {"a", "b"}
         await watcher.sync_now(SyncOptions(approve_prune=True))
         assert cluster.stacks == set()
-        assert cluster.reports[-1].held_prune == ()
+        assert waiting_removals(cluster.reports[-1]) == ()
 
     run_scenario(a_snapshot("a", "b"), scenario)
 
@@ -252,12 +255,12 @@ def test_gitops_sync_reports_a_rejected_deploy_and_retries_it() -> None:
         await poll_again(
             provider, dataclasses.replace(a_snapshot("a", "b", label="two"), settings=read_settings(b"on_error: stop"))
         )
-        assert cluster.reports[-1].error_code == "deploy.owner"
+        assert sync_error(cluster.reports[-1]).code == "deploy.owner"
         with pytest.raises(Refused):
             await watcher.sync_now()
         await cluster.writer.execute(RemoveStack(name="b", principal=SYSTEM))
         await poll_again(provider)
-        assert (cluster.reports[-1].error, cluster.stacks) == ("", {"a", "b"})
+        assert (sync_error(cluster.reports[-1]).message, cluster.stacks) == ("", {"a", "b"})
 
     run_scenario(a_snapshot("a"), scenario)
 
@@ -267,8 +270,8 @@ def test_gitops_sync_reports_a_policy_violation_with_its_file_position() -> None
         await cluster.writer.execute(UpdateCluster(principal=SYSTEM, disallow=("host",)))
         files = text_tree({"a.yaml": a_stack_file(extra="    volumes: [/srv/a:/a]\n")} | STOPS)
         await poll_again(provider, StackReader({}).read(files, "ops").snapshot("two"))
-        assert cluster.reports[-1].error_code == "policy.path"
-        assert cluster.reports[-1].error.startswith("a.yaml:4:")
+        assert sync_error(cluster.reports[-1]).code == "policy.path"
+        assert sync_error(cluster.reports[-1]).message.startswith("a.yaml:4:")
         with pytest.raises(Refused):
             await watcher.sync_now()
 
@@ -285,7 +288,7 @@ def test_manual_sync_redeploys_even_if_the_stack_files_are_unchanged() -> None:
 
 def test_gitops_sync_loop_survives_an_unexpected_exception_while_reading() -> None:
     async def scenario(provider: ScriptedProvider, cluster: SyncedCluster, watcher: SourceWatcher) -> None:
-        assert cluster.reports[-1].error_code == "source.failed"
+        assert sync_error(cluster.reports[-1]).code == "source.failed"
         await poll_again(provider, a_snapshot("a"))
         assert cluster.stacks == {"a"}
 
@@ -299,7 +302,7 @@ def test_gitops_sync_polls_once_when_a_deploy_window_opens() -> None:
         await poll_again(provider, dataclasses.replace(a_snapshot("a", "b", label="two"), settings=settings))
         assert [(wait.stack, wait.reason) for wait in cluster.reports[-1].waits] == [("b", WaitReason.WINDOW)]
         await asyncio.sleep(OPENS_SECONDS)
-        assert cluster.reports[-1].error_code == "deploy.owner"
+        assert sync_error(cluster.reports[-1]).code == "deploy.owner"
         polls = provider.polls
         await asyncio.sleep(3600)
         assert provider.polls == polls, "a failed deploy is retried at the usual interval"
@@ -359,8 +362,8 @@ def test_oversized_commit_is_refused_once_and_the_next_one_is_deployed(decided, 
         await poll_again(provider, a_snapshot("a", *MANY_STACKS, label="huge"))
         with pytest.raises(StackdError, match="16000") as refused:
             await watcher.sync_now()
-        assert refused.value.code == cluster.reports[-1].error_code == "raft.entry.too_large"
-        assert refused.value.hint in cluster.reports[-1].error
+        assert refused.value.code == sync_error(cluster.reports[-1]).code == "raft.entry.too_large"
+        assert refused.value.hint in sync_error(cluster.reports[-1]).message
         assert decided.count("huge") == 1
         if is_tried:
             assert (len(view.manifests), "in parts" in refused.value.hint) == (stored, True)
@@ -370,6 +373,6 @@ def test_oversized_commit_is_refused_once_and_the_next_one_is_deployed(decided, 
         assert decided.count("huge") == 2
 
         await poll_again(provider, a_snapshot("a", "b", label="small"))
-        assert (cluster.reports[-1].error, len(view.stacks)) == ("", 2)
+        assert (sync_error(cluster.reports[-1]).message, len(view.stacks)) == ("", 2)
 
     run_scenario(a_snapshot("a"), scenario)

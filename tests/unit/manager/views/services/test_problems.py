@@ -13,6 +13,7 @@ from stackd.engine.slots.health import service_condition
 from stackd.engine.state.model import Source
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import SYSTEM, Availability, SourceKind
+from stackd.engine.state.values.pending_changes import removal_reasons
 from stackd.engine.state.view import View
 from stackd.manager import views
 from stackd.manager.views.problem_list import by_urgency
@@ -168,7 +169,9 @@ def test_git_sync_errors_and_stack_removals_awaiting_approval_are_reported_as_pr
         await manager.submit(PutSource(source=Source(name="main", kind=SourceKind.GIT, location="x"), principal=SYSTEM))
         await manager.deploy_from_source(a_stack("shop", a_service()))
         await manager.settle()
-        report = ReportSource(name="main", seen="abc", error="gone", error_code="source.git.failed", held_prune=("blog",))
+        report = ReportSource(
+            name="main", seen="abc", error="gone", error_code="source.git.failed", removals=removal_reasons(["blog"], ())
+        )
         await manager.submit(report)
         error, held = (await manager.calls.call(STATUS, Empty(), ANN)).problems or ()
         assert (error.code, error.what, error.why) == ("source.git.failed", "source main cannot be synced", "gone")
