@@ -167,7 +167,7 @@ def _write_manager_state(
 def restore_entries(backed_up: Store, now: Instant, entropy: Entropy) -> list[bytes]:
     """Return the log entries that convert a backup's old records, and record the restore.
 
-    The new manager is the only one, so it can raise the feature level. No leader converts anything after that.
+    The new manager is the only one, so it can raise the feature level. A leader then converts only what needs that level.
     """
     store = backed_up.fork()
     entries = []

@@ -46,6 +46,9 @@ _STAGES: tuple[_Stage, ...] = (
     cluster.raise_to_oldest_level,
 )
 
+_LATE_STAGES: tuple[_Stage, ...] = (sources.store_reasons,)
+"""The previous release can't read what these store, so they wait until the cluster has left its level."""
+
 
 def conversion_slices(state: Tables, now: Instant, entropy: Entropy) -> Iterator[Decision]:
     """Yield the log entries that convert the old records in `state`, and none if it has none.
@@ -53,16 +56,21 @@ def conversion_slices(state: Tables, now: Instant, entropy: Entropy) -> Iterator
     The caller must apply each entry to `state`, and nothing else, before it asks for the next. Otherwise it must start over.
     A conversion that raises is left out, and reported in `faults` and as an event: one odd record must not stop a cluster.
     """
-    if not is_below(state, OLDEST_LEVEL + 1):
-        return
-    early_stages = _EARLY_STAGES if is_below(state, _CONVERTED_LEVEL) else ()
-    queue = _ConversionQueue((*early_stages, *_STAGES))
+    queue = _ConversionQueue(_stages_for(state))
     while not queue.is_done:
         with drafting(state, max(state.now, now), entropy) as draft:
             faults = queue.fill(draft)
             transaction = draft.transaction()
         if transaction is not None:
             yield Decision(transaction=transaction, replies=(), faults=faults)
+
+
+def _stages_for(view: View) -> tuple[_Stage, ...]:
+    if is_below(view, _CONVERTED_LEVEL):
+        return (*_EARLY_STAGES, *_STAGES)
+    if is_below(view, OLDEST_LEVEL + 1):
+        return _STAGES
+    return _LATE_STAGES
 
 
 class _ConversionQueue:

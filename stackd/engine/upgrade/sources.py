@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Source
 from stackd.engine.state.sources.previews import previews_of
+from stackd.engine.state.sources.previous_release import with_reasons
 from stackd.engine.state.status import SourceStatus
 from stackd.engine.state.values import SYSTEM, Suspension, Wait
 from stackd.engine.state.values.pending_changes import PendingChange, RefusedStack, SyncProgress
@@ -64,6 +65,14 @@ def convert_source_statuses(view: View) -> Iterator[Conversion]:
             progress = replace(progress, refused_stacks=refused)
         if progress != (status.progress or SyncProgress()):
             yield storing(replace(status, progress=progress))
+
+
+def store_reasons(view: View) -> Iterator[Conversion]:
+    """Store the reasons of the stacks that stackd 2.0 has skipped or held, and of the removals that it has left waiting."""
+    for status in view.source_statuses.values():
+        converted = with_reasons(status)
+        if converted != status:
+            yield storing(converted)
 
 
 def _implied_refusals(status: SourceStatus) -> tuple[RefusedStack, ...]:

@@ -265,8 +265,11 @@ class Writer:
             self._leading = True
             while True:
                 batch, now = await self._next_batch()
+                level = self.view.feature_level
                 await self._decide(batch, now, term)
                 self._ready.set()
+                if self.view.feature_level > level:
+                    await self._convert_records(term)
         except StackdError as error:  # also a storage failure or shutdown, which the member's owner reports
             log.info("leadership lost: term=%d reason=%s", term, error.message)
         finally:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import HOUR
-from stackd.engine.admit.inputs import SuspendSource
+from stackd.engine.admit.inputs import RaiseLevel, SuspendSource
 from stackd.engine.state.sources.cluster_file_entries import declared_commit
 from stackd.engine.state.sources.progress import refused_stacks_of, waits_of
+from stackd.engine.state.sources.reasons import sync_error
 from stackd.engine.state.status import SourceStatus
-from stackd.engine.state.values import SkippedFile, Wait, WaitReason
+from stackd.engine.state.values import Reason, SkippedFile, Wait, WaitReason
+from stackd.engine.state.values.pending_changes import PendingChange, RefusedStack, SyncProgress
 from tests.support.builders.engine import TEST_USER
 from tests.unit.engine.releases.revert_support import a_cluster_with_source, commit
 from tests.unit.engine.upgrade.old_records_support import age, upgrade
@@ -84,6 +87,56 @@ def test_held_removals_keep_waiting_for_a_skipped_stack(cluster):
     assert [(one.stack, one.removals) for one in refused_stacks_of(cluster.view.source_statuses["infra"])] == [
         ("new", ("old",))
     ]
+
+
+TYPO = SkippedFile(path="shop.yaml", reason='shop.yaml:3:5: unknown key "prots"', stack="shop")
+HELD = SkippedFile(path="db.yaml", reason="the commit is waiting: db_data would be unused", stack="db", is_held=True)
+NO_STACK = SkippedFile(path="notes.yaml", reason="has no services")
+
+
+def raise_level(cluster, status):
+    """Store a status as stackd 2.0 has, and return it once the cluster has left that release's level."""
+    upgrade(cluster)
+    cluster.put(status)
+    assert cluster.convert() == 0
+    cluster.submit(RaiseLevel(level=FEATURE_LEVEL))
+    assert (cluster.convert(), cluster.convert()) == (1, 0)
+    return cluster.view.source_statuses["infra"]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "code"), [(TYPO, HELD, "source.stack.skipped"), (HELD, TYPO, "volume.in_use")], ids=["typo", "held"]
+)
+def test_skipped_and_held_stacks_get_reasons_when_the_level_rises_and_clients_see_the_same_error(cluster, first, second, code):
+    error = f"skipped stack {first.stack} (and 1 more): {first.reason}"
+    status = raise_level(cluster, a_status(cluster, error=error, error_code=code, skipped=(first, second, NO_STACK)))
+    assert (status.error, status.error_code) == ("", "")
+    assert sync_error(status) == (code, error)
+    files = {file.stack: file for file in status.skipped}
+    assert files["shop"].reasons == (Reason(code="source.stack.skipped", message='unknown key "prots"', place="shop.yaml:3:5"),)
+    assert [file.stack for file in status.skipped if file.waits_for_data] == ["db"]
+    assert files[""] == NO_STACK
+
+
+@pytest.mark.parametrize("code", ["source.git.failed", "volume.orphaned"])
+def test_own_error_of_a_source_stays_beside_a_held_stack_when_the_level_rises(cluster, code):
+    status = raise_level(cluster, a_status(cluster, error="it failed", error_code=code, skipped=(HELD,)))
+    assert (status.error, status.error_code) == ("it failed", code)
+    assert status.skipped[0].waits_for_data
+
+
+def test_waiting_removals_get_reasons_when_the_level_rises_and_other_changes_keep_their_gates(cluster):
+    gate = Wait(stack="blog", reason=WaitReason.APPROVAL, definition="d1")
+    progress = SyncProgress(
+        pending=(PendingChange(stack="blog", definition="d1", commit="one", approved="d1", gates=(gate,)),),
+        refused_stacks=(RefusedStack(stack="shop", removals=("store",)),),
+    )
+    status = raise_level(cluster, a_status(cluster, held_prune=("store", "wiki"), skipped=(TYPO,), progress=progress))
+    assert [(reason.subject, reason.message) for reason in status.removals] == [
+        ("store", "the removal of store is waiting: the new stack shop is skipped, and may replace store"),
+        ("wiki", "the removal of wiki is waiting for approval"),
+    ]
+    assert (status.held_prune, status.progress) == ((), progress)
 
 
 def test_commit_of_the_cluster_file_is_taken_from_the_history(cluster):

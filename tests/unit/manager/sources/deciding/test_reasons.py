@@ -10,12 +10,14 @@ from random import Random
 import pytest
 
 from stackd.api.rpc.router import RpcRouter, handlers_of
+from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.sources.handlers.plans import PlanHandlers
 from stackd.manager.sources.options import SyncOptions
-from tests.support.builders.gated_source import database, window_setting
+from stackd.manager.sources.reports import MAX_SKIPPED, format_error
+from tests.support.builders.gated_source import database, window_setting, with_source
 from tests.support.builders.live_manager import at_once
 from tests.support.builders.planned_source import app
 
@@ -51,6 +53,12 @@ async def reasons_of(team, stack):
 
 async def codes_of(team, stack):
     return [reason["code"] for reason in await reasons_of(team, stack)]
+
+
+async def shown_by(team):
+    """Return the documented fields of the source that follow from the reasons of its stacks."""
+    (source,) = (await team.read("status"))["sources"]
+    return {name: source[name] for name in ("error", "error_code", "standing", "skipped", "held_prune", "held_prune_reason")}
 
 
 def with_plans_and_consents(team):
@@ -120,6 +128,34 @@ def test_choice_ends_its_own_reason_and_deploys_nothing_else(tell, first, second
     tell(story)
 
 
+@pytest.mark.parametrize(
+    ("files", "code"),
+    [
+        ({"shop.yaml": TYPO}, "source.stack.skipped"),
+        ({"shop.yaml": "not: [a stack"}, "source.stack.skipped"),
+        ({"shop.yaml": "no: services"}, "source.stack.skipped"),
+        ({"shop.yaml": app("app:2", 'environment: {A: "${A}", B: "${B}"}'), "blog.yaml": TYPO}, "source.stack.skipped"),
+        ({"db.yaml": database("files"), "blog.yaml": TYPO}, "volume.orphaned"),
+        ({f"new{number}.yaml": TYPO for number in range(MAX_SKIPPED + 2)}, "source.stack.skipped"),
+    ],
+    ids=["typo", "syntax", "unrecognized", "hazards", "data", "many"],
+)
+def test_skipped_stacks_store_no_error_of_the_source_but_clients_see_that_of_the_sync(files, code):
+    async def story(source):
+        source.commit(files)
+        with pytest.raises(StackdError) as raised:
+            await source.sync()
+        assert (source.status.error, source.status.error_code) == ("", "")
+        assert source.error == (code, format_error(raised.value, ""))
+        assert raised.value.code == code
+
+        source.is_reachable = False
+        await source.poll()
+        assert source.status.error_code == source.error.code == "source.git.failed"
+
+    with_source(story)
+
+
 def test_all_gates_of_a_stack_are_named_at_once(tell):
     async def story(team):
         with_plans_and_consents(team)
@@ -179,15 +215,24 @@ def test_approval_of_one_stack_succeeds_beside_a_typo_in_the_same_commit(tell):
 
 def test_reasons_of_the_previous_level_keep_their_stacks_back_and_get_their_codes_after_it(tell):
     async def story(team):
-        kinds = {"shop": "error", "blog": "data", "wiki": "approval", "mail": "rollback"}
+        kinds = {"shop": "error", "blog": "data", "wiki": "approval", "mail": "rollback", "news": "removal"}
         await make_wait(team, kinds)
         stored = team.manager.view.source_statuses["main"]
         assert [file.reasons for file in stored.skipped] == [(), ()]
+        assert {file.stack: file.is_held for file in stored.skipped} == {"blog": True, "shop": False}
+        assert (stored.error_code, stored.held_prune) == ("volume.orphaned", ("news",))
+        assert stored.error.startswith("skipped stack blog (and 1 more): ")
+        shown = await shown_by(team)
         codes = {stack: [CODES[kind]] for stack, kind in kinds.items()}
         assert {stack: await codes_of(team, stack) for stack in kinds} == codes | {"shop": ["source.stack.skipped"]}
 
         await team.manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await asyncio.sleep(1)
+        stored = team.manager.view.source_statuses["main"]
+        assert (stored.error, stored.held_prune, len(stored.removals)) == ("", (), 1)
+        assert await shown_by(team) == shown
         await team.run("sync main", 1)
+        assert await shown_by(team) == shown
         assert {stack: await codes_of(team, stack) for stack in kinds} == codes
         assert team.source.images() == dict.fromkeys(kinds, "app:1")
 
