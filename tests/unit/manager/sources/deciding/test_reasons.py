@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from contextlib import suppress
 from itertools import product
 from random import Random
 
@@ -12,14 +13,18 @@ import pytest
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.base.errors import StackdError
 from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
-from stackd.engine.admit.inputs import RaiseLevel
+from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import RaiseLevel, RecordBuild
+from stackd.engine.state.sources.builds import wanted_builds
+from stackd.engine.state.values import PushedImage
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.sources.handlers.plans import PlanHandlers
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.reports import MAX_SKIPPED, format_error
 from tests.support.builders.gated_source import database, window_setting, with_source
-from tests.support.builders.live_manager import at_once
-from tests.support.builders.planned_source import app
+from tests.support.builders.live_manager import ANN, at_once
+from tests.support.builders.planned_source import PlannedSource, app
+from tests.unit.manager.sources.builds.builds_support import image
 
 pytestmark = pytest.mark.slow
 
@@ -27,6 +32,10 @@ TYPO = app("app:2", "prots: []")
 UNSET_VARIABLE = app("app:2", 'environment: {PASSWORD: "${PASSWORD}"}')
 
 UNPUBLISHED = "app:late"
+
+BUILT = "services: {web: {build: ./src}}"
+
+TRIAL_SECONDS = 300
 
 CODES = {
     "error": "spec.key.unknown",
@@ -38,6 +47,8 @@ CODES = {
     "window": "source.waits.window",
     "needs": "source.waits.needs",
     "image": "source.waits.image",
+    "build": "source.waits.build",
+    "promotion": "promotion.waiting",
 }
 PAIRS = list(product(CODES, repeat=2))
 SAMPLE = Random(0).sample(PAIRS, 4)
@@ -45,7 +56,7 @@ SAMPLE = Random(0).sample(PAIRS, 4)
 
 async def reasons_of(team, stack):
     status = await team.read("status")
-    (source,) = status["sources"]
+    (source,) = (source for source in status["sources"] if source["name"] == "main")
     reasons = [reason for reason in source["reasons"] if reason["stack"] == stack]
     assert [listed["reasons"] for listed in status["stacks"] if listed["name"] == stack] in ([], [reasons])
     return reasons
@@ -72,43 +83,127 @@ def with_plans_and_consents(team):
     team.manager.sources.sync_now = sync_now
 
 
-async def make_wait(team, kinds):
-    """Give each stack a change from app:1 to app:2 that waits for one reason of its kind."""
+async def with_staging(team):
+    """Make the source follow `staging`, which deploys each commit just before the source is synced."""
+    staging = await PlannedSource(team.manager, "staging").add(environment="staging", suffix="-staging")
+    staging.commits = team.source.commits
+    await team.commit(**{".stackd": "environments: {staging: {}, production: {}}"})
+    await team.source.add(environment="production", after="staging", after_time_ns=TRIAL_SECONDS * SECOND)
     with_plans_and_consents(team)
-    await team.push(**{stack: database("data", "app:1") if kind == "data" else app() for stack, kind in kinds.items()})
+    sync_main = team.manager.sources.sync_now
+
+    async def sync_now(name, **options):
+        if staging.files != team.source.files:
+            staging.files = team.source.files
+            with suppress(StackdError):  # it has skipped a stack
+                await staging.sync(approve_prune=True)
+            await asyncio.sleep(30)
+        await sync_main(name, **options)
+
+    team.manager.sources.sync_now = sync_now
+
+
+def is_staged(team):
+    return "staging" in team.manager.view.sources
+
+
+async def push_and_pass(team, **files):
+    """Push a commit, and let it pass staging if there is one."""
+    await team.push(**files)
+    if is_staged(team):
+        await asyncio.sleep(TRIAL_SECONDS)
+        await team.run("sync main")
+        await asyncio.sleep(60)
+
+
+async def make_wait(team, kinds):
+    """Give each stack a change from app:1 to app:2 that waits for one reason of its kind.
+
+    Beside a promotion, the other changes concern only production, or else they would wait in staging.
+    """
+    with_plans_and_consents(team)
+    overlay = ""
+    if "promotion" in kinds.values():
+        await with_staging(team)
+        overlay = ".production"
+    await push_and_pass(
+        team, **{stack: database("data", "app:1") if kind == "data" else app() for stack, kind in kinds.items()}
+    )
     for stack in (stack for stack, kind in kinds.items() if kind == "rollback"):
-        await team.push(**{stack: app("app:2")})
+        await push_and_pass(team, **{stack + overlay: app("app:2")})
         await team.run(f"rollback {stack} --yes", 0)
-    files = {"error": TYPO, "hazard": UNSET_VARIABLE, "data": database("files", "app:2"), "removal": None}
-    rules = {"approval": "approval: manual", "window": window_setting(team.manager.clock.now()), "needs": "needs: [base]"}
-    own_rules = ", ".join(f"{stack}: {{{rules[kind]}}}" for stack, kind in kinds.items() if kind in rules)
-    commit = {stack: files.get(kind, app("app:2")) for stack, kind in kinds.items()}
-    for stack in (stack for stack, kind in kinds.items() if kind == "image"):
-        commit[stack] = app(UNPUBLISHED)
-    team.manager.registry_errors[UNPUBLISHED] = "missing"
+
+    files = {
+        "error": TYPO,
+        "hazard": UNSET_VARIABLE,
+        "data": database("files", "app:2"),
+        "image": app(UNPUBLISHED),
+        "build": BUILT,
+    }
+    commit = {}
+    for stack, kind in kinds.items():
+        if kind == "removal":
+            commit[stack] = None
+        elif kind != "promotion":
+            commit[stack + overlay] = files.get(kind, app("app:2"))
     if "needs" in kinds.values():
         commit["base"] = TYPO
-    await team.push(**commit, **{".stackd": f"prune_limit: 0\nstacks: {{{own_rules}}}"})
+    team.manager.registry_errors[UNPUBLISHED] = "missing"
+    team.source.commit({"src/Dockerfile": "FROM scratch"})
+    await push_and_pass(team, **commit, **{".stackd": settings_for(team, kinds)})
+    if is_staged(team):
+        await team.push(**{stack: app("app:2") for stack, kind in kinds.items() if kind == "promotion"})
+
+
+def settings_for(team, kinds):
+    rules = {"approval": "approval: manual", "window": window_setting(team.manager.clock.now()), "needs": "needs: [base]"}
+    own_rules = ", ".join(f"{stack}: {{{rules[kind]}}}" for stack, kind in kinds.items() if kind in rules)
+    settings = f"prune_limit: 0\nbuild: true\nstacks: {{{own_rules}}}"
+    if is_staged(team):
+        return f"{settings}\nenvironments: {{staging: {{}}, production: {{}}}}"
+    return settings
+
+
+async def build_images(team):
+    """Stand in for `sync --build`, which needs Docker."""
+    for build in wanted_builds(team.manager.view, team.manager.view.sources["main"]):
+        pushed = PushedImage(name=image("2", build.stack), content="2", size_bytes=1, pushed_at=team.manager.writer.now)
+        await team.manager.writer.execute(RecordBuild(build=build.key, image=pushed, principal=ANN.principal, role=ANN.role))
 
 
 async def follow(team, reason):
     """Run the command that a reason offers, or else correct the file that it names. Return the command."""
     commands = re.findall(r"run `stackd (.*?)`", " ".join(choice["text"] for choice in reason["choices"]))
     if reason["kind"] == "error":
-        await team.push(**{reason["place"].partition(".")[0]: app("app:2")})
+        await team.push(**{reason["place"].partition(".yaml")[0]: app("app:2")})
+        await skip_new_trial(team, reason["stack"])
         return ""
-    await team.run(commands[-1])
+    is_build = commands[-1] == "sync main --build"
+    if is_build:
+        await build_images(team)
+    else:
+        await team.run(commands[-1])
     await team.run("sync main")
     await asyncio.sleep(60)
+    if is_build:
+        await skip_new_trial(team, reason["stack"])
     return commands[-1]
+
+
+async def skip_new_trial(team, stack):
+    """End the wait for staging that a corrected file, or an image that staging hasn't run, begins anew."""
+    if is_staged(team):
+        (trial,) = await reasons_of(team, stack)
+        assert trial["code"] == CODES["promotion"]
+        await follow(team, trial)
 
 
 @pytest.mark.parametrize(
     ("first", "second"), [pytest.param(*pair, marks=() if pair in SAMPLE else pytest.mark.long) for pair in PAIRS]
 )
 def test_choice_ends_its_own_reason_and_deploys_nothing_else(tell, first, second):
-    def result_of(kind):
-        return {"removal": None, "image": UNPUBLISHED}.get(kind, "app:2")
+    def result_of(stack, kind):
+        return {"removal": None, "image": UNPUBLISHED, "build": image("2", stack)}.get(kind, "app:2")
 
     async def story(team):
         await make_wait(team, {"shop": first, "blog": second})
@@ -119,11 +214,11 @@ def test_choice_ends_its_own_reason_and_deploys_nothing_else(tell, first, second
 
         (of_shop,), (of_blog,) = await reasons_of(team, "shop"), await reasons_of(team, "blog")
         command = await follow(team, of_shop)
-        assert (await codes_of(team, "shop"), team.source.images().get("shop")) == ([], result_of(first))
+        assert (await codes_of(team, "shop"), team.source.images().get("shop")) == ([], result_of("shop", first))
         if f"stackd {command}" not in (choice["command"] for choice in of_blog["choices"]):  # or else it has named both
             assert (await codes_of(team, "blog"), team.source.images().get("blog")) == ([CODES[second]], "app:1")
             await follow(team, of_blog)
-        assert (await codes_of(team, "blog"), team.source.images().get("blog")) == ([], result_of(second))
+        assert (await codes_of(team, "blog"), team.source.images().get("blog")) == ([], result_of("blog", second))
 
     tell(story)
 
