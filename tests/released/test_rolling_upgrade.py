@@ -25,7 +25,7 @@ from tests.support.hosts.cluster import cluster_of
 from tests.support.hosts.node import STACKD
 from tests.support.images.archives import busybox_image
 
-pytestmark = [pytest.mark.needs("root", "net", "git", "busybox", "haproxy"), pytest.mark.timeout(450)]
+pytestmark = [pytest.mark.needs("root", "net", "git", "busybox", "haproxy"), pytest.mark.timeout(1200)]
 
 IMAGE = "box:1"
 

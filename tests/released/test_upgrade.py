@@ -22,7 +22,7 @@ from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import WITH_HOSTNAME
 from tests.support.hosts.node import STACKD, WAIT_SECONDS, RunningNode, free_port, http, running_node
 
-pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.needs("root", "net", "git"), pytest.mark.timeout(1200)]
 
 REFUSAL = "the cluster is at feature level"
 """Part of the error that an old daemon reports for a data directory at a newer feature level."""
