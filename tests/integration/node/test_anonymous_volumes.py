@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.support.builders.spec import as_yaml
-from tests.support.hosts.node import RunningNode
+from tests.support.hosts.node import CommandResult, RunningNode
 from tests.support.images.archives import docker_archive, entry, layer
 from tests.support.images.rootfs import busybox_archive
 
@@ -24,6 +24,7 @@ class Store:
     def __init__(self, node: RunningNode, *volumes: str, image: str = "store", dialect: str = "swarm", **service: Any) -> None:
         self.node = node
         self.image = image
+        self.hidden: list[str] = []
         self._dialect = dialect
         self._earlier_volumes: set[str] = set()
         if node.engine is not None:  # the tests share a Docker Engine
@@ -43,13 +44,22 @@ class Store:
         return done.out
 
     def apply(self, **changes: Any) -> None:
+        done = self._apply(**changes)
+        assert done.code == 0, done.out + done.err
+
+    def _apply(self, **changes: Any) -> CommandResult:
         self._service |= changes
         file = self.node.home / "shop.yaml"
         file.write_bytes(as_yaml({"name": "shop", "x-stackd": {"dialect": self._dialect}, "services": {"web": self._service}}))
-        self.run("apply", "--yes", file)
+        return self.node.cli("apply", "--yes", file)
 
     def upgrade(self) -> None:
-        self.apply(image=f"{self.image}:2")
+        """Deploy the second image. If stackd asks because a kept volume hides its files, accept that."""
+        done = self._apply(image=f"{self.image}:2")
+        self.hidden = re.findall(r"hides_image: \[([^]]+)", done.err)
+        assert done.code == (3 if self.hidden else 0), done.out + done.err
+        if self.hidden:
+            self.apply(**{"x-stackd": {"volumes": {"hides_image": self.hidden}}})
 
     def shell(self, script: str) -> str:
         return self.run("exec", "shop_web", "sh", "-c", script).strip()
@@ -97,6 +107,7 @@ def check_life_of_volumes(node: RunningNode, dialect: str) -> None:
     store.shell("echo tea > /data/orders; echo x > /tmp/scratch; echo 7 > /www/server.pid")
     store.crash()
     store.upgrade()
+    assert store.hidden == (["/data"] if dialect == "swarm" else [])
     assert store.shell("cat /data/orders /data/version /www/version /tmp/version") == "tea\n122"
     (volume,) = store.volumes()
     store.run("stack", "rm", "shop")
