@@ -29,21 +29,22 @@ exec httpd -f -p 80 -h /www
 """
 ASK = """
 import sys, time, urllib.request
-for _ in range(5):
-    try:
-        answer = urllib.request.urlopen(sys.argv[1], timeout=2).read().decode()
-        print(answer.replace("::ffff:", "").translate({91: None, 93: None}).strip())
-        break
-    except OSError:
-        time.sleep(0.05)
-else:
-    print("no answer")
+def ask():
+    for _ in range(5):
+        try:
+            answer = urllib.request.urlopen(sys.argv[1], timeout=2).read().decode()
+            return answer.replace("::ffff:", "").translate({91: None, 93: None}).strip()
+        except OSError:
+            time.sleep(0.05)
+    return "no answer"
+for _ in range(int(sys.argv[2])):
+    print(ask())
 """
 
 
 async def scenario(executor: DockerExecutor, inside: tuple[str, ...]) -> None:
     def asked(*where: str, host: str = "10.99.0.1", tries: int = 20) -> set[str]:
-        return {run(*where, sys.executable, "-c", ASK, f"http://{host}:8080/cgi-bin/who").strip() for _ in range(tries)}
+        return set(run(*where, sys.executable, "-c", ASK, f"http://{host}:8080/cgi-bin/who", str(tries)).splitlines())
 
     tasks = []
     for name in "ab":
