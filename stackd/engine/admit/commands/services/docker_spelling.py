@@ -6,6 +6,7 @@ import msgspec
 
 from stackd.engine.admit.inputs import Applied, RecordSpelling
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.releases.definitions import is_same_settings
 
 
 def record_spelling(draft: Draft, given: RecordSpelling) -> Applied:
@@ -17,7 +18,7 @@ def record_spelling(draft: Draft, given: RecordSpelling) -> Applied:
     service = draft.service_named(given.name)
     if service is None or service.version not in (given.version, draft.next_version):
         return Applied(changed=False)
-    if (service.submitted.spec, service.submitted.settings) != (given.spec, given.settings):
+    if service.submitted.spec != given.spec or not is_same_settings(service.submitted.settings, given.settings):
         return Applied(changed=False)
     draft.put(msgspec.structs.replace(service, docker_spelling=given.spelling, version=draft.next_version))
     return Applied(changed=True, version=draft.next_version)
