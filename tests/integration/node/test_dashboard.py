@@ -125,10 +125,14 @@ def test_dashboard_action_does_nothing_if_its_plan_has_changed_and_then_does_wha
         browser.wait_for("work_job deploy.replicas: 2 -> 1")
         deploy(3)
         browser.run(click % "Roll back")
-        assert "nothing was done" in browser.wait_for("work_job deploy.replicas: 3 -> 1")
+        browser.wait_for("main has got another release since this dialog opened")
         assert node.services()["work_job"].replicas == 3
+        browser.run(click % "Close")
+        browser.wait_for("2 → 3")
+        browser.run(click % "Roll back to")
+        browser.wait_for("work_job deploy.replicas: 3 -> 2")
         browser.run(click % "Roll back")
-        node.until(lambda services: services["work_job"].replicas == 1, "the dashboard has rolled back")
+        node.until(lambda services: services["work_job"].replicas == 2, "the dashboard has rolled back")
 
 
 @pytest.mark.long
