@@ -127,6 +127,7 @@ def test_dashboard_action_does_nothing_if_its_plan_has_changed_and_then_does_wha
         browser.run(click % "Roll back")
         browser.wait_for("main has got another release since this dialog opened")
         assert node.services()["work_job"].replicas == 3
+        browser.wait_for("Close")
         browser.run(click % "Close")
         browser.wait_for("2 → 3")
         browser.run(click % "Roll back to")
