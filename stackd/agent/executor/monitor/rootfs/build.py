@@ -251,31 +251,39 @@ def _mask_directories(plan: MonitorPlan) -> None:
 def _mount_host_filesystems(plan: MonitorPlan) -> None:
     """Add the host's other filesystems to the task's root as overlays, and mask the daemon's data directory."""
     for path, read_only in _host_mounts(plan):
-        if _is_replaced(plan, path):
-            continue
-        target = f"root{path}"
-        if "/" in plan.emptied:
-            _make_parents(os.path.dirname(path))
-        if "/" in plan.emptied and os.path.islink(path):
-            if not os.path.lexists(target):
-                os.symlink(os.readlink(path), target)  # resolved in the task's root, so it reveals nothing
-            continue
-        if path in plan.shown:
-            volumes.make_target(target, directory=os.path.isdir(path))
-        if not os.path.exists(target):
-            continue  # the mount point is inside a skipped mount, such as a chroot's /sys
-        if read_only or not os.path.isdir(target):
-            kernel.bind(path, target, read_only=True)
-            continue
         try:
-            _overlay(plan, path, path)
-        except OSError as error:
-            if is_disk_full(error) or path in _upper_numbers(plan):
+            _mount_host_filesystem(plan, path, read_only=read_only)
+        except OSError:
+            if os.path.lexists(path):  # otherwise the host has removed it since the list was read
                 raise
-            # Some network filesystems cannot be an overlay layer, so bind-mount them read-only.
-            kernel.bind(path, target, read_only=True)
     if os.path.isdir(f"root{plan.hidden}") and not _is_replaced(plan, plan.hidden):
         kernel.mount("tmpfs", f"root{plan.hidden}", "tmpfs", kernel.MS_RDONLY, "mode=000,size=4k")
+
+
+def _mount_host_filesystem(plan: MonitorPlan, path: str, *, read_only: bool) -> None:
+    if _is_replaced(plan, path):
+        return
+    target = f"root{path}"
+    if "/" in plan.emptied:
+        _make_parents(os.path.dirname(path))
+    if "/" in plan.emptied and os.path.islink(path):
+        if not os.path.lexists(target):
+            os.symlink(os.readlink(path), target)  # resolved in the task's root, so it reveals nothing
+        return
+    if path in plan.shown:
+        volumes.make_target(target, directory=os.path.isdir(path))
+    if not os.path.exists(target):
+        return  # the mount point is inside a skipped mount, such as a chroot's /sys
+    if read_only or not os.path.isdir(target):
+        kernel.bind(path, target, read_only=True)
+        return
+    try:
+        _overlay(plan, path, path)
+    except OSError as error:
+        if is_disk_full(error) or path in _upper_numbers(plan):
+            raise
+        # Some network filesystems cannot be an overlay layer, so bind-mount them read-only.
+        kernel.bind(path, target, read_only=True)
 
 
 def _make_parents(directory: str) -> None:
