@@ -134,5 +134,8 @@ class RecordingTreeFiles:
         kind = self.kinds[path] = self._files.packer.kind_of(path)
         return kind
 
+    def is_missing(self, path: str) -> bool:
+        return self._files.is_missing(path)
+
     def _note(self, path: str, fingerprint: str | None, data: bytes) -> None:
         self.seen[path] = FileState(fingerprint, hashlib.blake2b(data, digest_size=16, key=self._key).hexdigest())

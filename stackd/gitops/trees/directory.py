@@ -72,6 +72,9 @@ class DirectoryFiles:
             raise StackdError("spec.file.too_large", f'"{path}" is larger than {MAX_FILE_BYTES} bytes')
         return reject_placeholder(path, data)
 
+    def is_missing(self, path: str) -> bool:
+        return is_missing(path)
+
     def fingerprint(self, path: str) -> str | None:
         try:
             found = os.stat(os.path.join(self._folder, path))

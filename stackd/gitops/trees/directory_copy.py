@@ -44,6 +44,8 @@ class TreeCopy(msgspec.Struct, frozen=True):
     links: dict[str, str]
     names: dict[str, list[str]]
     files: list[CopiedFile]
+    missing: list[str] = []
+    """The mounted paths that its host doesn't have."""
 
 
 class NotCopied(Exception):
@@ -59,6 +61,7 @@ class RecordingTree(DirectoryTree):
 
     def __init__(self, root: Path, *, exclude: tuple[Path, ...] = ()) -> None:
         super().__init__(root, exclude=exclude)
+        self.missing: set[str] = set()
         self._paths: list[str] = []
         self._names: dict[str, list[str]] = {}
         self._files: dict[tuple[str, str, bool], CopiedFile] = {}
@@ -98,7 +101,8 @@ class RecordingTree(DirectoryTree):
     def copy(self) -> tuple[TreeCopy, dict[str, bytes]]:
         """Return the copy, and its contents by digest."""
         files = list(self._files.values())
-        return TreeCopy(str(self._root), self._paths, self.unseen, self.links, self._names, files), dict(self._contents)
+        copy = TreeCopy(str(self._root), self._paths, self.unseen, self.links, self._names, files, sorted(self.missing))
+        return copy, dict(self._contents)
 
 
 class _RecordingFiles(DirectoryFiles):
@@ -112,6 +116,12 @@ class _RecordingFiles(DirectoryFiles):
 
     def read(self, path: str) -> bytes:
         return self._tree.record(CopiedFile(self._base, path), super().read)
+
+    def is_missing(self, path: str) -> bool:
+        self._tree.missing.discard(path)
+        if super().is_missing(path):
+            self._tree.missing.add(path)
+        return path in self._tree.missing
 
 
 class CopiedTree:
@@ -135,7 +145,7 @@ class CopiedTree:
         return self._copy.names[folder]
 
     def files(self, folder: str) -> _CopiedFiles:
-        return _CopiedFiles(self._copy.root, folder, self._files, self._contents)
+        return _CopiedFiles(self._copy, folder, self._files, self._contents)
 
     def edits_since(self, earlier: SourceTree) -> None:
         return None
@@ -145,9 +155,10 @@ class _CopiedFiles:
     packer: Packer | None = None
 
     def __init__(
-        self, root: str, folder: str, files: Mapping[tuple[str, str, bool], CopiedFile], contents: Mapping[str, bytes]
+        self, copy: TreeCopy, folder: str, files: Mapping[tuple[str, str, bool], CopiedFile], contents: Mapping[str, bytes]
     ) -> None:
-        self.directory = posixpath.normpath(posixpath.join(root, folder))
+        self.directory = posixpath.normpath(posixpath.join(copy.root, folder))
+        self._missing = copy.missing
         self._folder = folder
         self._files = files
         self._contents = contents
@@ -157,6 +168,9 @@ class _CopiedFiles:
 
     def read(self, path: str) -> bytes:
         return self._content(path, is_stack_file=False)
+
+    def is_missing(self, path: str) -> bool:
+        return path in self._missing
 
     def fingerprint(self, path: str) -> str:
         return repr([self._files.get((self._folder, path, is_stack_file)) for is_stack_file in (True, False)])

@@ -228,6 +228,9 @@ class GitTreeFiles:
     def read(self, path: str) -> bytes:
         return self._content(path, MAX_FILE_BYTES)
 
+    def is_missing(self, path: str) -> bool:
+        return False  # a commit belongs to no host
+
     def fingerprint(self, path: str) -> str:
         plain = self._entries.get(self._prefix + path)
         if plain is not None and plain.mode in FILES:
