@@ -179,3 +179,8 @@ def middleware_key(name: str) -> str:
 def is_below(path: str, prefix: str) -> bool:
     """Return True if a path is `prefix`, or continues it with further segments."""
     return f"{path}/".startswith(f"{prefix.rstrip('/')}/")
+
+
+def is_router_label(label: str) -> bool:
+    """Return True if `Router.label` names a router of Traefik 2 or later, and no frontend of Traefik 1."""
+    return label.lower().startswith("traefik.http.routers.")

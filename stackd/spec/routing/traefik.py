@@ -9,7 +9,15 @@ from typing import NamedTuple
 from stackd.base.errors import StackdError
 from stackd.base.numbers import INT64_MAX, whole_number
 from stackd.spec.routing import values
-from stackd.spec.routing.router import Middleware, PathMatch, Router, Routing, Unsupported, is_secure_entry_point
+from stackd.spec.routing.router import (
+    Middleware,
+    PathMatch,
+    Router,
+    Routing,
+    Unsupported,
+    is_router_label,
+    is_secure_entry_point,
+)
 from stackd.spec.routing.rules import Rules
 from stackd.spec.routing.traefik_middlewares import PREFIX, middlewares_in
 from stackd.spec.routing.traefik_rule import Alternative, parse_rule
@@ -43,11 +51,6 @@ class _Backend(NamedTuple):
 
     port: int = 0
     scheme: str = "http"
-
-
-def is_router_label(label: str) -> bool:
-    """Return True if `Router.label` names a router of Traefik 2 or later, and no frontend of Traefik 1."""
-    return label.lower().startswith("traefik.http.routers.")
 
 
 def read_traefik(labels: Mapping[str, str]) -> Routing:

@@ -14,8 +14,16 @@ from stackd.manager.views.hazards.definitions import DefinedService, Definition
 from stackd.manager.views.hazards.wildcard_rules import HostRoute
 from stackd.spec.hazards import Hazard
 from stackd.spec.names import scoped
-from stackd.spec.routing.router import Middleware, Router, Routing, is_below, is_public_entry_point, middleware_key, router_of
-from stackd.spec.routing.traefik import is_router_label
+from stackd.spec.routing.router import (
+    Middleware,
+    Router,
+    Routing,
+    is_below,
+    is_public_entry_point,
+    is_router_label,
+    middleware_key,
+    router_of,
+)
 from stackd.spec.stack import TLS_AUTO, TLS_OFF
 
 ENTRY_POINT = "deploy.route.entry_point"

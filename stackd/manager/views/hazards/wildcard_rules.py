@@ -11,8 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from stackd.spec.hazards import Hazard
-from stackd.spec.routing.router import PathMatch, Router
-from stackd.spec.routing.traefik import is_router_label
+from stackd.spec.routing.router import PathMatch, Router, is_router_label
 
 ESCAPED_RULE = "deploy.route.escaped_rule"
 
