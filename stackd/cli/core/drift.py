@@ -12,7 +12,7 @@ from stackd.base.errors import StackdError, Unavailable
 
 DECLARABLE = frozenset(
     {
-        *("UpdateCluster", "ChangeCertificates", "UpdateNode", "IssueUser", "IssueRestrictedUser", "RemoveUser"),
+        *("UpdateCluster", "ChangeCertificates", "UpdateNode", "IssueRestrictedUser", "RemoveUser"),
         *("CreateNetwork", "CreateConfig", "CreateSecret", "UpdateContent", "RemoveObject", "LogIn", "LogOut"),
         *("AddBackupTarget", "RemoveBackupTarget", "PutSource", "RemoveSource", "AddFileKey", "AddEnvironmentKey", "BindKey"),
     }

@@ -89,7 +89,6 @@ def test_a_pull_request_has_a_preview_until_previews_are_turned_off(stackd, node
 
 
 @pytest.mark.long
-@pytest.mark.commands("source update", "secret update", "source previews")
 def test_each_token_that_expires_is_a_problem_until_its_hint_is_followed(stackd, node, tmp_path):
     def problems():
         return [problem for problem in stackd.json("status")["problems"] if problem["kind"] == "token"]

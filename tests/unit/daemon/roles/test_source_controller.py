@@ -14,7 +14,7 @@ from stackd.base.levels import FEATURE_LEVEL
 from stackd.base.time import SECOND, Duration
 from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.sources import SourceController
-from stackd.engine.admit.inputs import ApproveSource, PutSource, RaiseLevel, RemoveSource, SuspendSource
+from stackd.engine.admit.inputs import ApproveSource, FreeStacks, PutSource, RaiseLevel, RemoveSource, SuspendSource
 from stackd.engine.state.model import Source
 from stackd.engine.state.values import SYSTEM, NotificationSettings, SourceKind
 from tests.support.builders.live_manager import ANN, NODE, LiveManager
@@ -100,7 +100,7 @@ def test_git_source_settings_are_stored(tmp_path: Path) -> None:
     follow(tmp_path, story)
 
 
-def test_an_approval_and_a_resumption_wake_the_poller_and_do_not_replace_it(tmp_path: Path) -> None:
+def test_an_approval_and_a_retry_wake_the_poller_and_do_not_replace_it(tmp_path: Path) -> None:
     async def story(manager: LiveManager, controller: SourceController, repository: Repository) -> None:
         await manager.submit(put(repository, "one", "a"))
         await sync(controller, "one")
@@ -112,7 +112,7 @@ def test_an_approval_and_a_resumption_wake_the_poller_and_do_not_replace_it(tmp_
         await manager.until(lambda: "wiki" in manager.view.stacks)
         await manager.calls.call(ROLLBACK_REVISION, RollbackRevisionRequest(), ANN)
         assert "wiki" not in manager.view.stacks
-        await manager.submit(SuspendSource(name="one", principal=SYSTEM, resume=True))
+        await manager.submit(FreeStacks(source="one", stacks=(), principal=SYSTEM))
         await manager.until(lambda: "wiki" in manager.view.stacks)
         assert controller.last_snapshot("one") is read, "a new poller would have read the commit again"
 

@@ -82,6 +82,8 @@ def test_config_merges_several_files_into_one_stack(stackd: CliRunner, folder: P
     document = json.loads(stackd("config", *paths, "-o", "json").out)
     assert document["services"]["web"]["environment"] == {"A": "1", "B": "2"}
     assert stackd("validate", *paths, "-n", "shop").out.endswith("1 file, no errors, 1 warning\n")
+    assert stackd("validate", *paths).out.endswith("1 file, no errors, 1 warning\n"), "the second can't stand alone"
+    (folder / "more.yaml").write_text("services: {web: {image: nginx}}\n")
     assert "2 files" in stackd("validate", *paths).out
 
 
