@@ -48,7 +48,8 @@ SHAPES.update(
         _linked("needs", "only-partner-crash partner-typo partner-rollback git-revert urgent", names_commit=True),
         _linked("needs-paused", "only-partner-crash git-revert", failure_action="pause", reverts=False),
         _linked("needs-drained", "drain-platform activate", replicas=3, order="start-first", names_commit=True),
-        _linked("needs-staged", "only-partner-crash drain-platform", replicas=3, has_staging=True),
+        # A needed stack also waits for as long as its users' health checks take to fail: four of Docker's 30 seconds.
+        _linked("needs-staged", "only-partner-crash drain-platform", replicas=3, has_staging=True, promotion_seconds=40 + 120),
         _linked("revert-group", "partner-typo", names_commit=True, is_group=True),
     )
 )

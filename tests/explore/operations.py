@@ -17,7 +17,6 @@ from tests.explore.shapes import SOURCE, STACK, STAGING, WEB, Build, Release, ne
 from tests.explore.world import NODES
 
 NO_TIMEOUT = ("--timeout", "0")
-PROMOTION_SECONDS = 40
 REFUSALS = (1, 3)
 """The exit codes of a command that has changed nothing."""
 
@@ -77,7 +76,7 @@ def push(run, release):
     if is_window_open(run):
         run.admitted = run.newest_commit
     if run.shape.has_staging and run.shape.has_partner:
-        run.expect_effects_within(PROMOTION_SECONDS)
+        run.expect_effects_within(run.shape.promotion_seconds)
     if run.shape.has_schedule:
         run.expect_effects_within(62)
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from stackd.api.control.commits import COMMIT_RESULT, CommitResultRequest
 from stackd.api.control.service import HISTORY, HistoryRequest
 from tests.explore.journal import RECOVERED, SETTLED, Journal
-from tests.explore.operations import OPERATIONS, PROMOTION_SECONDS, NotApplicable, correct, install
+from tests.explore.operations import OPERATIONS, NotApplicable, correct, install
 from tests.explore.shapes import HEAL_SECONDS, SOURCE, STACK, WEB
 from tests.explore.witness import Witness
 from tests.explore.world import CRASHED, KILLED, NODES, REPORT_SECONDS
@@ -400,7 +400,7 @@ class Run:
         for name in self.shape.prelude:
             await self.settle()
             await self.perform(Step(name))
-        self.expect_effects_within(PROMOTION_SECONDS * (self.shape.has_staging and not self.shape.gate))
+        self.expect_effects_within(self.shape.promotion_seconds * (self.shape.has_staging and not self.shape.gate))
         await self.settle()
         assert [one.build for one in self.serving()] == [self.release.build] * self.shape.replicas, self.commands
 

@@ -145,6 +145,7 @@ class Shape:
     has_smoke_test: bool = False
     has_schedule: bool = False
     has_staging: bool = False
+    promotion_seconds: int = 40
     promotes_commits: bool = False
     """`.stackd.yaml` has `promote: commit`."""
     has_rows: bool = False
