@@ -41,6 +41,7 @@ class LoggedTask:
     """Stands in for a task's runner and controller. Its log is in `files`, or else in `lines`, where an exception is raised."""
 
     is_removed = False
+    is_started = False
 
     def __init__(self, task_id, files=None, lines=(), service="shop_web", slot=1):
         stack = service.partition("_")[0]

@@ -69,7 +69,8 @@ DOCKER = {
 DASHBOARD = {
     "viewer": "watch, logs, usage, host-usage, why, plan, node-loss, releases, definition, urls, "
     "history, diff, deployment, variables, build-logs, build-log",
-    "deployer": "sync, prune, approve, follow, revision, release, rollback, restart, scale, pause, resume, run, stop, start",
+    "deployer": "sync, prune, approve, hasten, follow, retry, revision, release, rollback, restart, scale, pause, resume, "
+    "run, stop, start",
     "admin": "drain, activate",
 }
 DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
@@ -112,7 +113,7 @@ ROWS_OF = {
 }
 NOT_FOR_LIMITED = """
     GET /events, GET /swarm, GET /nodes, GET /nodes/x, POST /networks/prune, GET /networks/net, DELETE /networks/net,
-    plan, diff, node-loss, host-usage, sync, prune, approve, follow, revision
+    plan, diff, node-loss, host-usage, sync, prune, approve, hasten, follow, retry, revision
 """
 """The operations of a deployer that are refused to one who is limited to the stack of TASK. The network `net` and the source
 `x` are not part of that stack.
