@@ -132,8 +132,10 @@ LARGE_DISK = {"driver_opts": {"type": "ext4", "device": "/dev/large"}}
 
 
 async def _change_options(server):
-    await server.deploy(volume=SMALL_DISK, web=WEB | DATA)
-    await server.deploy(volume=LARGE_DISK, web=WEB | DATA)
+    """A direct change would be stopped. But the volume outlasts its service, and only its node knows the options then."""
+    await server.deploy(volume=SMALL_DISK, old=WEB | DATA)
+    await server.deploy(other=WEB)
+    await server.deploy(volume=LARGE_DISK, web=WEB | DATA, other=WEB)
     return await server.meet("volume-options")
 
 

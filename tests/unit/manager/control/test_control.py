@@ -364,7 +364,8 @@ def test_finished_tasks_are_listed_after_their_successor_and_only_with_history()
 
 def test_viewers_cannot_see_passwords_from_a_stack_file() -> None:
     def a_database(password: str) -> StackSpec:
-        mount = Mount(type=MountType.VOLUME, source="nas", target="/nas", driver_options=(("o", f"password={password}"),))
+        volume = f"nas-{password[-1]}"  # new options need a new name
+        mount = Mount(type=MountType.VOLUME, source=volume, target="/nas", driver_options=(("o", f"password={password}"),))
         service = a_service()
         container = msgspec.structs.replace(service.task.container, env=(f"PW={password}", "A=1"), mounts=(mount,))
         task = msgspec.structs.replace(service.task, container=container)

@@ -535,10 +535,15 @@ def test_ignored_or_suspicious_setting_causes_a_warning(settings: str, code: str
 
 @pytest.mark.parametrize(
     "environment",
-    ["{DB_PASSWORD: '${HOME}'}", "{DB_PASSWORD: }", "{DB_PASSWORD_FILE: /run/x}", "{TOKEN: /run/secrets/t}", "{PASSWORD: ''}"],
+    ["{DB_PASSWORD: '${HOME}'}", "{DB_PASSWORD_FILE: /run/x}", "{TOKEN: /run/secrets/t}", "{PASSWORD: ''}"],
 )
 def test_secret_from_a_variable_or_file_causes_no_plaintext_warning(environment: str) -> None:
     assert load(service_file(f"environment: {environment}")).warnings == ()
+
+
+def test_secret_without_a_value_is_reported_as_unset_and_not_as_plaintext() -> None:
+    (warning,) = load(service_file("environment: {DB_PASSWORD: }")).warnings
+    assert warning.code == "spec.variable.listed_unset"
 
 
 def test_replicas_sharing_an_ingress_port_cause_no_warning() -> None:
