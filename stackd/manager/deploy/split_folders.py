@@ -35,7 +35,8 @@ class _Use(NamedTuple):
 
 def split_folder_hazards(view: View, source: str, stacks: Sequence[LoadedStack]) -> dict[str, list[Hazard]]:
     """Return the hazards of the stacks whose new mounts begin such a split, by stack."""
-    uses = [use for stack in stacks for use in _uses(written_definition(stack.spec, source), stack.file)]
+    mounting = (stack for stack in stacks if _mounts_from_git(stack))
+    uses = [use for stack in mounting for use in _uses(written_definition(stack.spec, source), stack.file)]
     splits = list(_splits(uses))
     if not splits:
         return {}
@@ -54,6 +55,11 @@ def split_folder_hazards(view: View, source: str, stacks: Sequence[LoadedStack])
     for (stack, _), hazard in found.items():
         hazards[stack].append(hazard)
     return hazards
+
+
+def _mounts_from_git(stack: LoadedStack) -> bool:
+    mounts = (mount for service in stack.spec.services for mount in service.task.container.mounts)
+    return any(mount.seeded_from or mount.content for mount in mounts)
 
 
 def _deployed_uses(view: View, name: str) -> Iterator[_Use]:

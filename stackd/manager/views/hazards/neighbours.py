@@ -48,9 +48,9 @@ class Neighbours:
 
     def conflicts(self) -> Iterator[Conflict]:
         """Yield the hazards of all stacks."""
-        for servers in self._servers_by_stack.values():
+        for servers in filter(None, self._servers_by_stack.values()):
             yield from self._second_servers(servers)
-        for routes in self._routes_by_stack.values():
+        for routes in filter(None, self._routes_by_stack.values()):
             yield from self._escapes(routes)
 
     def _second_servers(self, own: Sequence[Server]) -> Iterator[Conflict]:
