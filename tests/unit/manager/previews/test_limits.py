@@ -125,7 +125,7 @@ OVERSTEPS = {
     app() + "networks: {default: {external: true, name: blog_default}}": 'may not use the network "blog_default"',
     app() + "networks: {default: {external: true, name: other-pr-7_default}}": "may not use the network",
     app() + "networks: {default: {external: true, name: absent}}": "needs the network",
-    app() + "networks: {default: {name: proxy}}": 'would own the network "proxy"',
+    app() + "networks: {default: {name: proxy}}": 'cannot create the network "proxy-pr-7"',
     app() + "networks: {default: {ipam: {config: [{subnet: 192.0.2.0/24}]}}}": "addresses of the network",
     app() + "networks: {default: {driver_opts: {com.docker.network.bridge.name: other}}}": "options",
     app(more="volumes: ['data:/d']") + "volumes: {data: {external: true, name: blog_data}}": "blog_data",
