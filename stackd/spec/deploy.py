@@ -110,6 +110,11 @@ def with_written_keys(settings: ServiceSettings, filled_fields: Container[str] =
     return replace(settings, despite_data=tuple(key for key in keys if key not in settings.unless_data))
 
 
+def filled_keys_that_risk_data(settings: ServiceSettings, filled_fields: Container[str]) -> list[str]:
+    """Return the names of the settings that a default has filled in, and that give way to a kept anonymous volume."""
+    return [key.value for key, field in _keys_that_risk_data(settings).items() if field in filled_fields]
+
+
 def with_edited_keys(before: ServiceSettings, after: ServiceSettings) -> ServiceSettings:
     """Note in `despite_data` the settings that a command has changed."""
     defaults = _keys_that_risk_data(before).keys() - set(before.despite_data)

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import fields
 
 from stackd.base.errors import StackdError
+from stackd.spec.deploy import filled_keys_that_risk_data, settings_of
 from stackd.spec.document import (
     BuildDocument,
     EnvFileDocument,
@@ -115,7 +116,7 @@ class _Renderer:
         rendered = {name: value for name, value in _record(service).items() if name not in _HIDDEN}
         if service.depends_on and not any(service.depends_on.values()):
             rendered["depends_on"] = list(service.depends_on)
-        if extension := _extension(_without_binding_defaults(service.extension), _SERVICE_KEYS):
+        if extension := _extension(_without_binding_defaults(_with_yielding_keys(service)), _SERVICE_KEYS):
             rendered[EXTENSION] = extension
         if service.volumes:
             rendered["volumes"] = [self._mount(section.value) for section in service.volumes]
@@ -139,6 +140,13 @@ class _Renderer:
         if is_file and not item.external:
             rendered["file"] = posixpath.normpath(posixpath.join(self._directory or "", item.file))
         return rendered
+
+
+def _with_yielding_keys(service: ServiceDocument) -> Extension:
+    """List the filled-in orders and failure action in `unless_data`. Once written, they would win over a kept volume."""
+    extension = service.extension
+    filled = filled_keys_that_risk_data(settings_of(service), extension.filled_fields)
+    return msgspec.structs.replace(extension, unless_data=tuple(dict.fromkeys((*extension.unless_data, *filled))))
 
 
 def _without_binding_defaults(extension: Extension) -> Extension:

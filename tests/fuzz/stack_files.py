@@ -29,6 +29,7 @@ from typing import Any
 from msgspec import structs
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
+from stackd.spec.compose.keys import effective_task
 from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.diagnostics.report import format_problem
 from stackd.spec.docker.bodies import docker_bodies
@@ -152,7 +153,10 @@ def as_written_out(stack: StackSpec) -> StackSpec:
 
 def _without_notes(service: ServiceSpec) -> ServiceSpec:
     loose_pins = tuple(key for key in service.loose_pins if key == DEFAULT_IMAGE_PIN)
-    return structs.replace(service, filled_fields=(), loose_pins=loose_pins)
+    settings = service.settings
+    if not effective_task(service).lifecycle:  # `despite_data` then says all, and the canonical form lists the other keys
+        settings = structs.replace(settings, unless_data=())
+    return structs.replace(service, settings=settings, filled_fields=(), loose_pins=loose_pins)
 
 
 def _rendered(loaded: LoadedDocument) -> dict[str, Any]:

@@ -38,7 +38,12 @@ def test_usual_service_gets_exactly_the_keys_of_the_table():
         "executor": "container",
         "on_failure": "revert-unless-data",
         "max_restart_delay": "1m0s",
-        "update": {"max_crashes": 3, "switch_at_once": True, "finish_time": "1m0s"},
+        "update": {
+            "max_crashes": 3,
+            "switch_at_once": True,
+            "finish_time": "1m0s",
+            "unless_data": ["rollback_config.order", "update_config.failure_action", "update_config.order"],
+        },
     }
 
 
