@@ -48,6 +48,8 @@ from tests.support.stack_files.mutated_stacks import STACK, Case, case, kept_cas
 
 DIRECTORY = "/srv/shop"
 OTHER_FILE = b"A=1\n"
+VARIABLES = {**ENVIRONMENT, "STACKD_ENVIRONMENT": "staging"}
+"""The platform example takes its host names from the environment's name."""
 BATCH = 1000
 CASE_SECONDS = 20
 """Limit of the CPU time of one case. Valid files of this size take a few milliseconds."""
@@ -78,7 +80,7 @@ def check(case: Case) -> bool:
 
     Raises FuzzFailure unless the result is a stack with an equivalent canonical form, or errors with positions.
     """
-    context = LoadContext(STACK, "s", CaseFiles(case.files, directory=DIRECTORY), ENVIRONMENT)
+    context = LoadContext(STACK, "s", CaseFiles(case.files, directory=DIRECTORY), VARIABLES)
     overrides = [FileText(case.files[path], path) for path in case.overrides]
     try:
         loaded = load_stack(case.files[STACK], context, overrides)
