@@ -28,8 +28,12 @@ LONG_SEEDS = tuple(pytest.param(seed, marks=pytest.mark.long) for seed in range(
 PROCESSES = 2
 
 _WRITES_NO_FILES = "these tasks write no files; tests/unit/engine/volumes/test_written_files.py has those that do"
+_ANSWERS_NO_REQUESTS = "these programs answer no requests; tests/unit/manager/ingress/test_answer_judge.py has those that do"
 
 UNREACHABLE = {
+    "branch: lifecycle._withdraw_misplaced: is_away_from_data(slots.draft, slots.service, task)": (
+        "these tasks write no files; tests/unit/engine/volumes/test_container_affinity.py has those that do"
+    ),
     "branch: lifecycle.advance_slot: not (slots.service.one_off is None or not slots.service.one_off.awaits_client)": (
         "no simulated client attaches to a one-off command"
     ),
@@ -37,7 +41,11 @@ UNREACHABLE = {
     "branch: rollout.failure_action_yields: yields_to_data and data.anonymous": (
         "these images have no volumes; tests/unit/engine/volumes/test_unless_data.py has those that do"
     ),
+    "branch: rollout.failure_action_yields: yields_to_data and data_left_in_containers(view, service, previous)": (
+        "these tasks write no files; tests/unit/engine/volumes/test_container_reverts.py has those that do"
+    ),
     "branch: rollout.roll_back: previous is None": "the caller has already checked this",
+    "branch: rollout_messages._describe_wait: rollout.failing_answers": _ANSWERS_NO_REQUESTS,
     "branch: turns._give_way_for_ports: any((task.id in leaving for task in replica.old))": (
         "these services exchange no ports; tests/unit/engine/update/test_port_exchange.py has those that do"
     ),
@@ -46,6 +54,7 @@ UNREACHABLE = {
     "branch: turns.give: not (not awaits_answers)": (
         "these programs answer no requests; tests/explore/test_ready.py has those that do"
     ),
+    "branch: updater._advance: rollout.failing_answers": _ANSWERS_NO_REQUESTS,
     "branch: updater.update: last_rollout is not None and last_rollout.handovers": (
         "these programs have no sockets; tests/explore/test_port_guesses.py has those that do"
     ),

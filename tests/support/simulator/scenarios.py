@@ -27,6 +27,7 @@ from stackd.manager.deploy.staging import prepare
 from stackd.spec.stack import FailureAction, Healthcheck, Mount, MountType, Placement, RestartCondition, UpdateOrder, WhenLost
 from tests.support.simulator.cluster import Violation
 from tests.support.simulator.deployment_scenarios import DEPLOYMENT_SCENARIOS
+from tests.support.simulator.drain_scenarios import DRAIN_SCENARIOS
 from tests.support.simulator.fencing import STOP_GRACE_SECONDS
 from tests.support.simulator.scenario_driver import ScenarioDriver, with_deadline, with_image, with_start_first_drain, with_task
 from tests.support.simulator.stacks import a_service, a_stack
@@ -530,6 +531,7 @@ SCENARIOS: dict[str, Scenario] = {
         host_reboots_while_task_starts,
         staged_content_is_never_deployed,
         *DEPLOYMENT_SCENARIOS,
+        *DRAIN_SCENARIOS,
         *UPDATE_SCENARIOS,
     )
 }
