@@ -12,6 +12,7 @@ import msgspec
 
 from stackd.api.transport.addresses import ManagerAddress, ip_version
 from stackd.api.transport.join_protocol import manager_answers
+from stackd.base.errors import StackdError
 from stackd.daemon.roles.listen_addresses import address_warnings
 from stackd.daemon.roles.traffic_address import advertised_host, choose_traffic_address, cluster_ip_version, observe_host
 from stackd.daemon.state.data_dir import DataDir, NodeMode
@@ -81,7 +82,7 @@ class AddressWatch:
         while True:
             try:
                 await self._check_advertised_host()
-            except OSError as error:
+            except (StackdError, OSError) as error:
                 log.warning("failed to check the advertise address: error=%s", error)
             await self._try_managers()
             await asyncio.sleep(CHECK_INTERVAL_SECONDS)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import ipaddress
+import logging
 import re
 import socket
 import struct
@@ -14,12 +15,14 @@ from dataclasses import dataclass
 import msgspec
 
 from stackd.api.transport.addresses import ManagerAddress, ip_version
-from stackd.base.errors import Refused
+from stackd.base.errors import Refused, StackdError
 from stackd.daemon.state.data_dir import DataDir, NodeMode
 from stackd.engine.state.values import NodeWarning
 from stackd.net.constants import MESH_DEVICE
 from stackd.net.kernel.default_routes import default_source
 from stackd.net.kernel.netlink import Netlink
+
+log = logging.getLogger(__name__)
 
 ALL_INTERFACES = "0.0.0.0"
 """The default listen address. Managers serve other hosts, and certificates control access."""
@@ -123,8 +126,12 @@ def interface_addresses() -> set[str]:
 def remember_local_address(data_dir: DataDir) -> None:
     """Record that the manager's advertise address is on this host, so that `address_warnings` can tell its loss from NAT."""
     identity = data_dir.identity
-    if is_local_address(ManagerAddress.parse(identity.advertise).host):
+    if not is_local_address(ManagerAddress.parse(identity.advertise).host):
+        return
+    try:
         data_dir.save(msgspec.structs.replace(identity, local_advertise=identity.advertise))
+    except StackdError as error:  # a manager runs without this note, and its next start tries again
+        log.warning("failed to record that the advertise address is on this host: reason=%s", error.message)
 
 
 def address_warnings(data_dir: DataDir) -> Iterator[NodeWarning]:

@@ -80,7 +80,7 @@ class WorkerRole:
 
     async def _prepare(self) -> None:
         """Prepare a promoted worker to restart as a manager: have the leader add it to Raft, and store the cluster's encryption
-        key. Raises StackdError if a manager couldn't start here, for example because its ports are in use.
+        key. Raises StackdError if a manager couldn't start here, for example because its ports are in use or its disk is full.
         """
         check_free(ManagerAddress.parse(self._data_dir.identity.listen))
         request = BecomeManagerRequest(address=self._data_dir.identity.advertise)

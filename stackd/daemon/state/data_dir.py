@@ -90,7 +90,7 @@ class DataDir:
         return NodeMode.ALONE if is_created(self.log) else NodeMode.IDLE
 
     def save(self, identity: Identity) -> None:
-        """Save `identity` as the node's identity."""
+        """Save `identity` as the node's identity. Raises StackdError("daemon.identity.not_written")."""
         if identity != self._identity:
             save_identity(self.path, identity)
             self._identity = identity

@@ -85,8 +85,12 @@ def new_identity(entropy: Entropy, executor: str) -> Identity:
 
 
 def save_identity(data_dir: Path, identity: Identity) -> None:
-    """Write the node's identity to `node.json` atomically and durably."""
-    write_atomic(data_dir / _NAME, msgspec.json.format(msgspec.json.encode(identity)) + b"\n", durable=True)
+    """Write the node's identity to `node.json` atomically and durably. Raises StackdError("daemon.identity.not_written")."""
+    path = data_dir / _NAME
+    try:
+        write_atomic(path, msgspec.json.format(msgspec.json.encode(identity)) + b"\n", durable=True)
+    except OSError as error:
+        raise StackdError("daemon.identity.not_written", f"cannot write {path}: {error.strerror}") from error
 
 
 def forget_identity(data_dir: Path) -> None:
