@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.base.time import SECOND, Duration, Instant, after
-from stackd.engine.slots.releases.old_version import old_task_to_restart
+from stackd.engine.slots.releases.old_version import old_task_lost_in_reboot, old_task_to_restart
 from stackd.engine.slots.restart_attempts import attempts_after, delay_after, failure_count, short_runs_after
 from stackd.engine.slots.slot_set import SlotSet
 from stackd.engine.slots.slots import Slot, accepts_tasks, is_unplaceable, node_matches, spec_of, still_stopping
@@ -39,8 +39,13 @@ def pull_given_up_at(view: View, slot: Slot, task: Task) -> Instant:
 
 
 def restart_old_version(slots: SlotSet, slot: Slot) -> None:
-    """Return a replica to its proven version if that has ended, and the update's task has no image or node, or never ran."""
-    draft, old = slots.draft, old_task_to_restart(slots.draft, slots.service, slot)
+    """Return a replica to its proven version if that has ended, and the update's task has no image or node, or never ran.
+
+    It also returns if a reboot has ended both.
+    """
+    draft = slots.draft
+    rebooted = old_task_lost_in_reboot(draft, slots.service, slot)
+    old = rebooted or old_task_to_restart(draft, slots.service, slot)
     if old is None or (version := earlier_version(slots.service, old)) is None:
         return
     own, new, status = slots.at_version(version, old.revision), slot.live[0], draft.status_of(old.id)
@@ -50,8 +55,9 @@ def restart_old_version(slots: SlotSet, slot: Slot) -> None:
         draft.wake(due := after(max(status.at, new.created_at), PLACEMENT_TIME), slots.service.id)
         if due > draft.now or still_stopping(draft, slot) is not None:
             return
-    reason, has_crashed = "the new version cannot be prepared", status.state in SELF_TERMINATED
-    end = slots.stop if was_refused(draft.status_of(new.id)) else slots.remove
+    reason = "the host has stopped both versions" if rebooted else "the new version cannot be prepared"
+    has_crashed = status.state in SELF_TERMINATED
+    end = slots.stop if rebooted or was_refused(draft.status_of(new.id)) else slots.remove
     end(new, reason)
     again = own.create_task(
         slot.key,

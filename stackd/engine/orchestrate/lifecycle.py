@@ -8,7 +8,7 @@ rules run in order, and each sees the results of the earlier ones:
   - When the new task of a move has stayed up or times out, the old task is stopped.
   - A replacement that a silent daemon would cut off is removed.
   - A task that must leave its node is moved start-first if the service asks for that, and otherwise replaced.
-  - A replica that is down returns to its old version if the new image cannot be pulled.
+  - A replica that is down returns to its old version if the new image cannot be pulled, or a reboot has ended both versions.
   - A task that has ended is replaced if its restart policy allows.
   - A task whose node keeps failing to pull its image is scheduled again.
   - A prepared task is started once its delay has passed and the task that it replaces has stopped.

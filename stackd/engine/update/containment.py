@@ -10,7 +10,8 @@ rules for restarts and moves need no second implementation. Returning `slots` it
 from __future__ import annotations
 
 from stackd.engine.slots.nodes.task_moves import drains_start_first
-from stackd.engine.slots.readiness import was_stable
+from stackd.engine.slots.readiness import has_proof, was_stable
+from stackd.engine.slots.releases.old_version import may_resume
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout, update_config_of
 from stackd.engine.slots.slot_set import SlotSet
@@ -50,6 +51,8 @@ def for_successor(slots: SlotSet, task: Task, *, is_moving: bool) -> SlotSet:
         return old_slots  # the replica would be down for as long as the pull fails
 
     is_in_doubt = _may_first_batch_fail(slots, rollout)
+    if (is_in_doubt or not has_proof(rollout)) and may_resume(slots.draft, slots.service, task):
+        return old_slots  # after a reboot, no other task serves while the new version is tried
     if is_moving:
         # A start-first move keeps the task's version (`task_moves.may_move`). With the newest version, the drain would stop the
         # task before its replacement runs.

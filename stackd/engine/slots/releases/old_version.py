@@ -1,16 +1,18 @@
-"""Finds the replicas that are down only because an update's task lacks its image or a node, or can't start.
+"""Finds the replicas that are down only because an update's task lacks its image or a node, or can't start, or because
+their host has rebooted.
 
 See design/releases.
 """
 
 from __future__ import annotations
 
-from stackd.engine.slots.readiness import is_proven
+from stackd.engine.slots.readiness import has_proof, is_proven
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.slots.rollout_state import current_rollout
 from stackd.engine.slots.slots import DesiredSpec, Slot, is_unplaceable, spec_of
 from stackd.engine.slots.started_tasks import may_have_run, was_refused
 from stackd.engine.slots.volumes.data_guard import may_replica_return
+from stackd.engine.state.dirty import slot_key
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.networks.fixed_addresses import needs_address_of
 from stackd.engine.state.services.task_waits import EXCUSED
@@ -44,6 +46,30 @@ def old_task_to_restart(view: View, service: Service, slot: Slot) -> Task | None
     # An update replaces these without waiting for its task, so it would undo the restart at once.
     is_replaced_at_once = has_no_room or needs_address_of(wanted.spec, [old])
     return old if is_paused or (rollout.state is RolloutState.UPDATING and not is_replaced_at_once) else None
+
+
+def may_resume(view: View, service: Service, old: Task) -> bool:
+    """Return True if only its host has ended a task of an earlier version, and that version may start on its data again."""
+    if not view.status_of(old.id).is_interrupted or not may_restart(view, old):
+        return False
+    return may_replica_return(view, service, spec_of(view, old.spec), slot_key(old))
+
+
+def old_task_lost_in_reboot(view: View, service: Service, slot: Slot) -> Task | None:
+    """Return the task that served beside a replica's unproven new task until a reboot ended both, or None.
+
+    A node reports them one by one. If the old task comes first, the new one still seems to run, and is left alone with it.
+    """
+    rollout = current_rollout(view, service)
+    if rollout is None or rollout.state is not RolloutState.UPDATING or has_proof(rollout) or len(slot.live) != 1:
+        return None
+    new = slot.live[0]
+    if new.spec != service.spec or not view.status_of(new.id).is_interrupted:
+        return None
+    old = _last_old_task(view, service, slot)
+    if old is None or old.id != new.replaces or DesiredSpec(view, service).is_up_to_date(old):
+        return None
+    return old if is_proven(view, service, old) and may_resume(view, service, old) else None
 
 
 def _last_old_task(view: View, service: Service, slot: Slot) -> Task | None:
