@@ -493,4 +493,4 @@ def _exit(container: Container) -> ExitStatus | None:
     code = container.exit_code
     if code is None:
         return None
-    return ExitStatus(code=code, error=f"task: non-zero exit ({code})" if code else "")
+    return ExitStatus(code=code, error=f"task: non-zero exit ({code})" if code else "", is_interrupted=container.is_interrupted)

@@ -119,6 +119,7 @@ class Container:
     files: dict[str, str] = field(default_factory=dict)
     kept_as: str = ""
     hostname: str = ""
+    is_interrupted: bool = False
 
 
 class MemoryTaskStates:
@@ -343,8 +344,9 @@ class FakeHost:
             self.end(container, 137)
             container.ended.set()
 
-    def reboot(self) -> None:
-        """Kill every process on the host. The containers themselves remain."""
+    def reboot(self, *, is_noticed: bool = False) -> None:
+        """Kill every process on the host. The containers themselves remain. `is_noticed` tells the agent the cause."""
         self.boots += 1
         for container in self.containers.values():
+            container.is_interrupted |= is_noticed and container.running
             self.end(container, 137)

@@ -84,9 +84,9 @@ class SimulatedNode:
             self.id, executor, self._connect, self.host.states, self.clock, self.rng, host=HostOptions(data_dir=self.data_dir)
         )
 
-    def reboot(self) -> None:
+    def reboot(self, *, is_noticed: bool = False) -> None:
         """Reboot the host. Its agent must already have been killed."""
-        self.host.reboot()
+        self.host.reboot(is_noticed=is_noticed)
         self.clock.boots += 1
 
     def cut_off(self, is_cut_off: bool) -> None:
