@@ -13,6 +13,8 @@ from collections.abc import Iterable
 from stackd.base.errors import Problem
 from stackd.base.records import Record
 
+MISSPELT_EXTENSION = "spec.extension.misspelt"
+
 
 class Hazard(Record):
     """Something in a stack that has two readings, of which one does harm, so that a person has to choose.

@@ -69,6 +69,7 @@ class Node:
     line: int
     column: int
     length: int
+    is_anchored: bool = field(default=False, kw_only=True)
 
     def position(self) -> Position:
         return self.source.position(self.line, self.column, self.length)

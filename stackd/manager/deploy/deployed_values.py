@@ -13,7 +13,7 @@ from stackd.engine.state.model.manifest import StackManifest
 from stackd.manager.views.hazards.definitions import DefinedService, Definition
 from stackd.spec.diff.changes import all_file_keys, changed_fields, file_key
 from stackd.spec.env.commit_id import without_commit
-from stackd.spec.hazards import Hazard
+from stackd.spec.hazards import MISSPELT_EXTENSION, Hazard
 from stackd.spec.resolve.git_mounts import DATABASE_FILE
 from stackd.spec.stack import TaskSpec
 
@@ -49,6 +49,8 @@ class Likeness(enum.IntEnum):
 
 def compare_with_deployed(hazard: Hazard, old: _Version, new: _Version) -> Likeness:
     """Compare what the hazard's key sets in two versions, such as `services.web.environment.PASSWORD`."""
+    if hazard.code == MISSPELT_EXTENSION:  # such a key sets nothing
+        return Likeness.UNKNOWN
     old_manifest, old_definition = old
     new_manifest, new_definition = new
     section, _, rest = hazard.key.partition(".")

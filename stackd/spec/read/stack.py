@@ -12,6 +12,7 @@ from stackd.spec.document import Extension, FileObjectDocument, Located, Network
 from stackd.spec.nodes import Mapping, Node, shortened
 from stackd.spec.read import keys
 from stackd.spec.read.extension import read_stack_extension
+from stackd.spec.read.extension_spelling import report_misspelt_extensions
 from stackd.spec.read.objects import check_name, read_configs, read_networks, read_secrets, read_volumes
 from stackd.spec.read.ports import MAX_PORTS
 from stackd.spec.read.service import WrittenService, read_service
@@ -49,6 +50,7 @@ class WrittenStack:
 
 def read_stack(root: Node, problems: Problems, *, as_compose: bool = False) -> WrittenStack:
     """Read a stack file from its YAML tree, and add errors to `problems`."""
+    report_misspelt_extensions(root, problems)
     fields = Value(root, "", problems).fields(keys.STACK)
     return WrittenStack(
         name=fields.read("name", lambda field: field.sound_text(shorthand.stack_name), ""),
@@ -69,6 +71,7 @@ def read_base_service(root: Node, name: str, problems: Problems) -> dict[str, Wr
     section = root.entries["services"].value if isinstance(root, Mapping) and "services" in root.entries else None
     if not isinstance(section, Mapping) or name not in section.entries:
         return {}
+    report_misspelt_extensions(section.entries[name].value, problems, ("services", name))
     return dict(_read_services({name: Value(section, "services", problems).entries()[name]}))
 
 

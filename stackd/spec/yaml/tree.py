@@ -190,6 +190,7 @@ class _Builder:
     def _attach(self, node: Node, anchor: str, values: int, height: int) -> None:
         """Add a finished YAML node to its parent mapping or list."""
         if anchor:
+            node.is_anchored = True
             self._anchors[anchor] = _Anchored(node, values, height)
         if not self._open:
             self.root = node
@@ -306,6 +307,8 @@ class _Builder:
     def _duplicate(self, key: Scalar, first: Scalar) -> None:
         message = f'duplicate key "{shortened(key.written)}"'
         hint = f"first defined on line {first.line + 1}: merge the two, or remove one"
+        if key.written == "x-stackd":  # as when a hint's line is pasted; to remove one would lose a setting
+            hint = f"move what it has into the x-stackd on line {first.line + 1}"
         self._problems.error("spec.yaml.duplicate", message, key.position(), hint)
 
     def _not_a_key(self, key: Node) -> None:

@@ -329,6 +329,7 @@ class Value(msgspec.Struct, frozen=True):
                 _line_number_hint(value)
                 or _misplaced_service_hint(value)
                 or keys.elsewhere.get(name)
+                or _dotted_key_hint(name, keys)
                 or did_you_mean(name, [*sorted(keys.known), *sorted(keys.later)])
             )
             hint = near or _valid_keys_hint(keys.known)
@@ -403,6 +404,12 @@ def _misplaced_service_hint(value: Value) -> str | None:
     """
     is_service = "." not in value.path and isinstance(value.node, Mapping) and "image" in value.node.entries
     return "this looks like a service: indent it under services" if is_service else None
+
+
+def _dotted_key_hint(name: str, keys: Keys) -> str | None:
+    """Return a hint for a key that is written as a path, the way in which the documentation names it."""
+    first, _, rest = name.partition(".")
+    return f"YAML has no dotted keys: indent `{shortened(rest)}` under `{first}:`" if rest and first in keys.known else None
 
 
 def _valid_keys_hint(known: Iterable[str]) -> str | None:

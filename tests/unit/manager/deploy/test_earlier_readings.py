@@ -47,6 +47,24 @@ def test_file_list_stops_a_stack_only_if_it_is_known_to_be_new(was_checked):
     play(story)
 
 
+@pytest.mark.parametrize("was_checked", [False, True])
+@pytest.mark.parametrize("line", ["x-stackd.pin_image: true", "x-stakd: {pin_image: true}"])
+def test_misspelt_extension_stops_a_stack_only_if_it_is_known_to_be_new(was_checked, line):
+    def files(image):
+        return {"shop/compose.yaml": f"services: {{web: {{image: '{image}', {line}}}}}"}
+
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        with nullcontext() if was_checked else recorded_with(checks_file_list=False):
+            await source.push({"shop/compose.yaml": "services: {web: {image: 'web:1'}}"})
+        with pytest.raises(StackdError, match="has no effect") if was_checked else nullcontext():
+            await source.push(files("web:2"))
+            await source.push(files("web:3"))
+        assert ("web:3" in repr(source.images())) != was_checked
+
+    play(story)
+
+
 @pytest.mark.parametrize("mode", ["", ":ro"])
 def test_mount_below_an_empty_working_directory_stays_until_the_file_names_a_path(mode):
     def files(source, **options):
