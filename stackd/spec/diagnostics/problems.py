@@ -21,6 +21,9 @@ MAX_KEPT = 2000
 MAX_SEARCHED = 200
 """Number of problems after which no more hints are searched for. A search is slow, and few of those problems are shown."""
 
+MAX_REMEDIES = 3
+"""The remedy that fits best, and two others."""
+
 _LIMITS = ("spec.limit.depth", "spec.limit.files", "spec.limit.values")
 
 _LOOKALIKE = "spec.text.lookalike"
@@ -99,6 +102,23 @@ class Problems:
             if problem.code in codes and subject in (None, problem.subject):
                 parts = (advice, problem.hint) if first else (problem.hint, advice)
                 self._kept[identity] = replace(problem, hint="; ".join(filter(None, parts)))
+
+    def lead_hints(self, codes: Container[str], advice: str, in_place_of: str) -> None:
+        """Begin the hints of the problems with these codes with `advice`, and drop the vaguer remedy that it replaces."""
+        for identity, problem in self._kept.items():
+            if problem.code in codes:
+                remedies = problem.hint.split("; ") if problem.hint else []
+                if in_place_of in remedies:
+                    remedies[remedies.index(in_place_of)] = advice
+                else:
+                    remedies.insert(0, advice)
+                self._kept[identity] = replace(problem, hint="; ".join(remedies[:MAX_REMEDIES]))
+
+    def explain_first_hint(self, codes: Container[str], subject: str, cause: str) -> None:
+        """Add a likely `cause` to the first remedy of the problems with one of these codes and this `subject`."""
+        for identity, problem in self._kept.items():
+            if problem.code in codes and problem.subject == subject:
+                self._kept[identity] = replace(problem, hint=f"{cause}, so {problem.hint}" if problem.hint else cause)
 
     def _add(self, problem: Problem) -> object | None:
         """Record an error or warning and return its deduplication key, or None if it is a duplicate or too many are stored."""

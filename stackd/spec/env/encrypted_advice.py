@@ -13,10 +13,11 @@ from typing import NamedTuple
 from stackd.base.errors import Position
 from stackd.base.remedies import Remedy, RemedyKind
 from stackd.spec.diagnostics.problems import Problems
-from stackd.spec.document import StackDocument
+from stackd.spec.document import ServiceDocument, StackDocument
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted import VARIABLE_TEMPLATE, split_key
 from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX
+from stackd.spec.env.interpolate import SET_IT
 from stackd.spec.env.placeholders import PLACEHOLDER
 from stackd.spec.load_context import FileText, LoadContext
 from stackd.spec.named_environment import NUMBER_VARIABLE, PRODUCTION_NAMES, NamedEnvironment
@@ -117,31 +118,40 @@ def advise_on_missing_variables(around: LoadContext, env_overrides: Mapping[str,
     """Add the command that sets a variable to the hints of those that are missing, and of a missing overriding env file."""
     if around.listed_environments and not around.named_environment.name:
         advice = f"to use an environment's values, add `--environment {around.listed_environments[0]}`"
-        problems.extend_hints(_MISSING, advice)
+        problems.lead_hints(_MISSING, advice, SET_IT)
         for path in env_overrides.values():
             problems.extend_hints(_MISSING_FILE, advice, subject=path)
         return
     if NUMBER_VARIABLE in around.environment:  # a new file on a pull request's branch wouldn't be for the previews' key
-        problems.extend_hints(_MISSING, Remedy(RemedyKind.MERGE, _own_file(around)).text)
+        problems.lead_hints(_MISSING, Remedy(RemedyKind.MERGE, _own_file(around)).text, SET_IT)
         for path in env_overrides.values():
             merge = Remedy(RemedyKind.MERGE, around.shown(path + ENCRYPTED_SUFFIX))
             problems.extend_hints(_MISSING_FILE, merge.text, subject=path)
         return
     if around.variable_files is None:  # --env-file replaces that file
-        problems.extend_hints(_MISSING, f"to keep a secret value in git, run {_edit_command(_own_file(around))}")
+        problems.lead_hints(_MISSING, _setting_advice(around), SET_IT)
     for path in env_overrides.values():
         advice = f"to keep its values in git, run {_edit_command(around.shown(path + ENCRYPTED_SUFFIX))}"
         problems.extend_hints(_MISSING_FILE, advice, subject=path)
+
+
+def _setting_advice(around: LoadContext) -> str:
+    """Say where to set a variable. A source never sees the usual `.env`, because git ignores it."""
+    command = _edit_command(_own_file(around))
+    if around.is_from_git or around.named_environment.name:
+        return f"set it with {command}"
+    return f"set it in {around.shown(VARIABLES_FILE)} or, to keep it in git, with {command}"
 
 
 def advise_on_env_files(document: StackDocument, around: LoadContext, problems: Problems) -> None:
     """Begin two hints with their commonest cause: git ignores an `env_file`, or one is expected to supply a `${VARIABLE}`."""
     found = (*problems.errors(), *problems.warnings())
     unset = {problem.subject for problem in found if problem.code in _MISSING}
-    given = {name for service in document.services.values() if service.env_file for name in service.environment}
+    # Where the variables' own file is the only `env_file`, the user hasn't mistaken one for the other.
+    with_files = [service for service in document.services.values() if _has_other_env_file(service, around)]
+    given = {name for service in with_files for name in service.environment}
     for name in unset & given:
-        advice = f"an `env_file` doesn't supply ${{{name}}}, so set it in {VARIABLES_FILE}"
-        problems.extend_hints(_MISSING, advice, subject=name, first=True)
+        problems.explain_first_hint(_MISSING, name, f"an `env_file` doesn't supply ${{{name}}}")
     if not around.is_from_git or around.named_environment.name:  # an environment must not get a laptop's values
         return
     missing = {problem.subject for problem in found if problem.code in _MISSING_FILE and ".env_file" in problem.key}
@@ -151,6 +161,11 @@ def advise_on_env_files(document: StackDocument, around: LoadContext, problems: 
         plain = around.shown(path)
         command = shlex.join(("stackd", "secret", "encrypt", plain, "--to", plain + ENCRYPTED_SUFFIX, "--variables"))
         problems.extend_hints(_MISSING_FILE, f"if git ignores it, commit the copy from `{command}`", subject=path, first=True)
+
+
+def _has_other_env_file(service: ServiceDocument, around: LoadContext) -> bool:
+    supplying = (VARIABLES_FILE, around.named_environment.variables_file)
+    return any(posixpath.normpath(entry.path).removesuffix(ENCRYPTED_SUFFIX) not in supplying for entry in service.env_file)
 
 
 def own_env_files(document: StackDocument, around: LoadContext, env_overrides: Mapping[str, str]) -> dict[str, str]:

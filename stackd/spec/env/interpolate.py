@@ -27,6 +27,9 @@ from stackd.spec.nodes import Mapping, Node, Scalar, Sequence, shortened
 
 UNSET = "spec.variable.unset"
 
+SET_IT = "set it"
+"""The first remedy for an unset variable, until `encrypted_advice` knows the file for it."""
+
 SECTIONS = ("name", "include", "services", "networks", "volumes", "configs", "secrets", "x-stackd")
 """The top-level keys whose values are interpolated."""
 
@@ -180,7 +183,7 @@ class Interpolation:
         if reference.name in self._unset or len(self._unset) >= MAX_UNSET_WARNINGS:
             return
         self._unset.add(reference.name)
-        hint = f"set it; write ${{{name}:-}} if empty is meant; write $${name} to pass it to the container unexpanded"
+        hint = f"{SET_IT}; write ${{{name}:-}} if empty is meant; write $${name} to pass it to the container unexpanded"
         if reference.name == PROJECT_NAME and not self._as_compose:
             hint = f"write `dialect: compose` in .stackd.yaml or x-stackd to give it the stack's name; {hint}"
         self._problems.warning(UNSET, message, _expression_position(scalar, reference.text), hint, subject=name)

@@ -46,7 +46,7 @@ def test_files_that_are_named_after_an_environment_or_in_its_overlay_are_its_own
 @pytest.mark.parametrize(("environment", "file"), [("", ".env.enc"), ("staging", ".env.staging.enc")])
 def test_missing_variable_leads_to_the_file_that_would_supply_it(environment, file):
     (warning,) = warnings_of("spec.variable.unset", service_file("command: run $NEW"), environment)
-    assert warning.hint.endswith(f"`stackd secret edit {file}`")
+    assert warning.hint.startswith(f"set it with `stackd secret edit {file}`;")
 
 
 @pytest.mark.parametrize(

@@ -77,8 +77,8 @@ def test_unset_variable_expands_to_empty_with_a_warning() -> None:
     loaded = load(service_file("user: 'a${NONE}'"), environment=ENVIRONMENT)
     assert loaded.spec.services[0].task.container.user == "a"
     (warning,) = loaded.warnings
-    hint = "set it; write ${NONE:-} if empty is meant; write $$NONE to pass it to the container unexpanded"
-    hint += "; to keep a secret value in git, run `stackd secret edit shop/.env.enc`"
+    hint = "set it in shop/.env or, to keep it in git, with `stackd secret edit shop/.env.enc`"
+    hint += "; write ${NONE:-} if empty is meant; write $$NONE to pass it to the container unexpanded"
     assert (warning.code, warning.hint) == ("spec.variable.unset", hint)
 
 
