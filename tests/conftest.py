@@ -20,6 +20,7 @@ from tests.support.file_times import FileTimes
 from tests.support.hosts.warm_cli import WARM_CLI
 from tests.support.interruption import Interruption
 from tests.support.needs import lack_of
+from tests.support.own_checkout import hide_own_checkout
 from tests.support.registry_isolation import disable_tag_resolution
 
 # CI and `make test` use the same Hypothesis examples every time, so that a failure is caused by the change. Other runs search
@@ -34,6 +35,7 @@ hypothesis.settings.register_profile(
 hypothesis.settings.load_profile("ci" if os.environ.get("CI") else "search")
 
 disable_tag_resolution()
+hide_own_checkout()
 
 # Tests fork to run programs as another user. With fork support, gRPC restarts its threads in the child, and they abort it
 # before exec when their file descriptors are closed.

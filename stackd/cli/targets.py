@@ -13,10 +13,11 @@ from typing import Any, TypeVar
 
 import click
 
-from stackd.api.control.service import SERVICES, STACKS, TASKS, ListRequest
+from stackd.api.control.service import SERVICES, STACKS, STATUS, TASKS, ListRequest
 from stackd.api.rpc.method import Empty
 from stackd.api.views import ServiceView, TaskView
 from stackd.base.errors import NotFound, Refused, StackdError
+from stackd.cli.checkout_sources import current_checkout, stacks_here
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.guesses.vocabulary import KINDS
 
@@ -249,6 +250,14 @@ def resolving(needs: Needs, *parameters: str, before: str = "") -> Callable[[Cal
         return wrapper
 
     return decorate
+
+
+def narrowed_to_checkout(daemon: Daemon, stacks: list[str]) -> list[str]:
+    """Return those of several `stacks` that the checkout around the working directory deploys, or else all of them."""
+    if len(stacks) < 2 or current_checkout() is None:
+        return stacks
+    own = stacks_here(daemon.call(STATUS, Empty()).sources)
+    return [stack for stack in stacks if stack in own] or stacks
 
 
 def names_for(needs: Needs, typed: str, target: Target) -> list[str]:

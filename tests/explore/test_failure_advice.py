@@ -82,4 +82,4 @@ def test_only_a_log_that_shows_a_collision_names_stop_first(log, is_named):
 )
 def test_outage_names_the_mount_that_two_versions_might_share(keys, is_named):
     for text in reports_of_crash(keys):
-        assert ("`x-stackd.volumes.shared: [/app/media]`" in text) == is_named
+        assert ("`x-stackd: {volumes: {shared: [/app/media]}}`" in text) == is_named

@@ -8,7 +8,7 @@ from stackd.engine.slots.routes.request_waits import connections_wait
 from stackd.engine.state.routes.traffic import takes_traffic
 from tests.explore.inner_tiers_support import LOAD_SECONDS, play, stack
 
-SWITCH = "`x-stackd.update.wait_for_ports: false`"
+SWITCH = "`x-stackd: {update: {wait_for_ports: false}}`"
 EXPOSED = {"expose": [8000]}
 STOPS_FIRST = {"deploy": {"update_config": {"order": "stop-first"}}}
 PAUSES = {"deploy": {"update_config": {"failure_action": "pause"}}}

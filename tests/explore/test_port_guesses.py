@@ -16,7 +16,7 @@ PROGRAMS = {
     "local": Program(ports=(80,), address="127.0.0.1"),
 }
 DEADLINE = 30
-SWITCH = "`x-stackd.update.wait_for_ports: false`"
+SWITCH = "`x-stackd: {update: {wait_for_ports: false}}`"
 
 
 def stack(image, *, action="pause", order="start-first", mount="/srv/lock:/lock", top=None, extension=None, **update):

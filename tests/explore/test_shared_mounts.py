@@ -24,7 +24,7 @@ def test_a_plan_names_the_mount_that_prevents_start_first(options, is_mentioned)
 
     async def story(cluster):
         output = " ".join((await cluster.run_on_file("plan", file("app:2"))).output.split())
-        assert ("`x-stackd.volumes.shared: [/app/media]` lets it start first" in output) == is_mentioned
+        assert ("`x-stackd: {volumes: {shared: [/app/media]}}` lets it start first" in output) == is_mentioned
         assert ("go to ready tasks throughout; those in progress get 60 s" in output) == ("volumes" in options)
 
     play(file("app:1"), story)

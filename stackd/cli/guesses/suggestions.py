@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import click
 
+from stackd.cli.checkout_sources import current_checkout
 from stackd.cli.core.groups import find_command, options_of
 from stackd.cli.core.options import DURATION, RejectedOption
 from stackd.cli.guesses.command_line import CommandLine, is_valid, split
@@ -39,6 +40,8 @@ class _Intent(NamedTuple):
 
 def hint_for(root: click.Group, arguments: Sequence[str]) -> str:
     """Return a hint with the commands that the user may have meant, or ""."""
+    if list(arguments) == ["deploy"] and _is_deployed_from_git():
+        return "to deploy this checkout, commit, run `git push`, and then `stackd sync --wait`"
     found = suggest(root, arguments)
     if not found:
         return ""
@@ -216,6 +219,16 @@ def _expand(part: str, names: list[str], line: CommandLine) -> list[str]:
         "{url}": lambda: line.take("--git", "--repo", "--url") or next((one for one in names if "/" in one), "URL"),
     }
     return [values[part]() if part in values else part]
+
+
+def _is_deployed_from_git() -> bool:
+    """Return True in a checkout that has a source's settings, where an `apply` would bypass that source."""
+    if current_checkout() is None:
+        return False
+    from stackd.cli.enclosing_source import enclosing_source  # lazy import: it loads the reader of the settings
+    from stackd.gitops.settings.file import SETTINGS_FILE
+
+    return (enclosing_source(Path())[0] / SETTINGS_FILE).is_file()
 
 
 def _variables_file() -> str:

@@ -10,6 +10,7 @@ from stackd.cli.render.formats import table, truncate_middle
 from stackd.cli.render.humanize import SHORT_ID, tagged
 
 _MESSAGE = 80
+_SUBJECT = 40
 
 
 def application_table(found: ApplicationStatus) -> str:
@@ -39,6 +40,7 @@ def _row(application: ApplicationView, *, is_explained: bool) -> dict[str, str]:
         "STATE": application.state.words,
         "URL": application.url,
         "COMMIT": _commit(application.live),
+        "SUBJECT": truncate_middle(application.live.subject, _SUBJECT) if application.live else "",
         "NEWER": _commit(application.newer),
         "MESSAGE": "" if is_explained else truncate_middle(application.message, _MESSAGE),
     }

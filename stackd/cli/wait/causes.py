@@ -42,6 +42,8 @@ class CauseReporter:
             hint = [wrap(f"  hint: {problem.next}")] if is_new and problem.next else []
             if hint and problem.other_steps:
                 hint.append(f"  more: `stackd why {verdict.name}`")
+            if is_new and problem.expected and problem.effect:  # nothing has failed yet, so say how long the wait can last
+                hint.insert(0, wrap(f"  now: {problem.effect}"))
             yield "\n".join(
                 (wrap(sentence(problem)) if is_new else f"{problem.task or verdict.name}:", *evidence_lines(lines), *hint)
             )

@@ -57,7 +57,9 @@ def _waits_for_survey(view: View, task: Task, volumes: tuple[str, ...]) -> Place
     if any(is_missing(view, name) for name in volumes):
         return None  # their restore holds the task, and reports the error
     why = f"cannot tell whether {target} has a backup of {service.name}: {survey.error}"
-    return _failure(VOLUME_UNDECIDED, f"{why}; make {target} reachable, or set `x-stackd.volumes.when_missing: empty`")
+    return _failure(
+        VOLUME_UNDECIDED, f"{why}; make {target} reachable, or set `x-stackd: {{volumes: {{when_missing: empty}}}}`"
+    )
 
 
 def _has_later_data(view: View, task: Task) -> PlacementFailure | None:

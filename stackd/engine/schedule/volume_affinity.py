@@ -124,7 +124,9 @@ def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: Pla
     else:
         message = f"{describe_data(copy)} is on {where}: {failure.message}"
         if affinity.joins_at:
-            message += f"; if replicas may have separate files, set `x-stackd.volumes.per_node: [{affinity.joins_at}]`"
+            message += (
+                f"; if replicas may have separate files, set `x-stackd: {{volumes: {{per_node: [{affinity.joins_at}]}}}}`"
+            )
         return replace(failure, message=message)
     return PlacementFailure(VOLUME_ELSEWHERE, "; ".join(filter(None, (why, ", or ".join(choices)))), lacks_room=False)
 
@@ -189,9 +191,9 @@ def _settings_that_unpin(view: View, copy: Volume) -> list[str]:
         if copy.target and persistent_volumes(spec):
             return []  # `when_lost` would give up the named volumes too
     if is_folder(copy.name):
-        return ["set `x-stackd.volumes.host_folders: synced` if the service can use any node's folders"]
+        return ["set `x-stackd: {volumes: {host_folders: synced}}` if the service can use any node's folders"]
     if copy.target:
-        return ["set `x-stackd.volumes.when_lost: empty` if the service can do without its files"]
+        return ["set `x-stackd: {volumes: {when_lost: empty}}` if the service can do without its files"]
     return []
 
 

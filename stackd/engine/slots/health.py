@@ -162,7 +162,7 @@ def service_condition(view: View, service: Service, scope: Scope = None) -> Serv
     if rollout is not None and rollout.state in PAUSED:
         if not rollout.cause:  # paused manually: nothing has failed, and a user can resume it
             return ServiceCondition(PROGRESSING, ConditionKind.PAUSED, rollout.message)
-        what = "rollback paused" if rollout.state is RolloutState.ROLLBACK_PAUSED else "update paused"
+        what = "rollback paused" if rollout.state is RolloutState.ROLLBACK_PAUSED else "update paused after a failure"
         return ServiceCondition(
             FAILED, ConditionKind.PAUSED, what, rollout.cause, view.tasks.get(rollout.failed[-1]) if rollout.failed else None
         )

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Set
 import msgspec
 
 from stackd.base.errors import Problem, SpecErrors
+from stackd.base.waiting import NOT_A_STACK
 from stackd.gitops.layout.candidates import NEEDS_INCLUDE, is_variant
 from stackd.gitops.layout.discovery import StackFile, is_conventional
 from stackd.gitops.layout.end_to_end import in_end_to_end_folder
@@ -106,7 +107,7 @@ def _reason_of_its_own(file: StackFile, text_of: Callable[[StackFile], bytes]) -
     if _has_only_networks(text):
         return f"has no services; declare networks that belong to no stack in the cluster file, {CLUSTER_FILE}"
     if _is_other_yaml(text):
-        return "is not a Compose file"
+        return NOT_A_STACK
     return NEEDS_INCLUDE if is_variant(file.path) and "." in file.name and declared_name(text) == "" else ""
 
 

@@ -79,6 +79,7 @@ class PlanOptions:
     Without `values`, it hides passwords that exist only in the cluster. With `brief`, it lists the changes without simulating
     the rollout. With `failures`, it also predicts a crash of the release and the loss of a node.
     `sign` returns the digest of the plan's effect. `path_losses` is what the nodes have found (`data_paths`).
+    `kept_passwords` are found by the caller, which has the key.
     """
 
     values: bool = True
@@ -87,6 +88,7 @@ class PlanOptions:
     read_archive: ReadArchive = lambda _digest: None
     sign: Callable[[object], str] = lambda _effect: ""
     path_losses: tuple[OrphanedVolume, ...] = ()
+    kept_passwords: tuple[WarningView, ...] = ()
     now: Instant = Instant(0)
     """The time from which the upcoming runs of scheduled jobs are listed. The cluster state's timestamp can't be used, because
     it doesn't advance in an idle cluster.
@@ -152,6 +154,7 @@ def make_plan(
         prune=command.prune,
         warnings=(
             *orphan_warnings(orphans),
+            *asked.kept_passwords,
             *hazard_warnings(after, (stack.name for stack in (touched if command.source else command.stacks))),
             *rejected_value_warnings(after, (stack.name for stack in touched), command.label),
             *(WarningView(message=one.why, hint=one.next) for one in kept_image_problems(states.submitted, stacks)),

@@ -38,7 +38,7 @@ def _advice(pattern: str, *remedies: str) -> Advice:
 
 REPAIR_CREDENTIALS = "repair the credential helper or the Docker config.json of the daemon's user on {node}"
 
-PORT_RULE_SWITCH = "if the program isn't meant to listen there, set `x-stackd.update.wait_for_ports: false`"
+PORT_RULE_SWITCH = "if the program isn't meant to listen there, set `x-stackd: {update: {wait_for_ports: false}}`"
 
 SET_MEMORY_LIMIT = (
     "set `deploy.resources.limits.memory` for the largest services in `stackd stats`",

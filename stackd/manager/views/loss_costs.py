@@ -186,7 +186,7 @@ def _needs_data(service: Service) -> bool:
 def _data_remedy(copy: Volume, users: list[Service]) -> str:
     has_backup = copy.backup is not None and bool(copy.backup.at)
     if has_backup and is_folder(copy.name):
-        return "use a named volume in its place, which `x-stackd.volumes.when_lost: restore` can bring back by itself"
+        return "use a named volume in its place, which `x-stackd: {volumes: {when_lost: restore}}` can bring back by itself"
     if has_backup and all(service.settings.when_lost is WhenLost.RESTORE for service in users):
         return "`when_lost: restore` restores the backup; a denser `x-stackd.backup.schedule` loses fewer writes"
     if has_backup:

@@ -40,7 +40,7 @@ _BALANCING = re.compile(r"loadbalancer\.(sticky.*|strategy|server\.(weight|prese
 _GENERAL_TLS_OPTIONS = re.compile(r"(default|modern|intermediate|tls-?opts|tls-?options|mintls1[23]|tls1[23])?(@\w+)?")
 """Usual names of TLS options that only choose versions and ciphers. Any other may require client certificates."""
 
-_ROUTE_HINT = "use x-stackd: {route: HOST[/PATH]:PORT}"
+_ROUTE_HINT = "use x-stackd: {route: 'HOST[/PATH]:PORT'}"
 _DEFAULT_RULE_HINT = "add a rule with Host(`NAME`), or run `stackd cluster update --default-rule RULE` and change the service"
 _TRUE = ("true", "t", "1")
 _NO_BACKEND = "noop@internal"

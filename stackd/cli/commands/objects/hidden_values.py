@@ -13,12 +13,13 @@ from stackd.base.errors import Problem, StackdError
 from stackd.cli.checkout_reading import read_checkout
 from stackd.cli.enclosing_source import enclosing_source
 from stackd.cli.local_repository import repository_root
-from stackd.cli.stack_files import check_stacks
+from stackd.cli.stack_files import StackLoadResult, check_stacks
 from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.spec.env.encrypted_variables import is_encrypted_dotenv, names_in
 from stackd.spec.env.hidden_values import HIDDEN_VALUE
 from stackd.spec.named_environment import NamedEnvironment
+from stackd.spec.stack import StackSpec
 
 _OWN_FILE = re.compile(r"\.env\.([\w-]+)\.enc")
 
@@ -34,20 +35,29 @@ def warn_of_hidden_values(target: Path, encrypted: bytes, variables: Mapping[str
             click.echo(f"warning: {warning.position}: {warning.message}\n  hint: {warning.hint}", err=True)
 
 
+def stacks_around(target: Path, variables: Mapping[str, str]) -> list[StackSpec]:
+    """Return the stacks that may read `target`, in each environment."""
+    return [stack.spec for result in _results(target, variables) for stack in result.stacks]
+
+
 def _stack_warnings(target: Path, variables: Mapping[str, str]) -> list[Problem]:
-    """Return the warnings of the stacks that may read `target`: those of its repository, or else those beside it."""
+    return [warning for result in _results(target, variables) for warning in result.warnings]
+
+
+def _results(target: Path, variables: Mapping[str, str]) -> list[StackLoadResult]:
+    """Load the stacks that may read `target`: those of its repository, or else those beside it."""
     folder = target.parent.resolve()
     root, settings = enclosing_source(folder)
     top = root if (root / SETTINGS_FILE).is_file() else repository_root(folder)
     environments = list(settings.environments) or [""]
     if own := _OWN_FILE.fullmatch(target.name):
         environments = list(dict.fromkeys((*environments, own[1])))
-    warnings: list[Problem] = []
+    results = []
     for name in environments:
         with suppress(StackdError):  # the file is saved, and `stackd validate` reports what can't be read
             if top is not None:
-                warnings += read_checkout(top, NamedEnvironment(name), variables).result().warnings
+                results.append(read_checkout(top, NamedEnvironment(name), variables).result())
             else:
                 paths = tuple(str(path) for path in sorted(target.parent.glob("*.y*ml")))
-                warnings += check_stacks(StackSelection(paths=paths, environment=name), variables).warnings
-    return warnings
+                results.append(check_stacks(StackSelection(paths=paths, environment=name), variables))
+    return results

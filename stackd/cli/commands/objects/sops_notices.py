@@ -15,12 +15,14 @@ from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.objects.sops_files import data_key
 from stackd.cli.core.confirm import will_ask
 from stackd.cli.core.invocation import Invocation
+from stackd.cli.enclosing_source import encrypted_variables_file
 from stackd.cli.local_repository import git_lines, repository_root
 from stackd.security.sops.env_warnings import rewriting_warnings
 from stackd.security.sops.file import EncryptedFile
 from stackd.security.sops.single_lines import names_with_several_lines
+from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted import is_encrypted
-from stackd.spec.env.encrypted_variables import is_encrypted_dotenv
+from stackd.spec.env.encrypted_variables import ENCRYPTED_SUFFIX, is_encrypted_dotenv
 from stackd.spec.yaml.decoding import decoded
 from stackd.util.input_files import read_path
 
@@ -63,6 +65,25 @@ def _known_values(invocation: Invocation, data: bytes, new: EncryptedFile) -> Ma
     except StackdError:
         return file.entries()
     return new.entries_of(content) if file.is_binary else file.entries_of(content)
+
+
+def require_encrypted(path: Path, content: bytes) -> None:
+    """Raise Refused("secret.file.plain") if the file to edit has never been encrypted."""
+    if is_encrypted(content) or b"sops" in content:  # a file whose values are all plain has only its metadata
+        return
+    copy = path.with_name(path.name + ENCRYPTED_SUFFIX)
+    own = path.parent / encrypted_variables_file(path.parent)
+    hint = f"run `{shlex.join(('stackd', 'secret', 'encrypt', str(path), '--to', str(copy)))}` first"
+    if existing := next(filter(Path.is_file, (own, copy) if path.name == VARIABLES_FILE else (copy,)), None):
+        hint = f"run `{shlex.join(('stackd', 'secret', 'edit', str(existing)))}` for the values that are deployed"
+    raise Refused("secret.file.plain", f"cannot edit {path}: it is a plain file, not an encrypted one", hint=hint)
+
+
+def changed_entries(file: EncryptedFile, before: bytes, after: bytes) -> set[str]:
+    """Return the entries that two plain versions of a file both have, with different values. "" stands for the whole file."""
+    old = file.entries_of(before)
+    new = file.entries_of(after)
+    return {"", *(name for name in old.keys() & new.keys() if old[name] != new[name])}
 
 
 def print_notices(target: Path, content: bytes, encrypted: bytes) -> None:

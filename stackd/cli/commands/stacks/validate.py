@@ -10,6 +10,7 @@ import click
 
 from stackd.base.errors import Position, Problem, SpecErrors, StackdError
 from stackd.base.time import Instant
+from stackd.cli.checkout_sources import current_checkout
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, file_options, output_option, path_arguments
 from stackd.cli.environment_overlaps import local_overlaps
@@ -51,7 +52,13 @@ def validate(ctx: click.Context, invocation: Invocation, selection: StackSelecti
     source settings (.stackd.yaml) and cluster file, and in a git checkout, warns of anything that would prevent a deployment
     from git. Without --environment, every environment that .stackd.yaml lists is checked. No daemon is needed. Exits with 1 if
     there are errors.
+
+    In a git checkout, the path defaults to the folder with .stackd.yaml or a Compose file, or else to the checkout's root.
     """
+    if not selection.paths and (top := current_checkout()) is not None:
+        from stackd.cli.checkout_defaults import deployed_folder  # lazy import: it runs git
+
+        selection = replace(selection, paths=(deployed_folder(top),))
     roots = [path for path in map(Path, selection.paths) if path.is_dir()]
     if from_git and len(roots) != len(selection.paths):
         raise click.UsageError("--git needs the directory that the git source deploys from, not a file")

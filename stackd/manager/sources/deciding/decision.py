@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from stackd.api.views import WarningView
 from stackd.engine.admit.commands.sources.lifecycle import WAITING
 from stackd.engine.admit.inputs import DeployCommit, Rejected, Reply
 from stackd.engine.state.model.manifest import StackManifest
@@ -44,6 +45,7 @@ class Decision:
     - `path_losses`: the data that services may no longer find at its path.
     - `held`, `held_losses`: the stacks that are skipped for their data, and the losses behind that.
     - `gates_of_skipped`: the closed gates that the skipped stacks will meet afterwards.
+    - `kept_passwords`: the warnings about the initial passwords that `outcome` changes in vain.
     """
 
     selection: Selection
@@ -58,6 +60,7 @@ class Decision:
     held: frozenset[str] = frozenset()
     held_losses: tuple[OrphanedVolume, ...] = ()
     gates_of_skipped: tuple[Wait, ...] = ()
+    kept_passwords: tuple[WarningView, ...] = ()
 
 
 def deferral(code: str) -> Rejected:

@@ -11,7 +11,7 @@ from stackd.engine.admit.inputs import DeployCommit, Rejected, Violation
 from stackd.engine.state.model import Task
 from stackd.engine.state.values.pending_changes import SyncProgress
 from stackd.gitops.snapshot import SourceSnapshot
-from stackd.manager.core.interfaces import SecretSealer
+from stackd.manager.core.interfaces import BlobSealer
 from stackd.manager.deploy.data_paths.hidden_files import KeptUnderNewImage
 from stackd.manager.deploy.data_paths.replicas import ReplicaChange
 from stackd.manager.deploy.orphaned_volumes import OrphanedVolume
@@ -50,7 +50,7 @@ class Facts:
     """The source's progress, the key for digests, and the answers so far. None means that a question wasn't asked."""
 
     progress: SyncProgress
-    sealer: SecretSealer
+    sealer: BlobSealer
     moved: Mapping[str, str] | None = None
     provenance: Provenance | None = None
     refused: Mapping[str, Problem] | None = None

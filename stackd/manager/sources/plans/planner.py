@@ -340,6 +340,7 @@ class SourcePlanner:
             values=values,
             failures=True,
             path_losses=decision.path_losses,
+            kept_passwords=decision.kept_passwords,
             read_archive=self._previews.archive if self._previews is not None else lambda _digest: None,
             now=writer.now,
             sign=lambda effect: self._sign(source.name, changed, removals.prune, removals.held, effect, *entries),

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from stackd.base.errors import Problem, Refused, SpecErrors, StackdError
 from stackd.base.ids import COMMIT_DIGITS
-from stackd.base.waiting import ORPHANED
+from stackd.base.waiting import CHECK_DATA, ORPHANED
 from stackd.engine.admit.commands.sources.lifecycle import DEFERRAL_CODES, WAITING
 from stackd.engine.admit.inputs import Applied, Rejected, Reply, ReportSource
 from stackd.engine.state.sources.progress import refused_stacks_of
@@ -170,8 +170,8 @@ class PollResult:
         """Return the doubts with which the commit was deployed. Later polls can't find them again, so they are kept."""
         doubts = list(earlier.data_doubts) if is_same_commit else []
         if self.decision is not None and isinstance(self.reply, Applied):
-            advice = "check its data, and revert the commit if any is missing"
-            doubts += [f"{loss.description}; {advice}" for loss in self.decision.path_losses if loss.replacement is None]
+            doubts += [f"{loss.description}; {CHECK_DATA}" for loss in self.decision.path_losses if loss.replacement is None]
+            doubts += [f"{warning.message}; {warning.hint}" for warning in self.decision.kept_passwords]
         return tuple(dict.fromkeys(doubts))[:MAX_WARNINGS]
 
     def _held_removals(self) -> tuple[str, ...]:

@@ -102,7 +102,8 @@ def _describe_risk(service: Service, operation: str, missing: Sequence[str]) -> 
 
 
 def _guard_hint(service: Service) -> str:
-    return f"to make stackd wait, set `x-stackd.update.group: {service.name.removeprefix(f'{service.stack}_')}` on the service"
+    group = service.name.removeprefix(f"{service.stack}_")
+    return f"to make stackd wait, set `x-stackd: {{update: {{group: {group}}}}}` on the service"
 
 
 def _numbered_services(view: View, replaced: Sequence[Service]) -> Iterator[WarningView]:
@@ -119,7 +120,7 @@ def _numbered_services(view: View, replaced: Sequence[Service]) -> Iterator[Warn
         if len(steps) < len(services):
             yield WarningView(
                 message=f"a release stops {', '.join(one.name for one in services)} at the same time",
-                hint=f"if they replicate each other, set `x-stackd.update.group: {stem or stack}` on each",
+                hint=f"if they replicate each other, set `x-stackd: {{update: {{group: {stem or stack}}}}}` on each",
             )
 
 

@@ -128,11 +128,11 @@ def _describe_holdovers(
     named = {*with_data, *in_containers}
     others = [holdover.service.name for holdover in holdovers if holdover.service.name not in {*named, *elsewhere}]
     if others:
-        yield f"still on release {failed.number}: {', '.join(others)}"
+        yield f"still on the failed release {failed.number}: {', '.join(others)}"
     if with_data:
-        yield f"still on release {failed.number}, which may have changed their volumes: {', '.join(with_data)}"
+        yield f"still on the failed release {failed.number}, which may have changed their volumes: {', '.join(with_data)}"
     if in_containers:
-        yield f"still on release {failed.number}, because their new containers have data: {', '.join(in_containers)}"
+        yield f"still on the failed release {failed.number}, because their new containers have data: {', '.join(in_containers)}"
     for service, _ in holdovers:
         if service.write_check is not None and service.write_check.verdict is not None:
             yield explain_verdict(service, service.write_check.verdict)

@@ -22,7 +22,7 @@ from stackd.manager.volumes.auto_restore import LostVolumeGroup, choose_restore_
 
 AUTO_RESTORE = "auto-restore"
 _CODE = "volume.auto_restore"
-_WAIT = "to wait for the data instead, deploy `x-stackd.volumes.when_lost: wait`"
+_WAIT = "to wait for the data instead, deploy `x-stackd: {volumes: {when_lost: wait}}`"
 
 
 def auto_restore_problems(view: View, now: Instant) -> Iterator[ProblemView]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from stackd.api.views import KNOW, ProblemView, rfc3339
 from stackd.api.views.problems import Remedies
 from stackd.base.formatting import format_binary_size
+from stackd.engine.outcome.deadlines import update_deadline
 from stackd.engine.outcome.failure_evidence import Symptom, Witness, find_witness, output_of
 from stackd.engine.slots.health import ConditionKind
 from stackd.engine.slots.readiness import stable_at
@@ -21,7 +22,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.view import View
 from stackd.manager.views.hints import PORT_RULE_SWITCH, advice_on_memory
 from stackd.manager.views.releases.revisions import revision_label
-from stackd.manager.views.services.ports import UNSERVED_PORT, advice_on_inner_ports, advice_on_ports
+from stackd.manager.views.services.ports import UNSERVED_PORT, advice_on_inner_ports, advice_on_ports, name_port_key
 from stackd.manager.views.services.ready_answers import advice_on_answer
 from stackd.manager.views.services.tasks import task_name
 
@@ -84,6 +85,11 @@ def with_evidence(view: View, problem: ProblemView, task: Task | None) -> Proble
     )
 
 
+def _describe_deadline(view: View, service: Service) -> str:
+    deadline = update_deadline(view, service)
+    return f"the update fails at {rfc3339(deadline)} unless it makes progress" if deadline else ""
+
+
 def symptom_problem(view: View, service: Service, witness: Witness) -> ProblemView | None:
     """Describe a task that hasn't failed but may never work, without its evidence."""
     status, logs = view.status_of(witness.task.id), f"run `stackd logs {service.name}` to see the log"
@@ -101,7 +107,8 @@ def symptom_problem(view: View, service: Service, witness: Witness) -> ProblemVi
             if is_inner_tier(view, service):
                 then = (advice_on_inner_ports(service, status.listeners or (), status.missing_ports),)
             else:
-                then = advice_on_ports(service, status.listeners or (), status.missing_ports, "the port in the stack file")
+                key = name_port_key(service, status.missing_ports) or "the port in the stack file"
+                then = advice_on_ports(service, status.listeners or (), status.missing_ports, key)
             then += (PORT_RULE_SWITCH,)
         case Symptom.FAILING_REQUEST if status.answer is not None:
             what, why, then = "is not ready", f"it {status.answer.describe()}", advice_on_answer(service)
@@ -125,6 +132,7 @@ def symptom_problem(view: View, service: Service, witness: Witness) -> ProblemVi
         what=f"{name} {what}",
         why=why,
         revision=revision_label(view, service.revision),
+        effect=_describe_deadline(view, service),
         source=source_of(view, service.stack),
         expected=True,  # healthy programs do all this too; tasks that stay missing become a problem of their own
     ).with_remedies(*then)

@@ -126,6 +126,7 @@ def _with_routed_ports(view: View, services: Iterable[Service]) -> list[tuple[Se
 def _problem(view: View, service: Service, unserved: Sequence[UnservedPort]) -> ProblemView:
     first, ports = unserved[0], [one.port for one in unserved]
     user, key = ("the route", "the route's port") if first.is_routed else ("the published port", "the target in `ports`")
+    key = name_port_key(service, ports) or key
     has, needed = format_sockets(misplaced_sockets(first.sockets, ports) or first.sockets), format_ports(ports)
     what = f"listens on {has}, but {user} needs {needed}" if has else f"does not listen on {needed}, which {user} needs"
     return ProblemView(
@@ -153,6 +154,13 @@ def advice_on_inner_ports(service: Service, sockets: Sequence[ListeningSocket], 
     if sockets and set(ports) & set(service.settings.exposed_ports):
         return "correct `expose` to the port that the program uses"
     return f"run `stackd logs {service.name}` to see whether the program has started"
+
+
+def name_port_key(service: Service, ports: Sequence[int]) -> str:
+    """Name the route's key if it asks for one of `ports`, or return "". It is often in another file than `ports` is."""
+    if any(route.port in ports for route in service.settings.routes):
+        return "the route's port in `x-stackd.route` (after a launch, in compose.stackd.yaml)"
+    return ""
 
 
 def advice_on_ports(service: Service, sockets: Sequence[ListeningSocket], ports: Sequence[int], key: str) -> Remedies:

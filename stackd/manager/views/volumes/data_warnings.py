@@ -106,7 +106,7 @@ def _unrestorable(view: View, copy: Volume) -> Iterator[ProblemView]:
     """Yield a warning for each service whose `when_lost: restore` can't act because of a host folder or anonymous volume."""
     if is_folder(copy.name):
         why = "is never restored automatically"
-        then = "use a named volume in its place, or set `x-stackd.volumes.host_folders: synced` if every node has it"
+        then = "use a named volume in its place, or set `x-stackd: {volumes: {host_folders: synced}}` if every node has it"
     elif copy.target and not (copy.backup and copy.backup.at):
         why, then = "has no backup yet", f"run `stackd volume backup {copy_arguments(view, copy)}`"
     else:

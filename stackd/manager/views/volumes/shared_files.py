@@ -100,7 +100,7 @@ def _shares_more(settings: ServiceSettings, earlier: ServiceSettings | None) -> 
 
 
 def _per_node_setting(service: Service, targets: Iterable[str]) -> str:
-    return f"`x-stackd.volumes.per_node: [{', '.join(sorted({*targets, *service.settings.per_node_mounts}))}]`"
+    return f"`x-stackd: {{volumes: {{per_node: [{', '.join(sorted({*targets, *service.settings.per_node_mounts}))}]}}}}`"
 
 
 def _list_nodes(view: View, nodes: Iterable[NodeId]) -> str:

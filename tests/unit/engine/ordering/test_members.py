@@ -166,7 +166,7 @@ def test_numbered_services_without_a_group_restart_together_after_a_suggestion()
     before = db.store.freeze().view
     db.release("v2")
     (warning,) = member_warnings(before, db.view, [row.name for row in db.services()])
-    assert "`x-stackd.update.group: db`" in warning.hint
+    assert "`x-stackd: {update: {group: db}}`" in warning.hint
     db.settle()
     assert db.fewest == 0
 

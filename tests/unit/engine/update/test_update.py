@@ -133,7 +133,7 @@ def test_an_image_that_cannot_be_prepared_pauses_the_update_with_no_downtime() -
     assert cluster.images() == ["v1"] * 3
     assert len(cluster.live()) == 3
     assert rollout(cluster).message == "update paused: shop_web.1 rejected: no such image"
-    assert cluster.health() == ("failed", False, "update paused: shop_web.1 rejected: no such image")
+    assert cluster.health() == ("failed", False, "update paused after a failure: shop_web.1 rejected: no such image")
     assert cluster.tasks()[1].desired is TaskState.SHUTDOWN  # the rejected task is kept in the history to show the error
 
 

@@ -98,7 +98,7 @@ def test_task_that_turns_unhealthy_within_the_monitor_period_fails_the_update():
     site.release("v2")
     site.set_health(site.first_new_task(), passes=False)
     assert site.live() == site.first
-    assert site.health().message == "update paused: shop_web.1 is unhealthy: its health check fails"
+    assert site.health().message == "update paused after a failure: shop_web.1 is unhealthy: its health check fails"
 
 
 def test_unhealthy_replicas_follow_each_other_after_the_monitor_period_but_a_ready_one_stays():

@@ -199,7 +199,7 @@ def test_the_hinted_switch_frees_a_waiting_release():
     cluster.crash(3)
     assert "v2" not in cluster.start(SLOT_DATA, settings(3), "v2").images()
     (problem,) = member_problems(cluster.view)
-    assert "`x-stackd.update.members: never`" in problem.next
+    assert "`x-stackd: {update: {members: never}}`" in problem.next
     cluster.start(SLOT_DATA, settings(3, members=Membership.NEVER), "v2")
     assert (cluster.images().count("v2"), list(member_problems(cluster.view))) == (2, [])
 

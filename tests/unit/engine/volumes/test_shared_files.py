@@ -155,7 +155,7 @@ def test_replica_without_room_beside_the_volume_waits_until_separate_files_are_d
     spec = a_database("v1", UPLOADS, reservations=Resources(nano_cpus=5 * 10**9))
     deploy(cluster, spec, first, **UNLISTED)
     assert deploy(cluster, spec, 2, **UNLISTED) == [1]
-    assert pending_reason(cluster)[1].endswith("set `x-stackd.volumes.per_node: [/uploads]`")
+    assert pending_reason(cluster)[1].endswith("set `x-stackd: {volumes: {per_node: [/uploads]}}`")
     assert deploy(cluster, spec, 2, per_node_mounts=("/uploads",), **UNLISTED) == [1, 1]
 
 

@@ -46,7 +46,7 @@ def test_working_version_starts_again_and_every_report_says_so(tell, settings, h
         assert list(serving(team)) == ["web:2"]
         commit = team.manager.view.stored_releases("shop")[2].label
         for text in (error, await team.run("status"), await team.run(f"history {commit}")):
-            assert "the previous version of shop_web didn't work; still on release 3: shop_web" in text
+            assert "the previous version of shop_web didn't work; still on the failed release 3: shop_web" in text
             assert "is back on" not in text
             assert "git revert" not in text
             assert "`stackd rollback shop`" not in text
@@ -175,6 +175,6 @@ def test_apply_ends_once_the_working_version_runs_again(tell, tmp_path):
         output = await team.run(f"apply -f {file}", 6)
         assert list(serving(team, "wiki_web")) == ["web:2"]
         for text in (output, await team.run("status")):
-            assert "still on release 2: wiki_web" in text
+            assert "still on the failed release 2: wiki_web" in text
 
     tell(story)

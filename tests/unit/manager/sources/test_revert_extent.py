@@ -31,7 +31,7 @@ def test_broken_worker_returns_alone_and_the_rest_is_named(tell, web, how):
         error = await release(team, shop(2, web, worker="bad"), 6, how)
         assert versions(team) == "api:2 db:2 web:2 worker:1"
         for text in (error, await team.run("status")):
-            assert "still on release 3: shop_api, shop_web" in text
+            assert "still on the failed release 3: shop_api, shop_web" in text
             assert "`stackd rollback shop`" in text
         assert "rollback to 2, except for api, db, web" in await team.run("history shop")
         await team.run("rollback shop --yes", 0)

@@ -56,7 +56,7 @@ def test_service_that_is_left_behind_is_named_with_the_command_that_returns_it(t
         error = await release(team, stack(top, web="bad", worker="app:2"), 6, how)
         assert images(team) == {"web": "app:1", "worker": "app:2"}
         for text in (error, await team.run("status")):
-            assert f"still on release {number}: shop_worker" in text
+            assert f"still on the failed release {number}: shop_worker" in text
             assert "`stackd rollback shop`" in text
         await team.run("rollback shop --yes", 0)
         assert images(team) == {"web": "app:1", "worker": "app:1"}

@@ -15,6 +15,7 @@ from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
 from stackd.manager.volumes.backup_policy import anonymous_companions, backup_warnings, scheduled_backups
 from stackd.manager.volumes.histories import cluster_ids, foreign_backups, with_present_names
 from stackd.spec.stack import BackupSettings, ContainerSpec, ServiceSettings, TaskSpec
+from stackd.spec.stack.service import LogsAndCaches
 from tests.unit.engine.volumes.task_data_support import NAMED, DataCluster
 
 DATABASE = "/var/lib/postgresql/data"
@@ -81,6 +82,9 @@ def test_cache_server_is_not_backed_up_and_says_how_to_change_that():
     (warning,) = backup_warnings(shop.view, "shop")
     assert not shop.scheduled()
     assert "logs_and_caches: data" in warning.hint
+    shop = Shop(image="redis:7", settings=replace(SCHEDULED, has_compose_restart=True, logs_and_caches=LogsAndCaches.DATA))
+    shop.keep("/data")
+    assert not list(backup_warnings(shop.view, "shop"))
 
 
 def test_rebuilt_service_starts_on_the_node_of_its_restored_volume():

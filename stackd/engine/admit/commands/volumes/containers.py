@@ -33,7 +33,7 @@ def release_containers(draft: Draft, dirty: Dirty, given: ReleaseVolume, service
         raise Refusal("volume.elsewhere", f"the container of {service.name} can't be used on another node", hint)
     if not draft.supports(ReplicaContainers.needs_level):
         message = f"the container of {service.name} can't be abandoned until all managers are upgraded"
-        raise Refusal("volume.needed", message, "upgrade the other managers, or set `x-stackd.volumes.when_lost: empty`")
+        raise Refusal("volume.needed", message, "upgrade the other managers, or set `x-stackd: {volumes: {when_lost: empty}}`")
     chosen = _containers_to_release(draft, service, given)
     for data in chosen:
         _check_idle(draft, service, data)

@@ -19,6 +19,7 @@ from stackd.api.views import HoldView, LogLineView, WarningView
 from stackd.api.views.problems import CLOSED_PORTS
 from stackd.base.errors import Unavailable
 from stackd.base.time import MILLISECOND, MINUTE, SECOND
+from stackd.base.waiting import KEEPS_ITS_PASSWORD
 from stackd.cli.core import reconnect
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.main import run
@@ -282,3 +283,12 @@ def test_status_shows_a_warning_of_a_healthy_stack_with_its_hint(stackd: CliRunn
     stack = a_stack(warnings=(warning,))
     stackd.control.state = a_status(stacks=(stack,), problems=tuple(stack_problems(stack)))
     assert "\n\nwarning: services are apart\n  hint: keep them together\n" in stackd("status").out
+
+
+def test_sync_names_the_live_commit_and_a_password_that_the_database_keeps(stackd: CliRunner) -> None:
+    warning = f"POSTGRES_PASSWORD of shop_db changes, but a database with data {KEEPS_ITS_PASSWORD}"
+    stackd.control.state = a_status(sources=(a_source(subject="Add the basket", warnings=(warning,)),))
+    stackd.control.service_list, stackd.control.pushed = (a_service(),), ([a_service()],)
+    ended = stackd("sync", "main", "--wait")
+    assert 'Live commit of main: 8c0d2e1f9a7b "Add the basket"\nConverged on main' in ended.out
+    assert ended.err.startswith(f"warning: {warning}")

@@ -146,7 +146,7 @@ def test_the_held_commit_fails_and_later_ones_succeed(tell, settings, readme, ga
         await team.wait(renaming, 3 if gate else 1)
         await team.wait(await team.commit(blog=app("app:2")), 0)
         assert "--abandon-volume shop_data" in await team.wait(renaming, 1)
-        assert "hint: keep or abandon the data" in await team.run("status")
+        assert "hint: keep the data, or do without it" in await team.run("status")
         await team.wait(await team.commit(), 3 if gate and readme else readme)
 
     tell(story, settings)

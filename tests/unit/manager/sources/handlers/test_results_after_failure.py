@@ -18,7 +18,10 @@ pytestmark = pytest.mark.slow
 
 SLOW = {"deploy": {"update_config": {"monitor": "40s"}}}
 AFTER_API = {"depends_on": {"api": {"condition": "service_healthy"}}}
-FINAL = "still on release 3: shop_api, shop_web; still on release 3, which may have changed their volumes: shop_worker"
+FINAL = (
+    "still on the failed release 3: shop_api, shop_web; "
+    "still on the failed release 3, which may have changed their volumes: shop_worker"
+)
 
 
 def shop(version, worker=None):

@@ -60,7 +60,7 @@ def test_half_a_rollback_names_the_service_that_stays_on_the_failed_release(tell
     async def story(team):
         await team.push(shop=app("bad", ROLLS_BACK) + "  worker: {image: 'app:2'}\n")
         (block,) = await blocks(team)
-        assert "on the previous version: shop_web; still on release 3: shop_worker" in block
+        assert "on the previous version: shop_web; still on the failed release 3: shop_worker" in block
         assert "`stackd rollback shop`" in block
 
     tell(story, "on_failure: keep")
