@@ -66,13 +66,18 @@ def parse_sftp_location(location: str) -> SftpDestination | None:
     return SftpDestination(match["who"] or match["short"], match["port"] or "") if match else None
 
 
+def is_location(text: str) -> bool:
+    """Return True for a directory, or an address for SFTP or S3."""
+    return bool(_SFTP.fullmatch(text) or _S3.fullmatch(text)) or (text.startswith("/") and text.isprintable())
+
+
 def check_repository(repository: Repository) -> None:
     """Check that a backup repository has a valid directory, SFTP or S3 location and the credentials that this kind of location
     needs. Raises StackdError `backup.target.*`.
     """
     location = repository.location
     is_sftp, is_s3 = parse_sftp_location(location) is not None, bool(_S3.fullmatch(location))
-    if not (is_sftp or is_s3 or (repository.is_directory and location.isprintable())):
+    if not is_location(location):
         raise StackdError(
             "backup.target.location", f'invalid backup location "{location}"', hint=f"specify {_LOCATION_EXAMPLES}"
         )

@@ -93,6 +93,13 @@ class VolumeBackupRunner:
         self._busy: set[str] = set()
         self._downloads: dict[str, _Download] = {}
 
+    async def shares_disk(self, folder: str) -> bool:
+        """Return True if a folder is known to be on the file system that has this node's volumes."""
+        volumes = self._volumes.directory
+        if not volumes:
+            return False
+        return await asyncio.to_thread(lambda: _device_of(Path(folder)) == _device_of(Path(volumes)))
+
     async def back_up(self, restic: Restic, order: BackUp, report: ReportProgress) -> BackupResult:
         """Back up a volume or a host folder. Raises StackdError, also if the pre-backup command fails."""
         (made,) = await self.back_up_together(restic, [order], report)
@@ -437,3 +444,8 @@ def _exchange(present: Path, fresh: Path, on_moved: Callable[[], None]) -> None:
         os.rename(aside, present)
     else:
         on_moved()
+
+
+def _device_of(path: Path) -> int:
+    """Return the file system that has a path, or would have it."""
+    return next(place for place in (path, *path.parents) if place.exists()).stat().st_dev

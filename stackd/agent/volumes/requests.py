@@ -119,6 +119,9 @@ class VolumeRequestHandler:
                     await restic.add_pointer(work.label, work.tags)
                 case OpenRepository():
                     await restic.open()
+                    repository = request.repository
+                    shares_disk = repository.is_directory and await self._backups.shares_disk(repository.location)
+                    return VolumeReport(number=number, is_over=True, shares_disk=shares_disk)
                 case None:
                     raise AssertionError
                 case unknown:

@@ -143,6 +143,8 @@ class VolumeReport(Record, tag="volume-report"):
     hint: str = ""
     made_together: tuple[BackupResult, ...] = ()
     """The results of `BackUpTogether`, in its order."""
+    shares_disk: bool = False
+    """The result of `OpenRepository`: the repository is a directory on the file system that has the node's volumes."""
 
 
 class RemoveVolumes(Record, tag="remove-volumes"):

@@ -17,7 +17,7 @@ from stackd.api.control import backups
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.api.rpc.scope import Targets
-from stackd.api.views import rfc3339
+from stackd.api.views import WarningView, rfc3339
 from stackd.backup.pointers import is_pointer, trial_snapshots
 from stackd.backup.repository import Repository
 from stackd.backup.snapshots import BEFORE_UPDATE_TAG, MANUAL_TAG, Snapshot
@@ -91,37 +91,45 @@ class BackupHandlers:
         or the password is wrong.
         """
         target = seal_target(request.name, request.repository, self._sealer, self._view.now)
-        await self._open(request.repository)
+        sharing = await self._open(request.repository)
         await self._command(SetBackupTarget(name=request.name, target=target, principal=caller.principal))
         with suppress(Unavailable):  # it is listed again before any new volume starts
             await self._surveyor.survey(target)
-        return msgspec.structs.replace(_target_view(target), warnings=tuple(target_warnings(self._view, target.name)))
+        warnings = list(target_warnings(self._view, target.name))
+        if sharing:
+            message = f"{target.location} is on the same disk as the volumes of {', '.join(sharing)}, and would be lost with it"
+            hint = "it undoes mistakes; to survive the server, add a target elsewhere, such as sftp:USER@HOST:/FOLDER or s3:URL"
+            warnings.append(WarningView(message=message, hint=hint))
+        return msgspec.structs.replace(_target_view(target), warnings=tuple(warnings))
 
-    async def _open(self, repository: Repository) -> None:
+    async def _open(self, repository: Repository) -> list[str]:
         """Check that a restic repository is usable by having one node open or initialize it. If it is a directory, which may be
-        local to each node, all nodes that have restic do so.
+        local to each node, all nodes that have restic do so. Return the names of the nodes that have it on their volumes' disk.
         """
         first, *others = self._capable_nodes()
-        await self._open_on(first, repository)
+        results: dict[NodeId, bool | StackdError] = {first: await self._open_on(first, repository)}
         if repository.is_directory:
             async with asyncio.TaskGroup() as group:
-                opening = [group.create_task(self._try_open_on(node_id, repository)) for node_id in others]
-            for error in filter(None, (one.result() for one in opening)):
-                raise error
+                opening = {node_id: group.create_task(self._try_open_on(node_id, repository)) for node_id in others}
+            results |= {node_id: task.result() for node_id, task in opening.items()}
+        for result in results.values():
+            if isinstance(result, StackdError):
+                raise result
+        return sorted(node_name(self._view, node_id) for node_id, shares_disk in results.items() if shares_disk)
 
-    async def _try_open_on(self, node_id: NodeId, repository: Repository) -> StackdError | None:
+    async def _try_open_on(self, node_id: NodeId, repository: Repository) -> bool | StackdError:
         try:
-            await self._open_on(node_id, repository)
+            return await self._open_on(node_id, repository)
         except StackdError as error:
             return error
-        return None
 
-    async def _open_on(self, node_id: NodeId, repository: Repository) -> None:
+    async def _open_on(self, node_id: NodeId, repository: Repository) -> bool:
         try:
-            await self._backups.operations(node_id).result(repository, OpenRepository())
+            report = await self._backups.operations(node_id).result(repository, OpenRepository())
         except StackdError as error:
             text = f"{node_name(self._view, node_id)} can't use {repository.location}: {error.message}"
             raise StackdError(error.code, text, hint=error.hint) from error
+        return report.shares_disk
 
     def _capable_nodes(self) -> list[NodeId]:
         """Return the nodes that can currently run backups. Raises Refused if there is none."""

@@ -40,6 +40,7 @@ def test_a_backup_is_restored_and_rehearsed(stackd, node, target):
 
     rehearsal = stackd.json("rehearse shop")
     assert (rehearsal["state"], [volume["snapshot"] for volume in rehearsal["volumes"]]) == ("passed", [snapshot])
+    assert [made["volume"] for made in stackd.items("volume backup shop")] == ["shop_data"]
 
 
 @pytest.mark.commands("backup target ls", "backup target rm", "backup skip")

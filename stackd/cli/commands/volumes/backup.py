@@ -21,6 +21,7 @@ from stackd.api.rpc.method import Empty
 from stackd.backup.repository import KEY, KEY_ID, PASSWORD, Repository
 from stackd.base.records import pairs
 from stackd.cli.commands.objects.arguments import read_file_or_stdin
+from stackd.cli.core.confirm import confirm, will_ask, yes_option
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
@@ -101,6 +102,7 @@ def target() -> None:
 )
 @click.option("--known-hosts", metavar="FILE", help="SSH host key of the server, from `ssh-keyscan [-p PORT] HOST`.")
 @click.option("--ca", metavar="FILE", help="CA certificate (PEM) of an S3 server that uses a private CA.")
+@yes_option
 @output_option("table", "json")
 @host_option
 @pass_invocation
@@ -112,13 +114,15 @@ def add(
     ssh_key: str | None,
     known_hosts: str | None,
     ca: str | None,
+    yes: bool,
 ) -> None:
     """Add a directory, SFTP server or S3 bucket as a backup target.
 
     The password encrypts the backups. Keep a copy outside the cluster, or the backups can't be read if the cluster is lost. A
     node tests the target first, and creates the repository if needed. A directory must be shared by all nodes (NFS); otherwise
-    each node has separate backups.
+    each node has separate backups. An existing name gets the new credentials and, after a question, the new location.
     """
+    _confirm_new_location(invocation, name, location, yes=yes)
     given = _read_credentials(invocation, location, credentials)
     repository = Repository(
         location=location,
@@ -136,6 +140,20 @@ def add(
         click.echo(f"{one.name}: {one.location} ({', '.join(one.credentials)})")
         for line in warning_lines(one.warnings):
             click.echo(line, err=True)
+
+
+def _confirm_new_location(invocation: Invocation, name: str, location: str, *, yes: bool) -> None:
+    """Ask before a target moves. A script isn't asked, and gets a warning. Raises Refused."""
+    with invocation.daemon() as daemon:
+        targets = daemon.call(BACKUP_TARGETS, Empty()).items
+    old = next((target.location for target in targets if target.name == name), location)
+    if old.rstrip("/") == location.rstrip("/"):
+        return
+    effect = f"the backups in {old} stay there, and no restore finds them until that is added under another name"
+    if will_ask(invocation, yes=yes):
+        confirm(invocation, f"{name} exists. If it moves to {location}, {effect}. Move it?", yes=yes)
+    else:
+        click.echo(f"warning: moving {name} to {location}: {effect}", err=True)
 
 
 def _read_credentials(invocation: Invocation, location: str, credentials: str | None) -> dict[str, str]:

@@ -70,7 +70,7 @@ def test_backup_target_add_reads_the_password_from_stdin_or_a_file_and_never_pri
     file.write_text("# keys\nexport AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=key\nRESTIC_PASSWORD='s3 cret'\n")
     assert stackd("backup", "target", "add", "offsite", "s3:https://s3.test/b", "--credentials", str(file)).code == 0
     keys = (("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key"))
-    assert stackd.control.requests == [
+    assert added(stackd) == [
         AddTargetRequest(name="nas", repository=Repository(location="/mnt/nas", password="s3 cret")),
         AddTargetRequest(
             name="offsite", repository=Repository(location="s3:https://s3.test/b", password="s3 cret", variables=keys)
@@ -83,7 +83,25 @@ def test_backup_target_add_reads_the_password_from_stdin_or_a_file_and_never_pri
 
 def test_backup_target_add_for_s3_without_credentials_is_a_usage_error(stackd: CliRunner) -> None:
     assert stackd("backup", "target", "add", "offsite", "s3:https://s3.test/b").code == 64
-    assert stackd.control.requests == []
+    assert added(stackd) == []
+
+
+def added(stackd: CliRunner) -> list[AddTargetRequest]:
+    return [request for request in stackd.control.requests if isinstance(request, AddTargetRequest)]
+
+
+def test_other_location_for_a_targets_name_asks_a_person_and_warns_a_script(
+    stackd: CliRunner, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    (tmp_path / "keys").write_text("RESTIC_PASSWORD=a\n")
+    command = ("backup", "target", "add", "nas", "--credentials", str(tmp_path / "keys"))
+    assert "the backups in /mnt/nas stay there" in stackd(*command, "/mnt/other").err
+    before = added(stackd)
+    for module in ("stackd.cli.core.confirm", "stackd.cli.commands.volumes.backup"):
+        monkeypatch.setattr(f"{module}.will_ask", lambda *_, **__: True)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: False)
+    assert (stackd(*command, "/mnt/other").code, added(stackd)) == (3, before)
+    assert stackd(*command, "/mnt/nas/").code == 0
 
 
 def test_backup_target_ls_lists_targets_and_rm_removes_one(stackd: CliRunner) -> None:
